@@ -169,7 +169,8 @@ impl Bundle {
         if depth > 50 {
             return Err(refuse("modules import each other").into());
         }
-        let (mut block, mut exports) = (String::new(), Vec::new());
+        let mut block = String::new();
+        let mut exports = Vec::new();
         let text = without_comments(&fs::read_to_string(file)?, "/**");
         let text = self.relocate_imports(file, &text)?;
         let mut lines = text

@@ -427,7 +427,9 @@ mod tests {
     }
 
     fn tcp(host: &str, port: impl Into<Option<u16>>, prefix: &str) -> Endpoint {
-        let (host, port, prefix) = (host.into(), port.into(), prefix.into());
+        let host = host.into();
+        let port = port.into();
+        let prefix = prefix.into();
         Endpoint::Tcp {
             host,
             port,

@@ -128,9 +128,11 @@ pub struct Fetched {
 /// If there is no answer.
 pub async fn fetch(client: &Client, target: String) -> Result<Fetched, Error> {
     let mut call = Call::new("GET", "", "");
-    (call.path, call.wait) = (target, Some(WAIT_DEFAULT));
+    call.path = target;
+    call.wait = Some(WAIT_DEFAULT);
     let reply = client.0.send(&call).await?;
-    let (index, is_filtered) = (reply.meta.index, reply.meta.filtered_by_acl);
+    let index = reply.meta.index;
+    let is_filtered = reply.meta.filtered_by_acl;
     Ok(Fetched {
         status: reply.status,
         index,

@@ -68,7 +68,8 @@ mod tests {
 
     #[test]
     fn the_boot_clock_keeps_up_with_the_clock_of_timers() {
-        let (before, began) = (since_boot(), Instant::now());
+        let before = since_boot();
+        let began = Instant::now();
         while began.elapsed() < Duration::from_millis(2) {}
         // A time server may slow down one of the two a little.
         assert!(since_boot() - before > Duration::from_millis(1));

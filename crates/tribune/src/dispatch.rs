@@ -146,9 +146,10 @@ pub fn run(console: &mut Console, words: &[String]) -> u8 {
 
 /// Scripts that call the program `consul` get the list of commands in Consul's form.
 fn program_help(console: &Console) -> String {
-    match console.is_consul() {
-        true => help::program_as_list(console.program(), COMMANDS),
-        false => help::program_by_task(console.program(), GROUPS, COMMANDS),
+    if console.is_consul() {
+        help::program_as_list(console.program(), COMMANDS)
+    } else {
+        help::program_by_task(console.program(), GROUPS, COMMANDS)
     }
 }
 

@@ -96,11 +96,13 @@ impl Participant {
         }
         let (server, mut control) = start_server(settings, dir).await?;
         server.set_authenticator(Logins::new(&config.node.datacenter));
-        let (mut tasks, shutdown) = (JoinSet::new(), CancellationToken::new());
+        let mut tasks = JoinSet::new();
+        let shutdown = CancellationToken::new();
         if let Some(agents) = control.take_agents() {
             tasks.spawn(agents.serve(server.clone(), shutdown.clone()));
         }
-        let (cluster, disk) = (server.watch_cluster(), server.watch_disk());
+        let cluster = server.watch_cluster();
+        let disk = server.watch_disk();
         let read = |tag: &ClusterTag| (*tag, None, 0);
         let pool = parts.membership.lan.clone();
         if let Some(data_dir) = config.role.data_dir.clone().filter(|_| !config.dev) {
@@ -255,9 +257,10 @@ impl ClientPart {
             node_id, lan: pool, ..
         } = &parts.membership;
         let Security { access, tls, .. } = &parts.security;
-        let listener = match config.role.is_keeper {
-            true => Some(open_server_port(config).await?),
-            false => None,
+        let listener = if config.role.is_keeper {
+            Some(open_server_port(config).await?)
+        } else {
+            None
         };
         let data_dir = config.role.data_dir.clone().filter(|_| !config.dev);
         let port = port_access(config, parts);
@@ -289,7 +292,8 @@ impl ClientPart {
         let mut tasks = JoinSet::new();
         tasks.spawn(run);
         tasks.spawn(boxed(pool.clone().refresh(agent.foreign_servers())));
-        let (members, tokens) = (pool.watch(), access.tokens.subscribe());
+        let members = pool.watch();
+        let tokens = access.tokens.subscribe();
         tasks.spawn(agent.follow_keepers(KeeperConfig {
             members,
             tokens,
@@ -297,8 +301,11 @@ impl ClientPart {
             listener,
         }));
         if tribune_auth::agent_tokens::has_auto_encrypt(config) {
-            let (config, node_id) = (config.clone(), node_id.clone());
-            let (agent, access, own) = (agent.clone(), access.clone(), tls.automatic.clone());
+            let config = config.clone();
+            let node_id = node_id.clone();
+            let agent = agent.clone();
+            let access = access.clone();
+            let own = tls.automatic.clone();
             tasks.spawn(
                 AutoEncrypt {
                     config,
@@ -340,7 +347,8 @@ async fn open_server_port(config: &RuntimeConfig) -> Result<TcpListener, Failure
 }
 
 fn port_access(config: &RuntimeConfig, parts: &AgentParts) -> Arc<PortAccess> {
-    let (pool, tls) = (&parts.membership.lan, &parts.security.tls);
+    let pool = &parts.membership.lan;
+    let tls = &parts.security.tls;
     let without_gossip = || watch::channel(GossipKey::new(config.encrypt.expose()).into()).1;
     let keyring = pool
         .keys()
@@ -407,7 +415,8 @@ async fn server_config(
         ..
     } = &parts.membership;
     let access = &parts.security.access;
-    let (cluster_id, listener) = (random_uuid(), open_server_port(config).await?);
+    let cluster_id = random_uuid();
+    let listener = open_server_port(config).await?;
     let trust_id = config.ca.cluster_id.unwrap_or(cluster_id);
     let forms_alone = config.dev || config.role.bootstrap;
     let tls = parts.security.tls.clone();

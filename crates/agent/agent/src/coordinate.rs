@@ -19,7 +19,9 @@ const CHECKS_PER_S: u64 = 64;
 
 /// Never returns.
 pub async fn report(api: Arc<Api>) {
-    let (cluster, access, pool) = (&api.cluster, &api.security.access, &api.membership.lan);
+    let cluster = &api.cluster;
+    let access = &api.security.access;
+    let pool = &api.membership.lan;
     let node = NodeName::from(api.config.node.name.as_str());
     let period = api.config.role.coordinate_interval_min.max(PERIOD_MIN);
     loop {

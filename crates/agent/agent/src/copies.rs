@@ -10,7 +10,8 @@ use tribune_server::copies::Settings;
 use tribune_server::{Server, copies};
 
 pub fn settings(config: &RuntimeConfig, access: &AgentAccess) -> Settings {
-    let (node, security) = (&config.node, &config.security);
+    let node = &config.node;
+    let security = &config.security;
     let others = node
         .kv_replication
         .iter()
@@ -40,7 +41,8 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
              copy, unless the primary has a token with that secret: remove it"
         );
     }
-    let (mut config, mut tokens) = (handle.config(), access.tokens.subscribe());
+    let mut config = handle.config();
+    let mut tokens = access.tokens.subscribe();
     let follow_settings = async {
         loop {
             let new = settings(&config.borrow_and_update(), access);

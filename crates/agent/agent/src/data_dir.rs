@@ -133,7 +133,8 @@ pub async fn watch(mut monitor: DirMonitor, is_server: bool, shutdown: Cancellat
 
 /// Records how far the log reaches, until the shutdown and once more after it.
 pub async fn mark_log(server: Server, path: PathBuf, shutdown: CancellationToken) {
-    let (mut marked, mut is_last) = (None, false);
+    let mut marked = None;
+    let mut is_last = false;
     while !is_last {
         is_last = shutdown
             .run_until_cancelled(sleep(MONITOR_INTERVAL))

@@ -108,7 +108,8 @@ impl ConfigFiles {
         });
         // A front door follows its own certificates without a reload.
         let of_front_doors = config.front_doors.iter().flat_map(|door| {
-            let (tls, mut files) = (&door.settings.tls, vec![&door.balancer.instance_ca_file]);
+            let tls = &door.settings.tls;
+            let mut files = vec![&door.balancer.instance_ca_file];
             files.extend(&tls.client_ca_file);
             files.extend(
                 door.settings
@@ -275,7 +276,8 @@ mod tests {
         symlink(root.join("v1"), conf.join("..data")).unwrap();
         symlink("..data/b.hcl", conf.join("b.hcl")).unwrap();
         let at = |name: &str| root.join(name).display().to_string();
-        let (cert, key) = (at("cert.pem"), at("key.pem"));
+        let cert = at("cert.pem");
+        let key = at("key.pem");
         let tls = format!(
             "tls {{ https {{ cert_file = {cert:?} key_file = {key:?} ca_path = {:?} }} }} \
              load_balancer {{ service = \"web\" listen = \":8443\" allow_on_server = true \

@@ -114,7 +114,8 @@ fn of_pool(put: &mut Put<'_>, cluster: &dyn Cluster, pool: &LanPool) {
 
 /// Servers ask the leader. Client agents are too many for that, so they go by gossip.
 fn estimate_autopilot(put: &mut Put<'_>, cluster: &dyn Cluster, pool: &LanPool) {
-    let (status, mut servers) = (cluster.status(), pool.members());
+    let status = cluster.status();
+    let mut servers = pool.members();
     servers.retain(|member| member.status == MemberStatus::Alive && is_server(member));
     let voters = status.peers.len();
     let alive = if status.leader.is_some() {
@@ -212,7 +213,8 @@ impl StateGauges {
 
     /// Counts the catalog only if it has changed.
     fn usage(&mut self, view: &View) -> &CatalogUsage {
-        let (catalog, index) = (view.catalog(), Some(view.catalog_index()));
+        let catalog = view.catalog();
+        let index = Some(view.catalog_index());
         if self.catalog_index != index {
             self.usage = usage::count(catalog.all_services().map(|row| &**row));
             self.usage.nodes = catalog.all_nodes().count();
@@ -254,10 +256,8 @@ fn of_state(put: &mut Put<'_>, view: &View, usage: &CatalogUsage) {
 }
 
 fn of_host(put: &mut Put<'_>, data_path: &Path, cpu: &Mutex<tribune_os::machine::CpuTimes>) {
-    let (memory, disk) = (
-        tribune_os::machine::memory(),
-        tribune_os::machine::disk(data_path),
-    );
+    let memory = tribune_os::machine::memory();
+    let disk = tribune_os::machine::disk(data_path);
     if let Ok(memory) = memory {
         put.plain("host.memory.total", count(memory.total));
         put.plain("host.memory.available", count(memory.available));
@@ -325,7 +325,8 @@ mod tests {
 
     #[test]
     fn the_catalog_is_counted_again_only_after_it_changes() {
-        let (mut store, mut gauges) = (Store::default(), StateGauges::default());
+        let mut store = Store::default();
+        let mut gauges = StateGauges::default();
         let mut apply = |at, command| {
             store.apply(&Entry {
                 at: LogIndex(at),

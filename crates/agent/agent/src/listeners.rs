@@ -100,10 +100,8 @@ impl Listeners {
     /// which the configuration gives to something else.
     pub async fn open_grpc(&mut self, handle: &Arc<ApiHandle>, tasks: &mut JoinSet<()>) {
         let api = handle.api();
-        let (config, server) = (
-            &api.config,
-            GrpcServer::new(handle.clone(), self.limits.clone()),
-        );
+        let config = &api.config;
+        let server = GrpcServer::new(handle.clone(), self.limits.clone());
         let has_certificate = config.grpc.tls.cert_file.is_some() || config.grpc.uses_auto_cert;
         match self.prepare_grpc(config) {
             _ if config.network.grpc_tls.is_empty() => {}
@@ -137,14 +135,14 @@ impl Listeners {
             .iter()
             .filter(is_wanted)
             .filter_map(|it| Some((it, Some(self.grpc_tls.clone()?))));
-        for (address, tls) in Vec::from_iter(
-            config
-                .network
-                .grpc
-                .iter()
-                .map(|it| (it, None))
-                .chain(with_tls),
-        ) {
+        for (address, tls) in config
+            .network
+            .grpc
+            .iter()
+            .map(|it| (it, None))
+            .chain(with_tls)
+            .collect::<Vec<_>>()
+        {
             match self.bind(address, (GRPC, tls), config).await {
                 Ok(listener) => {
                     open.push(address.clone());

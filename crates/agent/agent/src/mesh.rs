@@ -130,7 +130,8 @@ impl Sidecar {
         let (sender, updates) = mpsc::channel(1);
         let api = api.clone();
         let report = {
-            let (api, tokens) = (api.clone(), tokens.clone());
+            let api = api.clone();
+            let tokens = tokens.clone();
             move |report: Report| -> Task {
                 let sent = accept(api.clone(), tokens.borrow().clone(), report);
                 boxed(async { drop(sent.await) })
@@ -226,7 +227,8 @@ struct SidecarMemory {
 impl SidecarMemory {
     /// Reserves the memory for a plan. After an error, only the intentions of the plan are left.
     fn fit(&mut self, plan: &mut Plan) -> Result<(), OverBudget> {
-        let (intention_bytes, mut result) = (intention_regex_bytes(plan), Ok(()));
+        let intention_bytes = intention_regex_bytes(plan);
+        let mut result = Ok(());
         if !plan.is_partial {
             let thread_bytes =
                 plan.listeners.len() * tribune_os::machine::allowance::thread_bytes();

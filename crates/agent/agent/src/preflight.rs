@@ -54,11 +54,14 @@ fn consul_files(config: &RuntimeConfig) -> Result<Vec<String>, TakeoverError> {
 }
 
 fn gossip_names(config: &RuntimeConfig) -> Result<(), Failure> {
-    let (network, node, identity) = (&config.network, &config.node, Identity::fresh(None));
+    let network = &config.network;
+    let node = &config.node;
+    let identity = Identity::fresh(None);
     let mut tags = self_registration::tags(config, &identity);
     let mut name = node.name.clone();
     if config.role.server && network.serf_wan.is_some() {
-        (name, tags) = (wan_pool::name(config), wan_pool::tags(config, &identity));
+        name = wan_pool::name(config);
+        tags = wan_pool::tags(config, &identity);
     } else if network.serf_lan.is_none() {
         return Ok(());
     }
@@ -80,7 +83,7 @@ fn balancer_ports(config: &RuntimeConfig) -> Result<(), Failure> {
         .chain(network.dns.iter().copied())
         .chain(network.serf_lan)
         .chain(server);
-    let mut taken = Vec::from_iter(own.map(PortClaim::of_agent));
+    let mut taken: Vec<_> = own.map(PortClaim::of_agent).collect();
     let mut balancers = config.balancers();
     balancers.retain(|config| !config.balancer().is_optional);
     for address in balancers.iter().flat_map(BalancerConfig::addresses) {

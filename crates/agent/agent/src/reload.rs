@@ -74,7 +74,8 @@ impl Reloader {
     }
 
     async fn apply(&mut self) -> Result<(), Failure> {
-        let (args, running) = (self.args.clone(), self.loaded.clone());
+        let args = self.args.clone();
+        let running = self.loaded.clone();
         self.files = FileWatch::start(&self.args, &self.loaded.config).await;
         let read = move || tribune_config::reload(&args, &Machine, &running);
         let Reloaded {
@@ -94,7 +95,8 @@ impl Reloader {
             .clone_from(&self.loaded.config.join.label);
         let config = &loaded.config;
         let watchings = watches::of(config)?;
-        let (api, tls) = (self.handle.api(), self.listeners.prepare(config)?);
+        let api = self.handle.api();
+        let tls = self.listeners.prepare(config)?;
         let between_agents = api.security.tls.prepare(config)?;
         let prober = ReloadableProber::prepare(config)?;
         // A load balancer of an earlier reload may be ending.

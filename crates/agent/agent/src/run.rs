@@ -143,7 +143,8 @@ async fn serve(
         .map(PidFile::write)
         .transpose()?;
     let mut signals = Signals::listen()?;
-    let (hostname, registry) = (Machine.hostname().unwrap_or_default(), Registry::new());
+    let hostname = Machine.hostname().unwrap_or_default();
+    let registry = Registry::new();
     let telemetry = Telemetry::new(registry.clone(), &config.telemetry, &hostname);
     let (reload, mut reloads) = mpsc::channel(RELOADS_MAX);
     let node_id = data.identity.node_id.to_string();
@@ -163,7 +164,8 @@ async fn serve(
         }
     });
     let membership = Membership::new(node_id, pool.clone(), wan_pool.clone());
-    let (security, monitoring) = (secure(&config, &pool)?, Monitoring::new(log, telemetry));
+    let security = secure(&config, &pool)?;
+    let monitoring = Monitoring::new(log, telemetry);
     let lifecycle = Lifecycle::new(reload);
     let parts = AgentParts {
         membership,
@@ -172,10 +174,8 @@ async fn serve(
         lifecycle,
         long_work,
     };
-    let (leave, shutdown) = (
-        parts.lifecycle.leave.clone(),
-        parts.lifecycle.ending.clone(),
-    );
+    let leave = parts.lifecycle.leave.clone();
+    let shutdown = parts.lifecycle.ending.clone();
     let files = FileWatch::start(&args, &config).await;
     let mut agent = Agent {
         shutdown,
@@ -230,10 +230,8 @@ async fn serve(
 
 /// Reads the tokens and certificates, opens the audit log, and says what is left open.
 fn secure(config: &RuntimeConfig, pool: &LanPool) -> Result<Security, Failure> {
-    let (access, tls) = (
-        AgentAccess::open(config)?.into(),
-        Arc::new(AgentTls::default()),
-    );
+    let access = AgentAccess::open(config)?.into();
+    let tls = Arc::new(AgentTls::default());
     tls.replace(tls.prepare(config)?);
     let audit = AuditLog::open(&config.audit)?.into();
     let open = tribune_config::open_parts(config, pool.has_key()).join(", ");
@@ -264,9 +262,10 @@ async fn report_end(ended: &Result<(), Failure>, pool: &LanPool) {
 
 fn warn_of_settings(loaded: &Loaded) {
     for warning in &loaded.warnings {
-        match tribune_config::is_remark(warning) {
-            true => tracing::info!("{warning}"),
-            false => tracing::warn!("{warning}"),
+        if tribune_config::is_remark(warning) {
+            tracing::info!("{warning}")
+        } else {
+            tracing::warn!("{warning}")
         }
     }
     if !loaded.unused.is_empty() {
@@ -316,14 +315,18 @@ impl Agent {
     ) -> Result<Reloader, Failure> {
         let config = Arc::new(loaded.config.clone());
         let telemetry = parts.monitoring.telemetry.clone();
-        let (registry, pool) = (telemetry.registry().clone(), parts.membership.lan.clone());
-        let (shutdown, tasks) = (&self.shutdown, &mut self.tasks);
-        let (cluster, access) = (participant.cluster(), parts.security.access.clone());
+        let registry = telemetry.registry().clone();
+        let pool = parts.membership.lan.clone();
+        let shutdown = &self.shutdown;
+        let tasks = &mut self.tasks;
+        let cluster = participant.cluster();
+        let access = parts.security.access.clone();
         cluster.set_limits(&cluster_limits(&config.limits));
         let federation = participant.federation(&config, &parts);
         parts.membership.federation = Some(federation.clone());
         let prober = Arc::new(ReloadableProber::new(&config)?);
-        let (tokens, name_holder) = (access.tokens.subscribe(), pool.name_holder());
+        let tokens = access.tokens.subscribe();
+        let name_holder = pool.name_holder();
         let of_catalog = (
             cluster.clone(),
             CatalogAccess {
@@ -349,7 +352,8 @@ impl Agent {
         }
         let mut syncs = Syncs::new(handle.clone());
         syncs.replace(&config.syncs).await;
-        let (reports, node) = (handle.api().reports.clone(), config.node.name.clone());
+        let reports = handle.api().reports.clone();
+        let node = config.node.name.clone();
         let reporting = sync::send::run(reports, node, access.clone(), cluster.clone());
         spawn_until(shutdown, tasks, reporting);
         spawn_until(
@@ -386,7 +390,8 @@ impl Agent {
         }
         tasks.extend(participant.serve_consul_agents(&handle));
         tasks.spawn(telemetry.run(Collector::all(&config.telemetry), shutdown.clone()));
-        let (all, dns) = ((cluster, federation), (dns_threads, tasks));
+        let all = (cluster, federation);
+        let dns = (dns_threads, tasks);
         let dns = tribune_dns::open(config.clone(), all, access, &registry, shutdown, dns).await?;
         participant.sync_after_loss(local.clone());
         let mut watches = Watches::new(handle.clone(), Arc::new(ReloadableProber::for_webhooks()));
@@ -455,7 +460,8 @@ fn run_with_acl(
     tasks: &mut JoinSet<()>,
 ) {
     let api = handle.api();
-    let (tokens, cluster) = (|| api.security.access.clone(), || api.cluster.clone());
+    let tokens = || api.security.access.clone();
+    let cluster = || api.cluster.clone();
     let upkeep =
         tribune_auth::token_tasks::run(handle.config(), tokens(), cluster(), local.clone());
     spawn_until(shutdown, tasks, upkeep);
@@ -474,12 +480,14 @@ fn run_on_server(
     tasks: &mut JoinSet<()>,
 ) {
     let api = handle.api();
-    let (registry, long_work) = (api.monitoring.telemetry.registry(), api.long_work.0.clone());
+    let registry = api.monitoring.telemetry.registry();
+    let long_work = api.long_work.0.clone();
     let backups =
         tribune_backup::schedule::run(server.clone(), handle.config(), registry.clone(), long_work);
     spawn_until(shutdown, tasks, backups);
     spawn_until(shutdown, tasks, upkeep::run(server.clone()));
-    let (config, access) = (api.config.clone(), api.security.access.clone());
+    let config = api.config.clone();
+    let access = api.security.access.clone();
     let deletion = tribune_auth::initial_file::delete_when_stored(view_of(&server), config, access);
     spawn_until(shutdown, tasks, deletion);
     spawn_until(

@@ -28,8 +28,11 @@ pub async fn run(server: Server, registry: Registry, data_dir: Option<PathBuf>) 
 }
 
 async fn sample_cluster(server: &Server, registry: &Registry, data_dir: Option<PathBuf>) {
-    let (mut intervals, mut disk_gauge) = (registry.intervals(), None);
-    let (mut term, mut applied, mut began) = (server.status().term, 0, Instant::now());
+    let mut intervals = registry.intervals();
+    let mut disk_gauge = None;
+    let mut term = server.status().term;
+    let mut applied = 0;
+    let mut began = Instant::now();
     while intervals.changed().await.is_ok() {
         let path = data_dir.clone();
         let disk = spawn_blocking(move || tribune_os::machine::disk(&path?).ok())
@@ -40,7 +43,8 @@ async fn sample_cluster(server: &Server, registry: &Registry, data_dir: Option<P
             let gauge = || registry.gauge("server.disk.used_percent", Vec::new());
             disk_gauge.get_or_insert_with(gauge).set(disk.used_percent);
         }
-        let (status, commits) = (server.status(), registry.last_interval("raft.commitTime"));
+        let status = server.status();
+        let commits = registry.last_interval("raft.commitTime");
         // The entries with which a server catches up after its start are not new writes.
         let writes = if applied == 0 {
             0
@@ -61,15 +65,19 @@ async fn sample_cluster(server: &Server, registry: &Registry, data_dir: Option<P
             disk_used_percent: disk.map(|disk| rounded(disk.used_percent)),
         });
         if applied > 0 || status.leader.is_some() {
-            (term, applied, began) = (status.term, status.applied, Instant::now());
+            term = status.term;
+            applied = status.applied;
+            began = Instant::now();
         }
     }
 }
 
 async fn sample_services(server: &Server, registry: &Registry) {
-    let (mut intervals, mut counted) = (registry.intervals(), None);
+    let mut intervals = registry.intervals();
+    let mut counted = None;
     while intervals.changed().await.is_ok() {
-        let (view, trends) = (server.view(), trends_of(server).clone());
+        let view = server.view();
+        let trends = trends_of(server).clone();
         let index = view.catalog_index();
         // A server that has not joined yet would record that all services are gone.
         if server.contact().known_leader && counted.replace(index) != Some(index) {

@@ -54,7 +54,8 @@ impl<W: Write> ArchiveWriter<W> {
             ));
         }
         let mut out = GzEncoder::new(out, Compression::fast());
-        let (text, mut sum) = (serde_json::to_string(meta)? + "\n", Checksum::new());
+        let text = serde_json::to_string(meta)? + "\n";
+        let mut sum = Checksum::new();
         sum.add(text.as_bytes());
         put_file(&mut out, META, text.as_bytes())?;
         put_header(&mut out, STATE, meta.size)?;
@@ -76,7 +77,8 @@ impl<W: Write> ArchiveWriter<W> {
     /// # Errors
     /// If bytes are missing, or writing to the output fails.
     pub fn finish(mut self) -> io::Result<W> {
-        let (have, want) = (self.state.bytes, self.size);
+        let have = self.state.bytes;
+        let want = self.size;
         if have != want {
             return Err(invalid(format!(
                 "only {have} of {want} bytes of the state have arrived"
@@ -145,14 +147,17 @@ pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Res
         return Err(invalid(format!("failed to decompress snapshot: {why}")));
     }
     let mut archive = tar::Archive::new(Gzip(MultiGzDecoder::new(start.chain(input))));
-    let (mut meta, mut listed, mut files) = (Meta::default(), Vec::new(), HashMap::new());
+    let mut meta = Meta::default();
+    let mut listed = Vec::new();
+    let mut files = HashMap::new();
     for entry in archive.entries()?.raw(true) {
         // The library's own errors quote the bytes that it has found.
         let entry = entry.map_err(|error| match error.kind() {
             io::ErrorKind::Other => invalid("the unpacked snapshot is not a complete tar file"),
             _ => error,
         })?;
-        let (name, size) = (checked_name(&entry)?, entry.size());
+        let name = checked_name(&entry)?;
+        let size = entry.size();
         if files.contains_key(name) {
             return Err(invalid(format!("{name} is in the snapshot twice")));
         }

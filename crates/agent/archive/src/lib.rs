@@ -78,9 +78,10 @@ pub fn read(
         let mut start = Vec::new();
         state.take(MAGIC.len() as u64).read_to_end(&mut start)?;
         contents.report.is_from_consul = start != MAGIC;
-        match contents.report.is_from_consul {
-            true => consul::read::read(&mut start.chain(state), &mut contents, visit),
-            false => read_rows(state, &mut contents, visit),
+        if contents.report.is_from_consul {
+            consul::read::read(&mut start.chain(state), &mut contents, visit)
+        } else {
+            read_rows(state, &mut contents, visit)
         }
     })?;
     if contents.report.is_from_consul == (meta.version == VERSION) {

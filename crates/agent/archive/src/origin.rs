@@ -68,14 +68,16 @@ mod tests {
             (&[("server", "")], None),
         ] {
             let mut origin = Origin::default();
-            let (node, service) = ("server".into(), SERVER_SERVICE.into());
+            let node = "server".into();
+            let service = SERVER_SERVICE.into();
             origin.add(&Row::Service(Arc::new(ServiceRow {
                 node,
                 service,
                 ..Default::default()
             })));
             for (node, datacenter) in nodes {
-                let (node, datacenter) = ((*node).into(), (*datacenter).to_owned());
+                let node = (*node).into();
+                let datacenter = (*datacenter).to_owned();
                 origin.add(&Row::Node(Arc::new(NodeRow {
                     node,
                     datacenter,

@@ -102,7 +102,8 @@ fn rows_are_the_same_from_consul_to_tribune_and_back() {
     )
     .unwrap();
     ours.write_all(&bytes).unwrap();
-    let (ours, mut back) = (ours.finish().unwrap(), Vec::new());
+    let ours = ours.finish().unwrap();
+    let mut back = Vec::new();
     assert_eq!(rows_of(&ours).unwrap().0, rows);
     let meta = verify(&*ours).unwrap();
     convert_for_consul(
@@ -214,7 +215,8 @@ fn bad_records_are_named() {
 
 #[test]
 fn a_bad_container_is_named() {
-    let (meta, state): ((_, &[u8]), (_, &[u8])) = (("meta.json", b"{}"), ("state.bin", b"\x80"));
+    let meta: (_, &[u8]) = ("meta.json", b"{}");
+    let state: (_, &[u8]) = ("state.bin", b"\x80");
     for (files, why) in [
         (vec![meta, state], "lacks SHA256SUMS"),
         (

@@ -188,10 +188,8 @@ impl AgentAccess {
             && !caller.is_anonymous()
             && *caller == self.tokens.borrow().recovery;
         has_it.then(|| {
-            let (accessor, policies) = (
-                format!("agent-recovery:{node}"),
-                vec![templates::recovery(node)],
-            );
+            let accessor = format!("agent-recovery:{node}");
+            let policies = vec![templates::recovery(node)];
             self.resolver.compile(
                 caller,
                 TokenRules {

@@ -93,7 +93,8 @@ pub async fn delete_when_stored(
     while !view().acl().is_initialized() {
         sleep(CHECK_INTERVAL).await;
     }
-    let (view, path) = (view(), file.display());
+    let view = view();
+    let path = file.display();
     if rows
         .iter()
         .all(|row| view.acl().get(row.kind(), &row.id).is_none())

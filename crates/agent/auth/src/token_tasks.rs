@@ -32,8 +32,11 @@ pub async fn run(
     cluster: Arc<dyn Cluster>,
     local: Local,
 ) {
-    let (mut since, mut reported, mut due) = ((0, wall_ms()), None, Instant::now());
-    let (mut missing_tokens, mut checked) = (Vec::new(), None::<(Instant, _)>);
+    let mut since = (0, wall_ms());
+    let mut reported = None;
+    let mut due = Instant::now();
+    let mut missing_tokens = Vec::new();
+    let mut checked = None::<(Instant, _)>;
     loop {
         let config = configs.borrow().clone();
         allow_bootstrap(&config, &*cluster).await;
@@ -46,10 +49,8 @@ pub async fn run(
             .as_ref()
             .is_none_or(|(at, old)| at.elapsed() >= MISSING_INTERVAL || *old != tokens)
         {
-            (missing_tokens, checked) = (
-                missing_tokens::all(&config, &tokens, &*cluster, &local).await,
-                Some((Instant::now(), tokens.clone())),
-            );
+            missing_tokens = missing_tokens::all(&config, &tokens, &*cluster, &local).await;
+            checked = Some((Instant::now(), tokens.clone()));
         }
         let state = Some((
             version,
@@ -68,7 +69,8 @@ pub async fn run(
                 .signal(Signal::ReportUsage(Box::new(report)), access.agent_token())
                 .await;
             if matches!(sent, Ok(_) | Err(ClusterError::Denied(_))) {
-                (reported, due) = (state, Instant::now() + COUNTS_INTERVAL);
+                reported = state;
+                due = Instant::now() + COUNTS_INTERVAL;
             }
         }
         sleep(REPORT_INTERVAL).await;

@@ -33,10 +33,8 @@ pub fn start(config: &RuntimeConfig, long_work: Handle) -> Option<mpsc::Sender<B
         .as_ref()
         .filter(|_| !config.dev)?
         .join(DIRECTORY);
-    let (directory, node) = (
-        absolute(&directory).unwrap_or(directory),
-        config.node.name.clone(),
-    );
+    let directory = absolute(&directory).unwrap_or(directory);
+    let node = config.node.name.clone();
     let settings = BackupConfig {
         directory: Some(directory.clone()),
         keep: KEPT,
@@ -45,7 +43,8 @@ pub fn start(config: &RuntimeConfig, long_work: Handle) -> Option<mpsc::Sender<B
     };
     let (sender, mut requests) = mpsc::channel::<BackupRequest>(1);
     tokio::spawn(boxed(async move {
-        let (mut last_id, mut outcome) = (None, CallOutcome::Pending);
+        let mut last_id = None;
+        let mut outcome = CallOutcome::Pending;
         while let Some((id, server, reply)) = requests.recv().await {
             if last_id.replace(id) != Some(id) {
                 destination::prepare(&settings).await;

@@ -68,7 +68,8 @@ async fn to_directory(
     clock: Option<AgeClock>,
     mut parts: ArchiveParts,
 ) -> io::Result<()> {
-    let (path, prefix) = (directory.to_owned(), format!(".{}", name.prefix));
+    let path = directory.to_owned();
+    let prefix = format!(".{}", name.prefix);
     let create = move || {
         // A server that was killed has left these.
         for file in files(&path)? {
@@ -97,7 +98,9 @@ async fn to_directory(
     }
     file.flush().await?;
     let file = file.into_std().await;
-    let (directory, config, name) = (directory.to_owned(), config.clone(), name.clone());
+    let directory = directory.to_owned();
+    let config = config.clone();
+    let name = name.clone();
     let finish = move || {
         sync_all(&file)?;
         temporary.persist(directory.join(&name.file))?;
@@ -113,7 +116,8 @@ async fn to_directory(
 async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()> {
     // Its input ends only after a complete archive. After an error the command is killed first.
     let (sender, input) = pipe::pipe()?;
-    let (mut sender, input) = (Some(sender), input.into_blocking_fd()?);
+    let mut sender = Some(sender);
+    let input = input.into_blocking_fd()?;
     let mut output = Vec::new();
     let keep = |part: &[u8]| output.extend(part.iter().take(OUTPUT_BYTES_MAX - output.len()));
     // This end stays open too, so that what the command has left unread can be counted.

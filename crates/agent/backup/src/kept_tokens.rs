@@ -57,7 +57,8 @@ pub(crate) async fn keep(
         ..TokenUse::default()
     };
 
-    let (wanted, mut missing) = (at_risk(&present, restored, &usage), Some(Vec::new()));
+    let wanted = at_risk(&present, restored, &usage);
+    let mut missing = Some(Vec::new());
     if !wanted.is_empty() {
         missing = await_reports(cluster, access, caller, &wanted, &mut usage.of_agents).await?;
         // This adds the tokens with which other datacenters copy.

@@ -82,9 +82,14 @@ impl CheckedArchive {
             io::Error::other(format!("cannot unpack the snapshot in {folder}: {error}"))
         };
         let new = || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, folder));
-        let (mut ranks, mut bytes, mut count) = (SortedMap::new(), Vec::new(), 0);
-        let (mut has_acl, mut level, mut unusable) = (false, None, 0);
-        let (mut acl, mut origin) = (AclTables::default(), tribune_archive::Origin::default());
+        let mut ranks = SortedMap::new();
+        let mut bytes = Vec::new();
+        let mut count = 0;
+        let mut has_acl = false;
+        let mut level = None;
+        let mut unusable = 0;
+        let mut acl = AclTables::default();
+        let mut origin = tribune_archive::Origin::default();
         let mut has_lineage = false;
         let contents = tribune_archive::read(input, &mut |row| {
             origin.add(&row);
@@ -202,7 +207,8 @@ impl CheckedArchive {
         options: &Write,
         saves: bool,
     ) -> Result<RestoreReport, RestoreError> {
-        let (id, caller) = (random_u64(), &options.caller);
+        let id = random_u64();
+        let caller = &options.caller;
         if self.has_acl {
             // The leader refuses this unless all servers can read such rows.
             write(cluster, options, Command::Acl(AclCommand::RemoveExpired)).await?;
@@ -353,7 +359,8 @@ async fn send_parts(
             Command::Backup(BackupCommand::Part { id, offset, bytes }),
         )
         .await?;
-        (offset, rows) = (next, rest);
+        offset = next;
+        rows = rest;
     }
 }
 

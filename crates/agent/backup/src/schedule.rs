@@ -63,16 +63,20 @@ pub async fn run(server: Server, configs: Configs, registry: Registry, long_work
 }
 
 async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, long_work: &Handle) {
-    let (mut failures, mut leader_changes) = (None, server.watch_leader());
-    let (mut known, mut not_before) = (None::<BackupConfig>, Instant::now());
+    let mut failures = None;
+    let mut leader_changes = server.watch_leader();
+    let mut known = None::<BackupConfig>;
+    let mut not_before = Instant::now();
     loop {
         let all = configs.borrow().clone();
         let config = &all.backup;
         if known.as_ref() != Some(config) {
             destination::prepare(config).await;
-            (known, not_before) = (Some(config.clone()), Instant::now());
+            known = Some(config.clone());
+            not_before = Instant::now();
         }
-        let (last, interval_ms) = (server.view().backup_schedule(), whole_ms(config.interval));
+        let last = server.view().backup_schedule();
+        let interval_ms = whole_ms(config.interval);
         // Only "0s" ends a schedule. A leader that merely lacks the block says that it is late.
         if !needs_timer(config, interval_ms == 0 && leads_schedule(server)) {
             await_change(configs, config, &mut leader_changes).await;
@@ -190,7 +194,8 @@ async fn attempt(
     last: Option<&Schedule>,
 ) -> Schedule {
     let config = &all.backup;
-    let (interval_ms, since_ms) = (whole_ms(config.interval), wall_ms());
+    let interval_ms = whole_ms(config.interval);
+    let since_ms = wall_ms();
     let first = Schedule {
         interval_ms,
         since_ms,
@@ -221,7 +226,8 @@ async fn attempt(
 }
 
 async fn warn_if_late(server: &Server, configs: &Configs) {
-    let (mut was_late, mut leader_changes) = (false, server.watch_leader());
+    let mut was_late = false;
+    let mut leader_changes = server.watch_leader();
     loop {
         let config = configs.borrow().backup.clone();
         if !needs_timer(&config, leads_schedule(server)) {
@@ -264,7 +270,8 @@ mod tests {
             (3600, Some("backups"), false, true),
             (3600, None, true, true),
         ] {
-            let (interval, directory) = (Duration::from_secs(seconds), directory.map(Into::into));
+            let interval = Duration::from_secs(seconds);
+            let directory = directory.map(Into::into);
             let config = BackupConfig {
                 interval,
                 directory,

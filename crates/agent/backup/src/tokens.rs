@@ -27,13 +27,12 @@ pub async fn report(
     cluster: Arc<dyn Cluster>,
     local: Local,
 ) {
-    let (mut reported, mut accepted_at) = (None, Instant::now());
+    let mut reported = None;
+    let mut accepted_at = Instant::now();
     loop {
         let config = configs.borrow().clone();
-        let (tokens, term) = (
-            own_tokens(&config, &access, &local).await,
-            cluster.status().term,
-        );
+        let tokens = own_tokens(&config, &access, &local).await;
+        let term = cluster.status().term;
         let mut pause = CHECK_INTERVAL;
         // The next leader may be that of a new cluster, with the same term.
         reported.take_if(|_| !cluster.contact().known_leader);

@@ -54,7 +54,9 @@ pub struct AutoEncrypt {
 /// A warning if the servers will refuse this agent's request. Consul's servers sign such names.
 pub fn refused_names(config: &RuntimeConfig) -> Option<String> {
     let names = config.security.certificate_names.iter();
-    let refused = Vec::from_iter(names.filter(|name| !built_in::may_be_of_client(name)));
+    let refused: Vec<_> = names
+        .filter(|name| !built_in::may_be_of_client(name))
+        .collect();
     (tribune_auth::agent_tokens::has_auto_encrypt(config) && !refused.is_empty()).then(|| {
         format!(
             "this agent will get no certificate, since the servers sign only plain DNS names \
@@ -110,7 +112,8 @@ impl AutoEncrypt {
 
     /// Returns with a new certificate.
     async fn renew(&self, early: &mut EarlyCertificate<String>) {
-        let (mut delay, mut reported) = (RETRY_DELAY_MIN, String::new());
+        let mut delay = RETRY_DELAY_MIN;
+        let mut reported = String::new();
         while let Err(why) = self.request(early).await {
             if delay > SILENT_DELAY_MAX && reported != why.reason() {
                 // A certificate that is not renewed expires, whatever the reason is.
@@ -137,7 +140,8 @@ impl AutoEncrypt {
     async fn request(&self, early: &mut EarlyCertificate<String>) -> Result<(), NoCertificate> {
         let (key, signing_request) =
             built_in::new_key().map_err(|why| NoCertificate::Other(why.to_string()))?;
-        let (node, security) = (&self.config.node, &self.config.security);
+        let node = &self.config.node;
+        let security = &self.config.security;
         let token = Caller::from(&*self.config.settings.get::<String>("auto_encrypt.token"));
         let request = CertificateRequest {
             node: node.name.clone(),
@@ -195,7 +199,8 @@ impl AutoEncrypt {
 
     /// Returns once a root with another name signs.
     async fn other_root(&self, issuer: &str) {
-        let (cluster, mut index): (&dyn Cluster, _) = (&self.agent, Index(0));
+        let cluster: &dyn Cluster = &self.agent;
+        let mut index = Index(0);
         loop {
             let wait = (index.0 > 0).then_some(Wait {
                 index,
@@ -248,10 +253,8 @@ async fn await_due(certificate: &CertificateInfo) {
 
 /// A certificate with its key.
 fn parse(pem: &[u8]) -> Option<(Arc<CertifiedKey>, CertificateInfo)> {
-    let (chain, key) = (
-        Vec::from_iter(CertificateDer::pem_slice_iter(pem).flatten()),
-        PrivateKeyDer::from_pem_slice(pem).ok()?,
-    );
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(pem).flatten().collect();
+    let key = PrivateKeyDer::from_pem_slice(pem).ok()?;
     let info = CertificateInfo::parse(chain.first()?)?;
     Some((
         CertifiedKey::from_der(chain, key, &default_provider())

@@ -163,9 +163,11 @@ type Warned = HashSet<(String, i64, i64)>;
 /// Warns once on each of the last days of a certificate, and on each day after them. Returns the
 /// first end of those that need a warning.
 fn check(certificates: &[UsedCertificate], warned: &mut Warned) -> Option<i64> {
-    let (now_s, earlier) = (now_s(), std::mem::take(warned));
+    let now_s = now_s();
+    let earlier = std::mem::take(warned);
     let ending = certificates.iter().filter_map(|used| {
-        let (days, end_s) = (used.warning_days(now_s)?, used.info.not_after_s);
+        let days = used.warning_days(now_s)?;
+        let end_s = used.info.not_after_s;
         let warning = (
             used.info.serial.clone(),
             days,
@@ -208,7 +210,8 @@ pub async fn warn_in_log(certificates: Vec<UsedCertificate>) {
 /// For files that are read again when they change. Other programs often renew these, so one with a
 /// short life gets no warning before they should have. Never returns.
 pub async fn warn_of_store(store: Arc<CertificateStore>, usage: &'static str) {
-    let (mut warned, mut changes) = (Warned::new(), store.changes());
+    let mut warned = Warned::new();
+    let mut changes = store.changes();
     let ending = |FileStatus { path, info, .. }| {
         let info =
             info.filter(|info| is_near_end(&(info.not_before_s..info.not_after_s), now_s()))?;
@@ -221,7 +224,11 @@ pub async fn warn_of_store(store: Arc<CertificateStore>, usage: &'static str) {
     };
     loop {
         check(
-            &Vec::from_iter(store.files().into_iter().filter_map(ending)),
+            &store
+                .files()
+                .into_iter()
+                .filter_map(ending)
+                .collect::<Vec<_>>(),
             &mut warned,
         );
         // The store owns the sender, so the channel stays open.
@@ -231,7 +238,8 @@ pub async fn warn_of_store(store: Arc<CertificateStore>, usage: &'static str) {
 
 /// Never returns. `announce` gets the first day on which a certificate ends, while that is soon.
 pub async fn warn(tls: Arc<AgentTls>, announce: impl Fn(Option<String>) -> Task) {
-    let (mut warned, mut changes) = (Warned::new(), tls.of_files.subscribe());
+    let mut warned = Warned::new();
+    let mut changes = tls.of_files.subscribe();
     let mut automatic = tls.automatic.0.subscribe();
     loop {
         let first_end_s = check(&tls.certificates(), &mut warned);
@@ -276,7 +284,8 @@ mod tests {
     fn warnings_begin_30_days_before_the_end_or_when_a_renewal_is_overdue() {
         let days = |usage, left_s: i64| {
             let (subject, issuer, serial, uris) = Default::default();
-            let (not_before_s, not_after_s) = (-3 * DAY_S - 60, 0);
+            let not_before_s = -3 * DAY_S - 60;
+            let not_after_s = 0;
             let info = CertificateInfo {
                 subject,
                 issuer,

@@ -27,10 +27,8 @@ pub fn server(
     name: &'static str,
     automatic: &Arc<OwnCertificate>,
 ) -> Result<Arc<ServerConfig>, Failure> {
-    let (provider, files) = (
-        Arc::new(tls_provider(listener, name)?),
-        TlsFiles::from(listener),
-    );
+    let provider = Arc::new(tls_provider(listener, name)?);
+    let files = TlsFiles::from(listener);
     let unfit = |error: &dyn Display| format!("TLS for {name}: {error}");
     let builder = ServerConfig::builder_with_provider(provider.clone());
     let builder = builder.with_protocol_versions(versions(&listener.version_min));

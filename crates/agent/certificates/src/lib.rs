@@ -105,11 +105,10 @@ impl AgentTls {
     }
 
     fn port_of(&self, config: &RuntimeConfig) -> Result<PortTls, Failure> {
-        let (rpc, security) = (&config.rpc_tls, &config.security);
-        let (provider, files) = (
-            tls_provider(&rpc.files, "internal_rpc")?,
-            TlsFiles::from(&rpc.files),
-        );
+        let rpc = &config.rpc_tls;
+        let security = &config.security;
+        let provider = tls_provider(&rpc.files, "internal_rpc")?;
+        let files = TlsFiles::from(&rpc.files);
         let gets_certificate = tribune_auth::agent_tokens::has_auto_encrypt(config);
         let own = match identity(&files)?.filter(|_| !gets_certificate) {
             Some(identity) => {
@@ -153,7 +152,9 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
             "cannot read {path:?} here, so the certificates were not checked"
         ))
     };
-    let (tls, rpc, is_server) = (AgentTls::default(), &config.rpc_tls, config.role.server);
+    let tls = AgentTls::default();
+    let rpc = &config.rpc_tls;
+    let is_server = config.role.server;
     let has_https = !config.network.https.is_empty();
     let of_https = unreadable(&config.https).filter(|_| has_https);
     if has_https && of_https.is_none() {
@@ -174,10 +175,8 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
     }
     // A client agent cannot know which CAs its servers trust.
     let is_single = config.role.bootstrap || config.role.bootstrap_expect == 1;
-    let (has_peers, port) = (
-        !is_single || config.join.agents.len() > 1,
-        tls.port_of(config)?,
-    );
+    let has_peers = !is_single || config.join.agents.len() > 1;
+    let port = tls.port_of(config)?;
     match trial(&port, is_server).or_else(|| port.own_fault().filter(|_| is_server)) {
         Some(why) if is_server && has_peers => Err(why.into()),
         warning => Ok(warning.or(of_https)),

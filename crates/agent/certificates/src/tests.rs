@@ -66,7 +66,8 @@ fn complaint(listener: &TlsListener) -> String {
 fn a_certificate_with_its_key_is_served_until_it_ends() {
     let files = Files::new("good");
     server(&files.listener()).unwrap();
-    let (cert, key) = (files.0.join("cert.pem"), files.0.join("key.pem"));
+    let cert = files.0.join("cert.pem");
+    let key = files.0.join("key.pem");
     let config = tribune_fixtures::config(&format!("cert_file = {cert:?} key_file = {key:?}"));
     // 29 February 2040, 00:00:00.
     assert_eq!(expiry::of_files(&config)[0].info.not_after_s, 2_214_086_400);

@@ -210,7 +210,9 @@ impl Drop for Run {
         let (Some(mark), Ok(tasks)) = (self.mark.take(), Handle::try_current()) else {
             return;
         };
-        let (prober, probe, exec) = (self.prober.clone(), self.probe.clone(), self.exec.clone());
+        let prober = self.prober.clone();
+        let probe = self.probe.clone();
+        let exec = self.exec.clone();
         let killing = async move {
             let killed = timeout(KILL_TIME_MAX, kill(&prober, &probe, &exec, &mark)).await;
             if let Err(why) = killed.unwrap_or(Err(EngineError::Silent)) {

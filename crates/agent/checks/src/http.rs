@@ -302,7 +302,8 @@ async fn read(probe: &HttpProbe, response: Response<Incoming>, limits: BodyLimit
 }
 
 fn judge(probe: &HttpProbe, answer: &Answer) -> ProbeOutcome {
-    let (code, reason) = (answer.code, &answer.reason);
+    let code = answer.code;
+    let reason = &answer.reason;
     let status = if code.is_success() {
         CheckStatus::Passing
     } else if code == StatusCode::TOO_MANY_REQUESTS {
@@ -310,7 +311,9 @@ fn judge(probe: &HttpProbe, answer: &Answer) -> ProbeOutcome {
     } else {
         CheckStatus::Critical
     };
-    let (method, url, code) = (&probe.method, &probe.url, code.as_u16());
+    let method = &probe.method;
+    let url = &probe.url;
+    let code = code.as_u16();
     let body = String::from_utf8_lossy(&answer.body);
     ProbeOutcome {
         status,

@@ -69,7 +69,8 @@ impl SocketProber {
     /// The same, but no check leads to a link-local address, or by a redirect to another host.
     #[must_use]
     pub fn hardened(mut self) -> SocketProber {
-        (self.resolver.refuses_link_local, self.stays_at_host) = (true, true);
+        self.resolver.refuses_link_local = true;
+        self.stays_at_host = true;
         self
     }
 
@@ -80,7 +81,8 @@ impl SocketProber {
     }
 
     async fn run(&self, request: &ProbeRequest) -> ProbeOutcome {
-        let (limit, bytes_max) = (GoDuration::from(request.timeout), request.output_bytes_max);
+        let limit = GoDuration::from(request.timeout);
+        let bytes_max = request.output_bytes_max;
         let end = Instant::now() + request.timeout;
         let timed_out = || critical(format!("Timed out ({limit}) running check"));
         // The target, the outcome if the time ends first, and the probe. Each kind's future is

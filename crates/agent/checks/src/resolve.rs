@@ -306,7 +306,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_name_without_an_answer_blocks_only_one_thread() {
         let (release, held) = mpsc::channel::<()>();
-        let (held, lookups) = (Mutex::new(held), Arc::new(AtomicUsize::new(0)));
+        let held = Mutex::new(held);
+        let lookups = Arc::new(AtomicUsize::new(0));
         let count = lookups.clone();
         let resolver = Resolver::asking(move |host| {
             if host == "dead" {
@@ -379,7 +380,8 @@ mod tests {
     /// No socket is opened.
     #[tokio::test]
     async fn link_local_addresses_can_be_refused_in_every_spelling() {
-        let (near, far) = (IpAddr::from([169, 254, 7, 7]), IpAddr::from([192, 0, 2, 1]));
+        let near = IpAddr::from([169, 254, 7, 7]);
+        let far = IpAddr::from([192, 0, 2, 1]);
         let mut resolver = Resolver::asking(move |host| {
             Ok(if host == "both" {
                 vec![near, far]

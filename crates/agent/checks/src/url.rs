@@ -148,7 +148,8 @@ pub(super) fn join(base: &Url, location: &str) -> Result<Url, UrlError> {
 
 /// True if a host equals a domain or is a subdomain of it.
 pub(super) fn is_within(host: &str, domain: &str) -> bool {
-    let (host, domain) = (host.to_ascii_lowercase(), domain.to_ascii_lowercase());
+    let host = host.to_ascii_lowercase();
+    let domain = domain.to_ascii_lowercase();
     let is_address = [&host, &domain]
         .into_iter()
         .any(|name| name.parse::<IpAddr>().is_ok());
@@ -274,7 +275,8 @@ mod tests {
         ] {
             assert_eq!(without_password(url), expected);
         }
-        let (url, printed) = ("http://joe:a b@h/", "Get \"http://joe:a%20b@h/\": refused");
+        let url = "http://joe:a b@h/";
+        let printed = "Get \"http://joe:a%20b@h/\": refused";
         let expected = "Get \"http://joe:***@h/\": refused";
         assert_eq!(hide_password(url, printed.to_owned()), expected);
         assert_eq!(

@@ -161,7 +161,8 @@ impl Reader<'_> {
         }
         let mut read = Map::new();
         for member in self.complaints.object_members(path, value)? {
-            let (key, value) = (&member.key, &member.value);
+            let key = &member.key;
+            let value = &member.value;
             let json = match entry {
                 Type::Object(object) => self.object(object, &join(path, key), value),
                 Type::List(_) => self.complaints.list(&format!("{path}[{key}]"), value)?,

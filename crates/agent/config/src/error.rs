@@ -100,7 +100,8 @@ impl fmt::Display for ConfigErrors {
             |error: &&ConfigError| !matches!(error, ConfigError::Source(_) | ConfigError::Keys(_));
         let (listed, others): (Vec<_>, Vec<_>) = self.0.iter().partition(is_listed);
         let texts = |errors: Vec<&ConfigError>| errors.iter().map(ToString::to_string).collect();
-        let (listed, mut parts): (Vec<String>, Vec<String>) = (texts(listed), texts(others));
+        let listed: Vec<String> = texts(listed);
+        let mut parts: Vec<String> = texts(others);
         if !listed.is_empty() {
             parts.push(error_list(&listed));
         }

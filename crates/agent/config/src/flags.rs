@@ -84,7 +84,8 @@ fn row_of(name: &str) -> Option<&'static Row> {
 }
 
 fn take(parsed: &mut AgentArgs, name: &str, value: &str) -> Result<(), FlagError> {
-    let (flag, value) = (name.to_owned(), value.to_owned());
+    let flag = name.to_owned();
+    let value = value.to_owned();
     match name {
         "dev" => match parse_bool(&value) {
             Some(dev) => parsed.dev = dev,
@@ -104,7 +105,8 @@ fn take(parsed: &mut AgentArgs, name: &str, value: &str) -> Result<(), FlagError
             let Some(row) = row_of(name) else {
                 return Err(FlagError::Unknown(flag));
             };
-            let (key, origin) = (row.key, format!("-{name}"));
+            let key = row.key;
+            let origin = format!("-{name}");
             match table::parse(row.kind, &value) {
                 Ok(Some(list @ (Json::Array(_) | Json::Object(_)))) => {
                     parsed.list_flags.set_from(key, list, origin)

@@ -184,7 +184,8 @@ mod tests {
     fn same(a: &serde_json::Value, b: &serde_json::Value) -> bool {
         match (a, b) {
             (serde_json::Value::Number(a), serde_json::Value::Number(b)) => {
-                let (a, b) = (a.as_f64().unwrap(), b.as_f64().unwrap());
+                let a = a.as_f64().unwrap();
+                let b = b.as_f64().unwrap();
                 a == b || (a - b).abs() / a.abs().max(b.abs()) < 1e-15
             }
             (serde_json::Value::Array(a), serde_json::Value::Array(b)) => {

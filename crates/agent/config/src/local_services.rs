@@ -7,7 +7,8 @@ use super::runtime::RuntimeConfig;
 
 /// Settings for the local services and checks of this node.
 pub fn settings(config: &RuntimeConfig, node: NodeRow, seed: [u8; 32]) -> Settings {
-    let (checks, flap) = (&config.checks, &config.flap);
+    let checks = &config.checks;
+    let flap = &config.flap;
     Settings {
         server: config.role.server,
         scripts: match (checks.enable_scripts, checks.enable_local_scripts) {

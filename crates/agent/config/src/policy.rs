@@ -55,7 +55,8 @@ pub fn compile(row: &mut AclRow) -> Result<(), PolicyError> {
 pub fn parse(text: &str) -> Result<ParsedPolicy, PolicyError> {
     let text = text.trim_start_matches('\u{feff}');
     let root = hcl::parse(text).map_err(|error| unreadable(error.position, &error.message))?;
-    let (mut policy, mut named) = (ParsedPolicy::default(), HashSet::new());
+    let mut policy = ParsedPolicy::default();
+    let mut named = HashSet::new();
     for Member { key, value, .. } in members(&root)? {
         let key = key.to_lowercase();
         let kind = key.strip_suffix("_prefix");
@@ -70,7 +71,8 @@ pub fn parse(text: &str) -> Result<ParsedPolicy, PolicyError> {
                         };
                         policy.rules.extend(rules_of(&key, &place, body)?);
                         if !named.insert((key.clone(), &block.key)) {
-                            let (at, name) = (body.position, &block.key);
+                            let at = body.position;
+                            let name = &block.key;
                             policy
                                 .warnings
                                 .push(format!("at {at}: {key} {name:?} {MERGED}"));
@@ -119,7 +121,8 @@ fn rules_of(key: &str, place: &Rule, body: &Value) -> Result<Vec<Rule>, PolicyEr
             .rfind(|field| field.key.eq_ignore_ascii_case(name))
             .map_or(Ok(""), |field| word(&field.value))
     };
-    let (policy, intentions) = (field("policy")?, field("intentions")?);
+    let policy = field("policy")?;
+    let intentions = field("intentions")?;
     let rule = |resource, word, what| match Access::parse(word, resource) {
         Some(access) => Ok(Rule {
             resource,
@@ -147,7 +150,8 @@ fn ignored_fields(place: &Rule, fields: &[&Member]) -> Vec<String> {
     };
     let mut seen = HashSet::new();
     let warning = |field: &&Member| {
-        let (key, rule) = (field.key.to_lowercase(), &place.name);
+        let key = field.key.to_lowercase();
+        let rule = &place.name;
         let why = match known.contains(&key.as_str()) {
             true if seen.insert(key.clone()) => return None,
             true => TWICE,

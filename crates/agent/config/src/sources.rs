@@ -31,7 +31,7 @@ pub fn read(args: &AgentArgs, environment: &dyn Environment, findings: &mut Find
                 }
                 _ => word.clone(),
             };
-            let extra = Vec::from_iter(args.extra.iter().map(shown)).join(" ");
+            let extra = args.extra.iter().map(shown).collect::<Vec<_>>().join(" ");
             sources
                 .findings
                 .source(format!("Unexpected extra arguments: [{extra}]"));
@@ -235,14 +235,16 @@ impl Sources<'_> {
                 .then_some("data_dir"),
         );
         ignored.iter().for_each(|key| own.unset(key));
-        let (file, keys) = (file.display(), ignored.join(", "));
+        let file = file.display();
+        let keys = ignored.join(", ");
         self.findings.warn(format!(
             "{file}: {keys} are ignored in favour of the files of `tribune setup`"
         ));
     }
 
     fn unopened(&mut self, path: &Path, error: &io::Error) {
-        let (path, reason) = (path.display(), io_text(error));
+        let path = path.display();
+        let reason = io_text(error);
         self.findings.source(format!(
             "config: Open failed on {path}. open {path}: {reason}"
         ));

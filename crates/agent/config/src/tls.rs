@@ -81,17 +81,17 @@ pub struct GrpcConfig {
 
 impl GrpcConfig {
     pub fn read(settings: &Settings, https: &TlsListener, findings: &mut Findings) -> GrpcConfig {
-        let (mut tls, is_tls_requested) = (
-            TlsListener::read(settings, "grpc", findings),
-            settings.is_set("ports.grpc_tls") || settings.is_set("addresses.grpc_tls"),
-        );
+        let mut tls = TlsListener::read(settings, "grpc", findings);
+        let is_tls_requested =
+            settings.is_set("ports.grpc_tls") || settings.is_set("addresses.grpc_tls");
         // A port that nobody has asked for must not admit clients that HTTPS refuses.
         if https.verify_incoming
             && !is_tls_requested
             && !settings.is_set("tls.grpc.verify_incoming")
         {
-            (tls.verify_incoming, tls.ca_file, tls.ca_path) =
-                (true, https.ca_file.clone(), https.ca_path.clone());
+            tls.verify_incoming = true;
+            tls.ca_file = https.ca_file.clone();
+            tls.ca_path = https.ca_path.clone();
         }
         GrpcConfig {
             tls,
@@ -131,10 +131,8 @@ impl RpcTls {
 
 /// The key that decides a setting between agents: that of their block, or of the defaults.
 pub fn rpc_key(settings: &Settings, name: &str) -> String {
-    let (own, default) = (
-        format!("tls.internal_rpc.{name}"),
-        format!("tls.defaults.{name}"),
-    );
+    let own = format!("tls.internal_rpc.{name}");
+    let default = format!("tls.defaults.{name}");
     if settings.is_set(&default) && !settings.is_set(&own) {
         default
     } else {

@@ -112,7 +112,8 @@ mod tests {
     fn the_other_family_comes_from_tagged_addresses() {
         let tags = [("lan_ipv6", "fd00::1"), ("wan_ipv6", "2001:db8::1")];
         let tags = BTreeMap::from(tags.map(|(tag, address)| (tag.to_owned(), address.to_owned())));
-        let (address, tagged_addresses) = ("10.0.0.1".to_owned(), Some(tags.into()));
+        let address = "10.0.0.1".to_owned();
+        let tagged_addresses = Some(tags.into());
         let node = NodeRow {
             address,
             tagged_addresses,

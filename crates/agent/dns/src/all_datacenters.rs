@@ -43,7 +43,8 @@ pub async fn ask(
             }
         }
     };
-    let (mut merged, mut missing) = (None, Vec::new());
+    let mut merged = None;
+    let mut missing = Vec::new();
     for (name, body) in federation.ask_all(ask).await {
         let Ok(Body::Catalog(mut rows)) = body else {
             missing.push(name);
@@ -67,7 +68,13 @@ fn has_rows(body: &Body) -> bool {
 
 /// The record that names the datacenters that have not answered.
 pub fn unanswered(owner: &Name, source: &Source) -> Record {
-    let names = Vec::from_iter(source.fetched.unanswered.iter().map(String::as_str)).join(",");
+    let names = source
+        .fetched
+        .unanswered
+        .iter()
+        .map(String::as_str)
+        .collect::<Vec<_>>()
+        .join(",");
     Record::new(owner, 0, Data::Txt(format!("unanswered={names}")))
 }
 

@@ -98,7 +98,8 @@ fn respond(
         Ok(request) => request,
         Err(refusal) => return (None, refusal.map_or(Response::Silence, Response::Answer)),
     };
-    let (qtype, limits) = (request.qtype, limits(&request, transport, &source.config));
+    let qtype = request.qtype;
+    let limits = limits(&request, transport, &source.config);
     if request.edns.as_ref().is_some_and(|edns| !edns.is_known) {
         let reply = Reply {
             code: Code::BadVers,

@@ -51,7 +51,14 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Foun
     let is_remote = matches!(local.lookup, Lookup::Elsewhere(..))
         && ![TYPE_SOA, TYPE_NS].contains(&request.qtype);
     if let Some(outdated) = source.outdated.filter(|_| !is_remote) {
-        let name = || Vec::from_iter(request.name.labels().map(String::from_utf8_lossy)).join(".");
+        let name = || {
+            request
+                .name
+                .labels()
+                .map(String::from_utf8_lossy)
+                .collect::<Vec<_>>()
+                .join(".")
+        };
         debug!(name = ?name(), reason = outdated.reason(), "a DNS query failed");
         return Found::Reply(failure());
     }

@@ -97,10 +97,10 @@ pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Op
     {
         return Some(name);
     }
-    let labels = Vec::from_iter(name.labels().map(String::from_utf8_lossy));
+    let labels: Vec<_> = name.labels().map(String::from_utf8_lossy).collect();
     let rest = labels.get(..labels.len().checked_sub(domain.split('.').count())?)?;
     let (rest, folded) = (rest.join("."), rest.join(".").to_lowercase());
-    if !has_no_datacenter(&Vec::from_iter(folded.split('.'))) {
+    if !has_no_datacenter(&folded.split('.').collect::<Vec<_>>()) {
         return Some(name);
     }
     let wanted = Lookup::Elsewhere(datacenter.to_lowercase(), lookup.into());
@@ -194,7 +194,8 @@ fn of_kind(labels: &[&str]) -> Option<Lookup> {
 
 /// `_service._tag`; the tag `tcp` means no tag.
 fn rfc2782(service: &str, tag: &str) -> Option<Lookup> {
-    let (service, tag) = (service.strip_prefix('_')?, tag.strip_prefix('_')?);
+    let service = service.strip_prefix('_')?;
+    let tag = tag.strip_prefix('_')?;
     let tag = (tag != "tcp").then(|| tag.to_owned());
     (!service.is_empty()).then(|| Lookup::Service {
         service: service.into(),

@@ -65,7 +65,8 @@ impl RecordSets {
 
     /// Keeps the records of a reply.
     pub fn insert(&mut self, request: &Request, reply: &Reply, basis: Basis, source: &Source) {
-        let (mut hosts, mut numbers) = (Vec::new(), BTreeMap::new());
+        let mut hosts = Vec::new();
+        let mut numbers = BTreeMap::new();
         let mut bytes = SET_FIXED_BYTES + size_of_val(basis.instances.as_slice());
         // The name in the key is about as long as the query.
         bytes += 2 * tribune_state::codec::encoded_bytes(&basis.query);
@@ -89,8 +90,10 @@ impl RecordSets {
             });
             (encode(record), host)
         });
-        let (answers, config) = (answers.collect(), source.config.clone());
-        let (caller, made_s) = (source.caller.clone(), source.unix_s);
+        let answers = answers.collect();
+        let config = source.config.clone();
+        let caller = source.caller.clone();
+        let made_s = source.unix_s;
         let set = RecordSet {
             basis,
             config,
@@ -119,10 +122,8 @@ impl RecordSet {
             seen.get_mut(at)
                 .is_some_and(|seen| !std::mem::replace(seen, true))
         };
-        let (mut drawn, mut rest) = (
-            Vec::with_capacity(most),
-            self.basis.instances.as_mut_slice(),
-        );
+        let mut drawn = Vec::with_capacity(most);
+        let mut rest = self.basis.instances.as_mut_slice();
         while drawn.len() < most
             && let Some(&mut number) = shuffler.draw(&mut rest)
         {
@@ -160,15 +161,18 @@ impl RecordSet {
         } else {
             usize::MAX
         });
-        let (mut count, mut additional_count) = (0, 0);
+        let mut count = 0;
+        let mut additional_count = 0;
         for (_, additional, bytes) in parts.clone() {
             if length + bytes > limits.bytes_max {
                 break;
             }
-            (length, count) = (length + bytes, count + 1);
+            length += bytes;
+            count += 1;
             additional_count += additional.len();
         }
-        let (mut writer, is_cut) = (Writer::new(false), count < self.answers.len());
+        let mut writer = Writer::new(false);
+        let is_cut = count < self.answers.len();
         writer.out.reserve(length);
         let counts = [count, 0, additional_count];
         writer.head(

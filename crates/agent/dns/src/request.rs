@@ -117,8 +117,10 @@ pub fn read_question(rest: &mut &[u8]) -> Option<(Name, u16, u16)> {
 /// Reads a record; within, nothing if it is not the one that carries the extensions.
 fn read_edns<'a>(rest: &mut &'a [u8], message: &'a [u8]) -> Option<Option<Edns>> {
     Name::read(rest, message)?;
-    let (record_type, payload_bytes) = (read_u16(rest)?, read_u16(rest)?);
-    let (version, flags) = (read_u16(rest)? & EDNS_VERSION_MASK, read_u16(rest)?);
+    let record_type = read_u16(rest)?;
+    let payload_bytes = read_u16(rest)?;
+    let version = read_u16(rest)? & EDNS_VERSION_MASK;
+    let flags = read_u16(rest)?;
     let length = read_u16(rest)?;
     let mut data = rest.split_off(..usize::from(length))?;
     if record_type != TYPE_OPT {
@@ -127,7 +129,8 @@ fn read_edns<'a>(rest: &mut &'a [u8], message: &'a [u8]) -> Option<Option<Edns>>
     let mut subnet = None;
     let is_known = version == 0;
     while is_known && !data.is_empty() {
-        let (option, length) = (read_u16(&mut data)?, read_u16(&mut data)?);
+        let option = read_u16(&mut data)?;
+        let length = read_u16(&mut data)?;
         let value = data.split_off(..usize::from(length))?;
         if option == OPTION_SUBNET && (SUBNET_HEAD_BYTES..=SUBNET_BYTES_MAX).contains(&value.len())
         {

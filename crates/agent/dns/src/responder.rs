@@ -94,9 +94,10 @@ impl Responder {
         let is_too_old = is_stale
             && (!config.dns.allow_stale
                 || Duration::from_millis(contact.last_contact_ms) > config.dns.stale_max);
-        let outdated = match self.cluster.is_superseded() {
-            true => Some(Outdated::Superseded),
-            false => is_too_old.then_some(Outdated::TooOld),
+        let outdated = if self.cluster.is_superseded() {
+            Some(Outdated::Superseded)
+        } else {
+            is_too_old.then_some(Outdated::TooOld)
         };
         let unix_s = u32::try_from(unix_time().as_secs()).unwrap_or(u32::MAX);
         let caller = self.access.dns_token();
@@ -161,7 +162,8 @@ impl Responder {
             mut response,
             shuffler,
         } = request;
-        let (began, mut fetched) = (tokio::time::Instant::now(), Fetched::default());
+        let began = tokio::time::Instant::now();
+        let mut fetched = Fetched::default();
         while let Response::Missing(Missing {
             needs,
             is_optional,
@@ -252,10 +254,8 @@ impl Responder {
         let Some(cluster) = self.cluster(scope).await else {
             return Default::default();
         };
-        let (ask, caller) = (
-            |caller| cluster.ask(query.clone(), Read::stale(&caller)),
-            self.access.dns_token(),
-        );
+        let ask = |caller| cluster.ask(query.clone(), Read::stale(&caller));
+        let caller = self.access.dns_token();
         let uses_wan_addresses = self.config.borrow().node.uses_wan_addresses;
         let answer = match scope {
             Scope::Home => ask(caller).await,
@@ -276,7 +276,8 @@ impl Responder {
         if *scope == Scope::All {
             return Some(Execution::default());
         }
-        let (cluster, config) = (self.cluster(scope).await?, self.config.borrow().clone());
+        let cluster = self.cluster(scope).await?;
+        let config = self.config.borrow().clone();
         let request = Box::new(Execute {
             name: name.to_owned(),
             agent: config.node.name.as_str().into(),
@@ -290,7 +291,8 @@ impl Responder {
         } else {
             Consistency::Default
         };
-        let (cluster, request) = (&cluster, &request);
+        let cluster = &cluster;
+        let request = &request;
         let ask = |caller: Caller| async move {
             let call = ServerCall::ExecuteForDns(request.clone(), mode);
             match cluster.call(call, caller.clone()).await {

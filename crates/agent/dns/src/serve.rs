@@ -119,7 +119,8 @@ async fn serve_udp(socket: &Arc<AnsweringSocket>, responder: &Responder, seed: u
     let mut shuffler = Shuffler::new(seed);
     let mut unanswered = JoinSet::new();
     let mut buffers = vec![[0_u8; REQUEST_BYTES_MAX]; BATCH_MAX];
-    let (mut sets, mut answers) = (RecordSets::default(), Vec::new());
+    let mut sets = RecordSets::default();
+    let mut answers = Vec::new();
     for batch in (0..BATCHES_PER_TURN).cycle() {
         let packets = match socket.receive(&mut buffers).await {
             Ok(packets) => packets,
@@ -129,15 +130,18 @@ async fn serve_udp(socket: &Arc<AnsweringSocket>, responder: &Responder, seed: u
                 continue;
             }
         };
-        let (mut source, transport) = (responder.source(), Transport::Udp);
+        let mut source = responder.source();
+        let transport = Transport::Udp;
         for (request, path) in packets {
             source.client = Some(path.client.ip());
             match responder.answer(request, transport, &source, &mut shuffler, Some(&mut sets)) {
                 Response::Silence => {}
                 Response::Answer(bytes) => answers.push((bytes, path)),
                 response => {
-                    let (socket, responder) = (socket.clone(), responder.clone());
-                    let (bytes, client) = (request.to_vec(), path.client.ip());
+                    let socket = socket.clone();
+                    let responder = responder.clone();
+                    let bytes = request.to_vec();
+                    let client = path.client.ip();
                     let shuffler = Shuffler::new(shuffler.next());
                     let request = UnansweredRequest {
                         bytes,
@@ -223,8 +227,10 @@ async fn serve_connection(
                     if unanswered.len() >= PIPELINED_MAX {
                         unanswered.join_next().await;
                     }
-                    let (responder, answers) = (responder.clone(), answers.clone());
-                    let (bytes, transport) = (buffer.clone(), Transport::Tcp);
+                    let responder = responder.clone();
+                    let answers = answers.clone();
+                    let bytes = buffer.clone();
+                    let transport = Transport::Tcp;
                     let shuffler = Shuffler::new(shuffler.next());
                     let request = UnansweredRequest {
                         bytes,

@@ -197,7 +197,8 @@ pub fn request(line: &str) -> (Vec<u8>, Transport) {
             }
             Some(("+subnet", subnet)) => {
                 let (address, prefix) = subnet.split_once('/').unwrap();
-                let (address, prefix) = (address.parse().unwrap(), prefix.parse().unwrap());
+                let address = address.parse().unwrap();
+                let prefix = prefix.parse().unwrap();
                 let subnet = EdnsOption::Subnet(ClientSubnet::new(address, prefix, 0));
                 let edns = edns.get_or_insert_with(Edns::new);
                 edns.set_max_payload(1232).options_mut().insert(subnet);
@@ -242,13 +243,15 @@ fn lines(message: &Message) -> Vec<String> {
     if let Some(edns) = &message.edns {
         lines.push(format!("edns udp {}", edns.max_payload()));
         if let Some(EdnsOption::Subnet(subnet)) = edns.option(EdnsCode::Subnet) {
-            let (source, scope) = (subnet.source_prefix(), subnet.scope_prefix());
+            let source = subnet.source_prefix();
+            let scope = subnet.scope_prefix();
             lines.push(format!("subnet {}/{source}/{scope}", subnet.addr()));
         }
     }
     lines.push("question".to_owned());
     let question = &message.queries[0];
-    let (class, kind) = (question.query_class(), question.query_type());
+    let class = question.query_class();
+    let kind = question.query_type();
     lines.push(format!("  {} {class} {kind}", question.name().to_ascii()));
     for (name, records) in [
         ("answer", &message.answers),
@@ -275,7 +278,8 @@ pub fn show(record: &Record) -> String {
         RData::NS(name) => name.to_ascii(),
         RData::PTR(name) => name.to_ascii(),
         RData::SRV(srv) => {
-            let (weight, port) = (srv.weight, srv.port);
+            let weight = srv.weight;
+            let port = srv.port;
             format!(
                 "{} {weight} {port} {}",
                 srv.priority,
@@ -284,7 +288,8 @@ pub fn show(record: &Record) -> String {
         }
         other => other.to_string(),
     };
-    let (class, kind) = (record.dns_class, record.record_type());
+    let class = record.dns_class;
+    let kind = record.record_type();
     format!(
         "  {} {} {class} {kind} {data}",
         record.name.to_ascii(),
@@ -293,7 +298,8 @@ pub fn show(record: &Record) -> String {
 }
 
 pub fn source(view: View, config: &Arc<RuntimeConfig>) -> Source {
-    let (memory, config) = (Arc::new(view), config.clone());
+    let memory = Arc::new(view);
+    let config = config.clone();
     Source {
         memory: Arc::new((memory, Rights::All)),
         caller: Default::default(),
@@ -1042,7 +1048,8 @@ fn service_of(count: u16) -> Store {
         } else {
             "".into()
         };
-        let (id, port) = (n.to_string().as_str().into(), i64::from(n) + 1);
+        let id = n.to_string().as_str().into();
+        let port = i64::from(n) + 1;
         let service = ServiceRow {
             id,
             service: "web".into(),
@@ -1070,7 +1077,8 @@ fn an_answer_from_a_record_set_has_the_bytes_of_one_that_is_encoded_anew() {
         else {
             panic!("no instances");
         };
-        let (mut sets, mut instances) = (RecordSets::default(), basis.instances.clone());
+        let mut sets = RecordSets::default();
+        let mut instances = basis.instances.clone();
         sets.insert(&asked, &reply, basis, &source);
         let all = reply.answers.clone();
         for payload_bytes in (600..9000).step_by(211).chain([512]) {
@@ -1083,8 +1091,9 @@ fn an_answer_from_a_record_set_has_the_bytes_of_one_that_is_encoded_anew() {
             });
             let limits = limits(&asked, Transport::Udp, &config);
             // The same random order.
-            let (mut same, mut rest, mut order) =
-                (shuffler.clone(), &mut instances[..], Vec::new());
+            let mut same = shuffler.clone();
+            let mut rest = &mut instances[..];
+            let mut order = Vec::new();
             while order.len() < all.len() {
                 let number = *same.draw(&mut rest).unwrap();
                 order.extend(Some(number).filter(|number| !order.contains(number)));
@@ -1130,7 +1139,8 @@ fn a_record_set_keeps_only_the_first_of_equal_additional_records() {
 #[test]
 fn a_record_set_ends_with_a_change_of_the_service_or_the_configuration() {
     let (bytes, transport) = request("web.service.consul. SRV");
-    let (mut sets, usual) = (RecordSets::default(), config(""));
+    let mut sets = RecordSets::default();
+    let usual = config("");
     let mut ttls = |source: Source| -> Vec<u32> {
         let response = respond(
             &bytes,

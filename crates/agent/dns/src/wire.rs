@@ -253,7 +253,8 @@ pub fn encode(request: &Request, reply: &Reply, limits: Limits) -> Vec<u8> {
     }
     // The size grows with the number of answers, so a binary search finds the largest number that
     // fits.
-    let (mut fits, mut too_many) = (None, most);
+    let mut fits = None;
+    let mut too_many = most;
     let mut low = 0;
     while low < too_many {
         let middle = low + (too_many - low) / 2;

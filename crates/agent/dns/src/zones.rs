@@ -96,7 +96,8 @@ pub fn keep_nearest(
         .iter()
         .map(|instance| distance(&instance.node, &instance.service, &here));
     let distances = Vec::from_iter(distances);
-    let (nearest, mut distances) = (distances.iter().min(), distances.iter());
+    let nearest = distances.iter().min();
+    let mut distances = distances.iter();
     live.retain(|_| distances.next() == nearest);
     Ok(())
 }

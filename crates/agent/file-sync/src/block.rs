@@ -145,7 +145,8 @@ impl Block {
                     files: keys.values,
                 });
             };
-            let (prefix, services) = (self.settings.prefix.clone(), self.inputs.services.clone());
+            let prefix = self.settings.prefix.clone();
+            let services = self.inputs.services.clone();
             let text = |(name, it): (String, Bytes)| (name, String::from_utf8(it.into()).ok());
             let values = keys.values.into_iter().map(text).collect_map();
             let job = template::Job {
@@ -193,11 +194,9 @@ impl Block {
         );
         let mut staged: Option<Arc<Staged>> = None;
         while let Some(now) = step {
-            let (settings, wanted, owes_reload) = (
-                self.settings.clone(),
-                wanted.clone(),
-                self.updater.owes_reload(),
-            );
+            let settings = self.settings.clone();
+            let wanted = wanted.clone();
+            let owes_reload = self.updater.owes_reload();
             let result = match (now, staged.clone()) {
                 (Step::Check, Some(staged)) => commands::check(&settings, &staged.copy)
                     .await
@@ -241,7 +240,8 @@ impl Staged {
     }
 
     fn prepare(&mut self, settings: &SyncSettings, wanted: &Wanted) -> Result<(), UpdateError> {
-        let (folder, (path, name)) = (&mut self.folder, place(settings));
+        let folder = &mut self.folder;
+        let (path, name) = place(settings);
         let ledger = Ledger::read(folder, settings.prefix_text())?;
         let keys = ledger
             .keys
@@ -306,7 +306,8 @@ impl Staged {
 
 fn open(settings: &SyncSettings) -> Result<Folder, UpdateError> {
     let (path, name) = place(settings);
-    let (mode, owner) = (settings.mode_bits()?, Owner::find(&settings.owner)?);
+    let mode = settings.mode_bits()?;
+    let owner = Owner::find(&settings.owner)?;
     Ok(Folder::open(
         path,
         &tag(name),

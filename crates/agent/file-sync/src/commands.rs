@@ -97,7 +97,8 @@ async fn run(words: &[String], path: &Path, timeout: Duration) -> Result<(), Upd
     let Some((name, arguments)) = words.split_first() else {
         return Ok(());
     };
-    let (mut command, shown) = (Command::new(name), path.to_string_lossy());
+    let mut command = Command::new(name);
+    let shown = path.to_string_lossy();
     command
         .args(arguments.iter().map(|word| word.replace("{}", &shown)))
         .env("TRIBUNE_PATH", path);

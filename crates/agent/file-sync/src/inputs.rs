@@ -49,7 +49,8 @@ pub struct Keys {
 
 impl Keys {
     pub fn held(&self) -> HeldKeys {
-        let (names, origin) = (self.values.keys().cloned().collect(), self.origin.clone());
+        let names = self.values.keys().cloned().collect();
+        let origin = self.origin.clone();
         HeldKeys {
             names,
             index: self.version.index,
@@ -173,7 +174,10 @@ impl Inputs {
             return std::future::pending().await;
         };
         let others = std::iter::from_fn(|| self.streams.next().now_or_never().flatten());
-        let all = Vec::from_iter([first].into_iter().chain(others.take(self.followed.len())));
+        let all: Vec<_> = [first]
+            .into_iter()
+            .chain(others.take(self.followed.len()))
+            .collect();
         for (source, result) in all {
             self.errors.remove(&source);
             match (source, result) {

@@ -24,7 +24,8 @@ const RENDER_TIME_MAX: Duration = Duration::from_secs(60);
 type Head = (Option<String>, BTreeSet<String>);
 
 pub(crate) async fn render(job: &Job) -> Result<Rendered, String> {
-    let (name, mut output) = (job.path.display(), Vec::new());
+    let name = job.path.display();
+    let mut output = Vec::new();
     let input = serde_json::to_vec(job).map_err(|error| error.to_string())?;
     let failed = |error| format!("cannot render {name}: {}", io_text(&error));
     let mut command = Command::new(program::running_version().map_err(failed)?);
@@ -53,7 +54,8 @@ pub fn render_main() -> ExitCode {
     let run = || {
         limits::confine_memory(RENDER_BYTES_MAX)?;
         let (result, used) = template::render(serde_json::from_reader(io::stdin().lock())?);
-        let (error, output) = (result.as_ref().err(), result.as_deref().unwrap_or_default());
+        let error = result.as_ref().err();
+        let output = result.as_deref().unwrap_or_default();
         let head = serde_json::to_string(&((error, used), output.len()))?;
         let mut out = io::stdout().lock();
         out.write_all(&[head.as_bytes(), b"\n", output].concat())

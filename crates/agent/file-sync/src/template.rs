@@ -42,7 +42,8 @@ pub(crate) fn render(data: Job) -> Rendered {
     let path = &data.path.clone();
     let used = Arc::new(Mutex::new(BTreeSet::new()));
     let output = read(path).and_then(|source| {
-        let (name, mut output) = (path.to_string_lossy(), Output(Vec::new()));
+        let name = path.to_string_lossy();
+        let mut output = Output(Vec::new());
         let keys = Value::from_pairs(
             data.keys
                 .iter()
@@ -77,11 +78,14 @@ pub(crate) fn render(data: Job) -> Rendered {
 fn read(path: &Path) -> Result<String, String> {
     let failed = |why: &str| format!("cannot read the template {}: {why}", path.display());
     let mut bytes = Vec::new();
-    let read = std::fs::metadata(path).and_then(|found| match found.is_file() {
-        true => std::fs::File::open(path)?
-            .take(SOURCE_BYTES_MAX + 1)
-            .read_to_end(&mut bytes),
-        false => Err(io::Error::other("it is not a regular file")),
+    let read = std::fs::metadata(path).and_then(|found| {
+        if found.is_file() {
+            std::fs::File::open(path)?
+                .take(SOURCE_BYTES_MAX + 1)
+                .read_to_end(&mut bytes)
+        } else {
+            Err(io::Error::other("it is not a regular file"))
+        }
     });
     if read.map_err(|error| failed(&io_text(&error)))? as u64 > SOURCE_BYTES_MAX {
         return Err(failed("it is larger than 1 MiB"));
@@ -197,7 +201,8 @@ mod tests {
         ];
         let service = json!({ "Address": "", "Port": 80 });
         let web = json!([{ "Node": { "Address": "10.0.0.1" }, "Service": service }]);
-        let (prefix, services) = (Some("app/".to_owned()), [("web".to_owned(), web)].into());
+        let prefix = Some("app/".to_owned());
+        let services = [("web".to_owned(), web)].into();
         render(Job {
             path: file.path().into(),
             prefix,
@@ -246,7 +251,9 @@ mod tests {
             "[1] | zip(typo)",
         ];
         let all = |start: &str, ends: &str| {
-            Vec::from_iter(ends.split(' ').map(|end| format!("{start} {end}")))
+            ends.split(' ')
+                .map(|end| format!("{start} {end}"))
+                .collect::<Vec<_>>()
         };
         let expressions = [
             all("keys.typo is", tests),

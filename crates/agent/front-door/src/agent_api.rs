@@ -87,7 +87,10 @@ impl AgentApi for RemoteAgent {
         params: Vec<(&'static str, String)>,
     ) -> BoxFuture<'_, Result<Parts, Error>> {
         Box::pin(async move {
-            let params = Vec::from_iter(params.iter().map(|(name, value)| (*name, value.as_str())));
+            let params: Vec<_> = params
+                .iter()
+                .map(|(name, value)| (*name, value.as_str()))
+                .collect();
             let download = raw::stream(&self.client, route, &params).await?;
             let parts = stream::try_unfold(download, |mut download| async move {
                 Ok(download.next().await?.map(|part| (part, download)))

@@ -21,7 +21,9 @@ type Identities = watch::Receiver<Option<Arc<Identity>>>;
 pub(crate) async fn follow_all(edge: Edge, api: Arc<dyn AgentApi>, identities: Identities) {
     let mut followers = JoinSet::new();
     loop {
-        let (feed, api, identities) = (edge.next_feed().await, api.clone(), identities.clone());
+        let feed = edge.next_feed().await;
+        let api = api.clone();
+        let identities = identities.clone();
         while followers.try_join_next().is_some() {}
         followers.spawn(boxed(async move {
             tokio::select! {

@@ -73,7 +73,8 @@ impl CertificateWork {
 
     /// Gives up its locks, so that another balancer continues an order at once.
     pub async fn stop(mut self) {
-        let (acme, reporter) = (self.acme.lock().take(), self.reporter.take());
+        let acme = self.acme.lock().take();
+        let reporter = self.reporter.take();
         let stops = futures_util::future::join3(
             futures_util::future::OptionFuture::from(
                 self.routing_reporter.take().map(Reporter::stop),
@@ -118,7 +119,8 @@ async fn follow_names(edge: Edge, acme: SharedAcme, progress: Arc<Progress>) {
     changes.mark_changed();
     let mut warned = BTreeSet::new();
     while changes.changed().await.is_ok() {
-        let (mut names, mut uncovered) = (BTreeSet::new(), BTreeSet::new());
+        let mut names = BTreeSet::new();
+        let mut uncovered = BTreeSet::new();
         for host in edge.table().tls_hosts() {
             if host.wants_acme {
                 names.insert(host.name);

@@ -78,11 +78,10 @@ impl Ready {
         api: &Arc<dyn AgentApi>,
         earlier: Option<&FrontDoor>,
     ) -> Result<Ready, Failure> {
-        let (balancer, own_place) = (config.balancer.clone(), place.instance.clone());
-        let (mut settings, datacenter) = (
-            Settings::clone(&config.settings),
-            balancer.datacenter.clone(),
-        );
+        let balancer = config.balancer.clone();
+        let own_place = place.instance.clone();
+        let mut settings = Settings::clone(&config.settings);
+        let datacenter = balancer.datacenter.clone();
         settings
             .tags
             .datacenter
@@ -134,11 +133,10 @@ impl FrontDoor {
     ) -> Result<FrontDoor, Failure> {
         let edge = Edge::new(ready.config);
         let ordered = Store::attach(edge.certificates());
-        let (interest, identity) = (
-            watch::Sender::new(ready.interest),
-            watch::Sender::new(ready.identity),
-        );
-        let (progress, mut followers) = (Arc::<Progress>::default(), JoinSet::new());
+        let interest = watch::Sender::new(ready.interest);
+        let identity = watch::Sender::new(ready.identity);
+        let progress = Arc::<Progress>::default();
+        let mut followers = JoinSet::new();
         followers.spawn(boxed(backends::follow_all(
             edge.clone(),
             api.clone(),
@@ -175,10 +173,8 @@ impl FrontDoor {
     /// # Errors
     /// As [`FrontDoor::start`]. The rest of the settings apply.
     pub fn change(&mut self, ready: Ready, sockets: &[TcpListener]) -> Result<(), Failure> {
-        let (old, new) = (
-            self.interest.borrow().settings.clone(),
-            ready.interest.settings.clone(),
-        );
+        let old = self.interest.borrow().settings.clone();
+        let new = ready.interest.settings.clone();
         self.identity.send_replace(ready.identity);
         self.edge.change(ready.config);
         self.interest.send_if_modified(|interest| {
@@ -233,7 +229,8 @@ impl FrontDoor {
     }
 
     fn examiner(&self) -> Examiner {
-        let (edge, progress) = (self.edge.clone(), self.progress.clone());
+        let edge = self.edge.clone();
+        let progress = self.progress.clone();
         Examiner {
             edge,
             progress,
@@ -249,9 +246,11 @@ impl FrontDoor {
         self.edge
             .set_challenges(settings.tls.acme.as_ref().map(challenges));
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        let (mut earlier, mut result) = (std::mem::take(&mut self.ports), Ok(()));
+        let mut earlier = std::mem::take(&mut self.ports);
+        let mut result = Ok(());
         for (listener, socket) in settings.listeners.iter().zip(sockets) {
-            let (rules, address) = (self.edge.rules(listener), socket.local_addr().ok());
+            let rules = self.edge.rules(listener);
+            let address = socket.local_addr().ok();
             let is_same =
                 |port: &Port| port.listener == *listener && Some(port.proxy.address()) == address;
             if let Some(position) = earlier.iter().position(is_same) {
@@ -276,7 +275,8 @@ impl FrontDoor {
     fn start_certificate_work(&mut self) -> Result<(), Failure> {
         drop(self.take_certificate_work());
         let settings = self.interest.borrow().settings.clone();
-        let (acme, cluster) = ((&self.acme, &self.ordered), self.api.cluster());
+        let acme = (&self.acme, &self.ordered);
+        let cluster = self.api.cluster();
         self.certificate_work = CertificateWork::start(
             &settings,
             &self.edge,

@@ -34,7 +34,8 @@ pub(crate) struct Obstacles {
 
 impl Examiner {
     pub fn health(&self) -> Health {
-        let (Obstacles { failures, delays }, table) = (self.obstacles(), self.edge.table());
+        let Obstacles { failures, delays } = self.obstacles();
+        let table = self.edge.table();
         Health {
             is_failing: !failures.is_empty(),
             is_outdated: !delays.is_empty(),
@@ -95,8 +96,9 @@ impl Examiner {
     /// The routes of the settings have queries of their own. One into the mesh starts only once
     /// the balancer has its certificate.
     fn unread_services(&self, lacks_identity: bool) -> impl Iterator<Item = String> {
-        let (table, mut hidden, mut unknown) =
-            (self.edge.table(), BTreeSet::new(), BTreeSet::new());
+        let table = self.edge.table();
+        let mut hidden = BTreeSet::new();
+        let mut unknown = BTreeSet::new();
         for key in &table.summary().operator_backends {
             let Some(selection) = self.edge.selection(key) else {
                 continue;

@@ -43,7 +43,8 @@ impl Identity {
         };
         let leaf = plan(&[("type", "connect_leaf"), ("service", service)])?;
         let roots = plan(&[("type", "connect_roots")])?;
-        let (caller, mut followers) = (Caller::new(service), JoinSet::new());
+        let caller = Caller::new(service);
+        let mut followers = JoinSet::new();
         let states = <[watch::Sender<FetchState>; 2]>::default();
         let parts = [
             (leaf, Caller::set_leaf as Setter),
@@ -98,7 +99,8 @@ async fn follow(
     set: Setter,
     state: watch::Sender<FetchState>,
 ) {
-    let (mut runner, mut is_failing) = (Runner::new(plan).with_pause_max(PAUSE_MAX), false);
+    let mut runner = Runner::new(plan).with_pause_max(PAUSE_MAX);
+    let mut is_failing = false;
     loop {
         let answer = runner
             .next_answer(|target| api.fetch_identity(target))
@@ -123,7 +125,8 @@ async fn follow(
         is_failing = failure.is_some();
         state.send_modify(|state| {
             state.has_answer |= !is_failing;
-            (state.error, state.denial) = (failure.as_ref().map(ToString::to_string), denial);
+            state.error = failure.as_ref().map(ToString::to_string);
+            state.denial = denial;
         });
     }
 }

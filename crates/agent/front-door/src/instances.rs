@@ -82,7 +82,8 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
             );
         }
     };
-    let (queries, target) = (Queries::new(api, plan.target.clone()), plan.target.clone());
+    let queries = Queries::new(api, plan.target.clone());
+    let target = plan.target.clone();
     let mut follower = Follower {
         source,
         queries,
@@ -90,7 +91,8 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
         target,
         problem: None,
     };
-    let (mut runner, mut tokens) = (Runner::new(plan).with_pause_max(PAUSE_MAX), api.tokens());
+    let mut runner = Runner::new(plan).with_pause_max(PAUSE_MAX);
+    let mut tokens = api.tokens();
     loop {
         let answer = tokio::select! {
             answer = runner.next_answer(|target| follower.queries.instances(target)) => answer,
@@ -142,9 +144,10 @@ impl Follower<'_> {
             );
         }
         // A node that the token may not read has not left.
-        let left = match answer.is_filtered {
-            true => BTreeSet::new(),
-            false => self.left_nodes(self.sink.missing_nodes(&rows)).await,
+        let left = if answer.is_filtered {
+            BTreeSet::new()
+        } else {
+            self.left_nodes(self.sink.missing_nodes(&rows)).await
         };
         let began = Instant::now();
         let is_needed = self.sink.set_rows(rows, &left);
@@ -221,7 +224,8 @@ mod tests {
     }
 
     fn start(api: &Arc<FakeAgent>, tasks: &mut JoinSet<()>) -> watch::Receiver<Option<i64>> {
-        let ((sink, port), api) = (watch::channel(None), api.clone());
+        let (sink, port) = watch::channel(None);
+        let api = api.clone();
         let source = Source {
             service: "web".to_owned(),
             ..Source::default()
@@ -232,13 +236,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn hundreds_of_services_are_followed_with_fewer_connections_than_an_agent_accepts() {
-        let (index, counts) = (
-            watch::Sender::new(0),
-            Arc::new([0, 0].map(AtomicUsize::new)),
-        );
-        let (changes, counted) = (index.subscribe(), counts.clone());
+        let index = watch::Sender::new(0);
+        let counts = Arc::new([0, 0].map(AtomicUsize::new));
+        let changes = index.subscribe();
+        let counted = counts.clone();
         let api = Arc::new(FakeAgent::reading(move |target| {
-            let (mut changes, counts) = (changes.clone(), counted.clone());
+            let mut changes = changes.clone();
+            let counts = counted.clone();
             async move {
                 let [open, open_max] = &*counts;
                 open_max.fetch_max(open.fetch_add(1, Relaxed) + 1, Relaxed);
@@ -252,7 +256,7 @@ mod tests {
             }
         }));
         let mut tasks = JoinSet::new();
-        let mut ports = Vec::from_iter((0..500).map(|_| start(&api, &mut tasks)));
+        let mut ports: Vec<_> = (0..500).map(|_| start(&api, &mut tasks)).collect();
         // Before the first index, every request that may start stays open.
         let first_answer = ports.first_mut().unwrap().changed();
         assert!(timeout(Duration::from_secs(1), first_answer).await.is_err());
@@ -276,7 +280,8 @@ mod tests {
         let good = r#"[{"Service": {"Port": 80}}]"#;
         for (status, body, expected) in [(200, "<html>", true), (500, "", true), (403, "", false)] {
             let answers = watch::Sender::new((200, good));
-            let (current, (asked, mut requests)) = (answers.subscribe(), watch::channel(()));
+            let current = answers.subscribe();
+            let (asked, mut requests) = watch::channel(());
             let api = Arc::new(FakeAgent::reading(move |_| {
                 asked.send_replace(());
                 let (status, body) = *current.borrow();

@@ -72,7 +72,8 @@ impl Observer {
             warnings.retain(|row| has(&row.text));
             certificates.retain(|row| row.names.iter().any(has));
         }
-        let (route_count, warning_count) = (routes.len(), warnings.len());
+        let route_count = routes.len();
+        let warning_count = warnings.len();
         let limit = query.limit.unwrap_or(usize::MAX);
         let routes = routes.into_iter().skip(query.offset).take(limit).collect();
         warnings.truncate(limit);
@@ -81,10 +82,8 @@ impl Observer {
             name: name.clone(),
             address: address.to_string(),
         };
-        let (listeners, problems) = (
-            self.listeners.iter().map(listener).collect(),
-            self.problems(),
-        );
+        let listeners = self.listeners.iter().map(listener).collect();
+        let problems = self.problems();
         RoutesReport {
             listeners,
             problems,
@@ -298,7 +297,8 @@ mod tests {
         let split = Settings::split(block).unwrap();
         let balancer = LoadBalancer::parse(&split.rest).unwrap();
         let config = Config::load(split.front_door.unwrap(), balancer, Instance::default());
-        let (edge, identity) = (Edge::new(config.unwrap()), watch::channel(None).1);
+        let edge = Edge::new(config.unwrap());
+        let identity = watch::channel(None).1;
         let examiner = Examiner {
             edge: edge.clone(),
             progress: Arc::default(),
@@ -323,9 +323,12 @@ mod tests {
 
     fn row(service: &str, tag: &str) -> CheckServiceNode {
         let mut row = CheckServiceNode::default();
-        (row.node.node, row.node.address) = ("node".to_owned(), "127.0.0.1".to_owned());
-        (row.service.id, row.service.service) = (service.to_owned(), service.to_owned());
-        (row.service.port, row.service.tags) = (1, Some(vec![tag.to_owned()]));
+        row.node.node = "node".to_owned();
+        row.node.address = "127.0.0.1".to_owned();
+        row.service.id = service.to_owned();
+        row.service.service = service.to_owned();
+        row.service.port = 1;
+        row.service.tags = Some(vec![tag.to_owned()]);
         row.checks.push(HealthCheck {
             check_id: "serfHealth".to_owned(),
             status: "passing".to_owned(),

@@ -52,7 +52,8 @@ struct Follower {
 impl Interest {
     /// True if both read the same instances.
     pub fn is_like(&self, other: &Interest) -> bool {
-        let (own, others) = (&self.settings, &other.settings);
+        let own = &self.settings;
+        let others = &other.settings;
         (&self.datacenter, own.routes_from_tags) == (&other.datacenter, others.routes_from_tags)
             && own.tags == others.tags
     }
@@ -78,9 +79,11 @@ pub(crate) async fn follow(
             settings,
             datacenter,
         } = interests.borrow_and_update().clone();
-        let ((news, mut received), mut reader) = (mpsc::channel(NEWS_MAX), JoinSet::new());
+        let (news, mut received) = mpsc::channel(NEWS_MAX);
+        let mut reader = JoinSet::new();
         if settings.routes_from_tags {
-            let (api, problem) = (api.clone(), follower.progress.problem.clone());
+            let api = api.clone();
+            let problem = follower.progress.problem.clone();
             reader.spawn(boxed(
                 Reader {
                     api,
@@ -100,7 +103,8 @@ pub(crate) async fn follow(
             follower.take(vec![News::Update(nothing)]).await;
         }
         loop {
-            let (mut batch, due) = (Vec::new(), follower.away_until.values().min().copied());
+            let mut batch = Vec::new();
+            let due = follower.away_until.values().min().copied();
             tokio::select! {
                 1.. = received.recv_many(&mut batch, NEWS_MAX) => {}
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
@@ -120,7 +124,8 @@ pub(crate) async fn follow(
 
 impl Follower {
     async fn take(&mut self, batch: Vec<News>) {
-        let (mut changed, mut has_snapshot) = (Changed::new(), false);
+        let mut changed = Changed::new();
+        let mut has_snapshot = false;
         let is_refused = matches!(batch.last(), Some(News::Refused));
         for news in batch {
             if let News::Update(update) = news {

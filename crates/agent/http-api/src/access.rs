@@ -132,7 +132,8 @@ pub async fn run(
     action: &Action,
     mut call: Call,
 ) -> Result<Reply, HttpError> {
-    let (has_token, is_read) = (!call.caller.is_anonymous(), call.method == Method::GET);
+    let has_token = !call.caller.is_anonymous();
+    let is_read = call.method == Method::GET;
     if !has_token {
         call.caller = api.security.access.default_token();
     }

@@ -64,7 +64,8 @@ impl EndingSessions {
         let Ok(Ok(sessions)) = Box::pin(timeout(READ_TIME_MAX, sessions)).await else {
             return EndingSessions(None);
         };
-        let (notes, since) = (notes.clone(), index_of(&sessions));
+        let notes = notes.clone();
+        let since = index_of(&sessions);
         EndingSessions(Some(Box::new(Ending {
             notes,
             read,

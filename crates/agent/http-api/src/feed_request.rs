@@ -94,12 +94,11 @@ impl FeedRequest {
             .iter()
             .any(|it| it.is_some());
         if !has_filter && !call.params.get("filter").is_empty() {
-            return Err(HttpError::bad(
-                match topics.iter().any(FeedTopic::has_keys) {
-                    true => "keys cannot be filtered: use a longer prefix",
-                    false => "these topics cannot be filtered",
-                },
-            ));
+            return Err(HttpError::bad(if topics.iter().any(FeedTopic::has_keys) {
+                "keys cannot be filtered: use a longer prefix"
+            } else {
+                "these topics cannot be filtered"
+            }));
         }
         let values = match call.params.get("values") {
             "" | "new" => Values::New,

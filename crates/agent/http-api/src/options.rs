@@ -53,7 +53,8 @@ impl Options {
         let wait = wait(params, config)?;
         refuse_tenancy(call)?;
         let datacenter = datacenter(params, config);
-        let (caller, source) = (call.caller.clone(), Source::Http);
+        let caller = call.caller.clone();
+        let source = Source::Http;
         let client = Some(call.transfer.client);
         let read = Read {
             datacenter,
@@ -93,10 +94,8 @@ pub fn write(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
 /// # Errors
 /// As [`write()`], and for a long `reason`.
 pub fn write_of_keys(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
-    let (client, reason) = (
-        call.transfer.client.to_canonical(),
-        call.params.public("reason"),
-    );
+    let client = call.transfer.client.to_canonical();
+    let reason = call.params.public("reason");
     if reason.len() > REASON_BYTES_MAX {
         return Err(HttpError::bad(format!(
             "the reason is longer than {REASON_BYTES_MAX} bytes"
@@ -176,7 +175,9 @@ pub fn refuse_tenancy(call: &Call) -> Result<(), HttpError> {
 ///
 /// Source: Consul 2.1 documentation, "Agent Caching".
 pub fn cached_age_max(headers: &HeaderMap) -> Result<Option<Duration>, HttpError> {
-    let (mut revalidate, mut max_age, mut if_error) = (false, None, 0);
+    let mut revalidate = false;
+    let mut max_age = None;
+    let mut if_error = 0;
     for value in headers.get_all(CACHE_CONTROL) {
         let text = String::from_utf8_lossy(value.as_bytes());
         for directive in text.split(',').map(str::trim) {

@@ -28,7 +28,8 @@ pub async fn read_both<A, B>(
     second: TypedQuery<B, impl Into<Query>>,
     options: &Options,
 ) -> Result<Both<A, B>, HttpError> {
-    let (first_query, second_query): (Query, Query) = (first.query.into(), second.query.into());
+    let first_query: Query = first.query.into();
+    let second_query: Query = second.query.into();
     if options.read.wait.is_some() {
         tokio::select! {
             changed = api.ask(first_query.clone(), options) => changed?,

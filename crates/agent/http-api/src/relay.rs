@@ -47,14 +47,12 @@ pub async fn ask(
     request: RelayedRequest,
 ) -> Result<RelayedAnswer, HttpError> {
     let Relays { reads, writes, .. } = &*api.relays;
-    let (turns, node) = (
-        if request.work.is_write() {
-            writes
-        } else {
-            reads
-        },
-        &request.node,
-    );
+    let turns = if request.work.is_write() {
+        writes
+    } else {
+        reads
+    };
+    let node = &request.node;
     let _turn = timeout(ANSWER_TIME_MAX, turns.acquire())
         .await
         .map_err(|_| {
@@ -196,9 +194,11 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
                 state: Some(state),
                 ..XdsClient::default()
             };
-            return json(&Vec::from_iter(
-                streams.chain(api.caches.mesh.roster.fault(id).map(row)),
-            ));
+            return json(
+                &streams
+                    .chain(api.caches.mesh.roster.fault(id).map(row))
+                    .collect::<Vec<_>>(),
+            );
         }
         NodeWork::LoadBalancers => return json(&api.monitoring.load_balancers.status()),
         NodeWork::Maintain { enable, reason } => {

@@ -71,9 +71,11 @@ impl SilentProxies {
         match self {
             SilentProxies::All => "all".to_owned(),
             SilentProxies::Listed(digests) if digests.is_empty() => "none".to_owned(),
-            SilentProxies::Listed(digests) => {
-                Vec::from_iter(digests.iter().map(|digest| format!("{digest:x}"))).join(",")
-            }
+            SilentProxies::Listed(digests) => digests
+                .iter()
+                .map(|digest| format!("{digest:x}"))
+                .collect::<Vec<_>>()
+                .join(","),
         }
     }
 
@@ -243,7 +245,9 @@ mod tests {
 
     #[test]
     fn a_tag_names_the_silent_proxies_until_they_are_too_many() {
-        let ids = Vec::from_iter((0..=LISTED_PROXIES_MAX).map(|number| format!("web-{number}")));
+        let ids: Vec<_> = (0..=LISTED_PROXIES_MAX)
+            .map(|number| format!("web-{number}"))
+            .collect();
         let node = &NodeId("id".to_owned());
         for count in [0, 1, LISTED_PROXIES_MAX, LISTED_PROXIES_MAX + 1] {
             let tag = SilentProxies::new(node, ids[..count].iter().map(String::as_str)).to_tag();
@@ -262,7 +266,8 @@ mod tests {
 
     #[test]
     fn a_proxy_of_which_nothing_is_known_makes_the_reports_partial() {
-        let (complete, silent) = (Some(Reporting::Complete), Some(Reporting::Silent));
+        let complete = Some(Reporting::Complete);
+        let silent = Some(Reporting::Silent);
         for (one, other) in [(complete, silent), (complete, None), (None, silent)] {
             assert_eq!(together(one, other), Some(Reporting::Partial));
             assert_eq!(together(one, one), one);

@@ -25,7 +25,8 @@ use tribune_state::{Command, NodeName, Outcome, query};
 use crate::agent::services_and_checks::enable;
 
 pub async fn maintain(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (enable, reason) = (enable(&call)?, call.params.public("reason").to_owned());
+    let enable = enable(&call)?;
+    let reason = call.params.public("reason").to_owned();
     run(&api, &call, NodeWork::Maintain { enable, reason }).await
 }
 
@@ -143,11 +144,9 @@ async fn find(
             row.ok_or_else(|| absent(format!("instance {id:?} there that the token may read")))?;
         Ok::<_, HttpError>((row.service.clone(), row.id.clone()))
     });
-    let (id, node, instance) = (
-        uuid::Uuid::new_v4(),
-        node.node.clone(),
-        instance.transpose()?,
-    );
+    let id = uuid::Uuid::new_v4();
+    let node = node.node.clone();
+    let instance = instance.transpose()?;
     Ok(RelayedRequest {
         id,
         node,
@@ -229,7 +228,9 @@ async fn in_catalog(api: &Api, call: &Call, request: RelayedRequest) -> Result<R
                 node,
                 ..NodeRow::default()
             };
-            let (skip_node_update, service, checks) = (true, None, vec![row]);
+            let skip_node_update = true;
+            let service = None;
+            let checks = vec![row];
             CatalogCommand::Register(
                 Register {
                     node,

@@ -168,7 +168,8 @@ async fn remember(api: &Api, received: tribune_gossip::UserEvent) {
         Ok(true) => api.events.push(event),
         Ok(false) => {}
         Err(error) => {
-            let (name, error) = (event.name, &*error.text);
+            let name = event.name;
+            let error = &*error.text;
             tracing::warn!(
                 name,
                 error,
@@ -300,7 +301,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         } else {
             need
         });
-        let (mut events, visible) = (api.events.list(name), RowFilter::new(&rights));
+        let mut events = api.events.list(name);
+        let visible = RowFilter::new(&rights);
         events.retain(|event| visible.shows(Resource::Event, &event.name));
         let is_filtered = visible.is_filtered();
         let Some((index, deadline)) = deadline else {

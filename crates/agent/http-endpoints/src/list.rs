@@ -92,7 +92,8 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
         List::Keys(_) | List::Folder(_) => "/v1/kv/",
     };
     access::refuse_blocked(api, same_data)?;
-    let (options, wanted) = (Options::parse(call, &api.config)?, parse(call, list)?);
+    let options = Options::parse(call, &api.config)?;
+    let wanted = parse(call, list)?;
     let newest = api
         .read(query::list_index(wanted.source()), &options)
         .await?;
@@ -119,7 +120,8 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
             api.read(query::list(wanted), &at_once).await?,
         ),
     };
-    let (answer, layout) = (listed.1.shared(), api.layout(&call.params));
+    let answer = listed.1.shared();
+    let layout = api.layout(&call.params);
     let reply = match &*listed.1 {
         Listed::Services(page) => encode(answer, VIEW, layout, || page),
         Listed::FoldedServices(page) => encode(answer, VIEW, layout, || with_sidecars(page)),
@@ -128,7 +130,8 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
         Listed::Checks(page) => encode(answer, VIEW, layout, || page),
         Listed::Keys(page) => encode(answer, VIEW, layout, || page),
     };
-    let (index, is_filtered) = (answer.answer().index.0, answer.answer().is_filtered);
+    let index = answer.answer().index.0;
+    let is_filtered = answer.answer().is_filtered;
     *shared = (reply.body.len() <= SHARED_BYTES_MAX).then_some(listed);
     Ok(Meta {
         index,
@@ -194,7 +197,8 @@ fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
             "search is longer than {SEARCH_BYTES_MAX} bytes"
         )));
     }
-    let (first, (offset, limit)) = (ListQuery::of(list), page_range(params)?);
+    let first = ListQuery::of(list);
+    let (offset, limit) = page_range(params)?;
     let now_s = u32::try_from(jiff::Timestamp::now().as_second()).unwrap_or(u32::MAX);
     Ok(ListQuery {
         search,

@@ -67,15 +67,17 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .ops
         .iter()
         .any(|op| matches!(op, TxnOp::Kv(KvOp::GetTree(_))));
-    let (handle, transfer) = (api.clone(), call.transfer);
+    let handle = api.clone();
+    let transfer = call.transfer;
     let run = async move {
         // Reserve the memory first: a refused transaction must not have written anything.
         let bytes = answer_bytes(&api, &write, &plan.ops).await?;
         let handle = api.clone();
         let work = async move {
-            match plan.writes {
-                true => commit(&api, plan.ops, write, layout).await,
-                false => read(&api, &plan.ops, &options, layout).await,
+            if plan.writes {
+                commit(&api, plan.ops, write, layout).await
+            } else {
+                read(&api, &plan.ops, &options, layout).await
             }
         };
         handle.make_answer(&transfer, bytes, work).await

@@ -297,7 +297,8 @@ impl State {
         let Some(holding) = self.holdings.get(&number) else {
             return false;
         };
-        let (client, held) = (holding.client, holding.bytes);
+        let client = holding.client;
+        let held = holding.bytes;
         let Some(more) = bytes.checked_sub(held).filter(|more| *more > 0) else {
             return true;
         };
@@ -383,7 +384,8 @@ impl Holding {
             let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
             let moved = moved_bytes.saturating_sub(self.measured_bytes);
             self.speed = Some(moved.saturating_mul(1000) / time_ms);
-            (self.measured_at, self.measured_bytes) = (now, moved_bytes);
+            self.measured_at = now;
+            self.measured_bytes = moved_bytes;
         }
         self.speed
     }

@@ -183,7 +183,8 @@ pub fn decode_percent(text: &[u8]) -> Option<Cow<'_, [u8]>> {
             rest = after;
             continue;
         }
-        let (high, low) = (hex(*after.first()?)?, hex(*after.get(1)?)?);
+        let high = hex(*after.first()?)?;
+        let low = hex(*after.get(1)?)?;
         bytes.push(high * 16 + low);
         rest = after.get(2..)?;
     }

@@ -201,7 +201,8 @@ impl Heads {
     pub fn take(&mut self, bytes: usize, transfer: &Arc<Transfer>) -> io::Result<()> {
         // Most clients send a head at once, and nothing more until the answer.
         if transfer.requests() != self.requests {
-            (self.bytes, self.requests) = (0, transfer.requests());
+            self.bytes = 0;
+            self.requests = transfer.requests();
         }
         if transfer.is_in_request() {
             return Ok(());
@@ -211,9 +212,10 @@ impl Heads {
             return Ok(());
         }
         let new = || self.budget.reservation(transfer);
-        match self.reservation.get_or_insert_with(new).grow_to(self.bytes) {
-            true => Ok(()),
-            false => Err(io::Error::other("too many large request headers at a time")),
+        if self.reservation.get_or_insert_with(new).grow_to(self.bytes) {
+            Ok(())
+        } else {
+            Err(io::Error::other("too many large request headers at a time"))
         }
     }
 }

@@ -210,7 +210,8 @@ impl Sink {
 
     /// Logs the start and the end of a failure.
     fn report(&self, result: io::Result<()>, has_written: bool) {
-        let (mut queue, path) = (self.queue(), self.config.path.display());
+        let mut queue = self.queue();
+        let path = self.config.path.display();
         queue.is_stuck = !has_written;
         let was_failing = std::mem::replace(&mut queue.is_failing, result.is_err());
         match result {

@@ -63,9 +63,10 @@ impl Line {
 
     /// The line as JSON or text, with its line end.
     pub fn bytes(&self, json: bool) -> Bytes {
-        match json {
-            true => self.json.get_or_init(|| self.as_json()).clone(),
-            false => self.text.get_or_init(|| self.as_text()).clone(),
+        if json {
+            self.json.get_or_init(|| self.as_json()).clone()
+        } else {
+            self.text.get_or_init(|| self.as_text()).clone()
         }
     }
 

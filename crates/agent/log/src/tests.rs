@@ -91,7 +91,8 @@ fn a_flush_writes_all_earlier_lines_to_the_file() {
         syslog: false,
         syslog_facility: "LOCAL0".to_owned(),
     };
-    let (_other, log) = (log(LogLevel::Info), Log::open(&config).unwrap());
+    let _other = log(LogLevel::Info);
+    let log = Log::open(&config).unwrap();
     tracing::subscriber::with_default(log.clone(), || {
         tracing::info!("kept");
         tracing::debug!("not kept");

@@ -102,7 +102,8 @@ impl CertificateRefusals {
             is_recent(at) && !is_repaired
         });
 
-        let (mut certified, mut announced) = (Vec::new(), HashSet::new());
+        let mut certified = Vec::new();
+        let mut announced = HashSet::new();
         for name in lines_of_others(members, own_name, UNCERTIFIED_AGENT) {
             if let Some(address) = address_of(name)
                 && let Some((_, proof)) = self.proofs.get(&address)

@@ -48,9 +48,10 @@ const DECISION_TIME: Duration = Duration::from_secs(2);
 
 /// Changes the tags with which an agent starts in such a pool.
 pub(crate) fn hide(tags: &mut BTreeMap<String, String>, config: &RuntimeConfig) {
-    let role = match config.role.server {
-        true => agents::TRIBUNE_ROLE_SERVER,
-        false => agents::TRIBUNE_ROLE_CLIENT,
+    let role = if config.role.server {
+        agents::TRIBUNE_ROLE_SERVER
+    } else {
+        agents::TRIBUNE_ROLE_CLIENT
     };
     tags.insert(TRIBUNE_ROLE.to_owned(), role.to_owned());
     tags.insert(ROLE.to_owned(), ROLE_CLIENT.to_owned());
@@ -134,8 +135,11 @@ async fn follow_pool(
     mut candidates: watch::Receiver<Candidate>,
     datacenter: &str,
 ) -> Result<(), Stopped> {
-    let (mut members, mut knows_pool) = (gossip.watch(), gossip.knows_pool());
-    let (mut is_offered, mut has_exchanged, mut attempts) = (false, false, 0);
+    let mut members = gossip.watch();
+    let mut knows_pool = gossip.knows_pool();
+    let mut is_offered = false;
+    let mut has_exchanged = false;
+    let mut attempts = 0;
     let mut last_duty = Duty::default();
     let mut stepping_back = has_tag(pool, SERVES_CONSUL).then(|| SteppingBack::new(pool));
     loop {
@@ -276,7 +280,8 @@ fn names_cluster(pool: &LanPool) -> bool {
 /// True if this server has peers, and all are alive in its pool. With only some of them, it may be
 /// in one part of a split pool.
 fn sees_all_peers(pool: &LanPool, server: &Server, datacenter: &str) -> bool {
-    let (view, members) = (server.view(), pool.members.borrow());
+    let view = server.view();
+    let members = pool.members.borrow();
     agents::has_server(&members, datacenter, &pool.name)
         && view.servers().all(|row| {
             members
@@ -373,11 +378,12 @@ fn log_duty(duty: Duty, census: &Census) {
 /// A move lists Consul's servers as left. If they come back under the same names, they would take
 /// each other for leaving, and so for unhealthy.
 async fn confirm_returns(gossip: &Gossip, server: &Server, datacenter: &str) {
-    let (mut members, mut known) = (gossip.watch(), BTreeSet::new());
+    let mut members = gossip.watch();
+    let mut known = BTreeSet::new();
     while members.changed().await.is_ok() {
         sleep(SPREAD_TIME).await;
         let census = Census::of(&members.borrow_and_update(), datacenter);
-        let living = BTreeSet::from_iter(census.living_servers().map(str::to_owned));
+        let living: BTreeSet<_> = census.living_servers().map(str::to_owned).collect();
         if !living.is_subset(&known) && server.view().mode().is_some() {
             for _ in 0..CONFIRMATIONS {
                 for name in living.difference(&known) {
@@ -426,7 +432,8 @@ pub(crate) fn why_only_consul(members: &Members, own_name: &str) -> Option<Strin
 
 /// Tells the operator of a client agent each time that only Consul's servers are left.
 pub async fn warn_on_client(pool: Arc<LanPool>) {
-    let (mut members, mut was_reported) = (pool.watch(), false);
+    let mut members = pool.watch();
+    let mut was_reported = false;
     while members.changed().await.is_ok() {
         sleep(WARNING_DELAY).await;
         members.mark_unchanged();

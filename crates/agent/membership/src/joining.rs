@@ -72,15 +72,14 @@ pub async fn keep_joining_agent(
     answered: Box<dyn Fn(Vec<NodeName>) + '_>,
     loss: &str,
 ) {
-    let (cloud, agent) = (CloudJoin::parse(agent).ok(), &CloudJoin::shown(agent));
-    let (mut members, mut pause) = (
-        gossip.watch(),
-        if cloud.is_some() {
-            CLOUD_DELAY_MIN
-        } else {
-            RETRY_DELAY_MIN
-        },
-    );
+    let cloud = CloudJoin::parse(agent).ok();
+    let agent = &CloudJoin::shown(agent);
+    let mut members = gossip.watch();
+    let mut pause = if cloud.is_some() {
+        CLOUD_DELAY_MIN
+    } else {
+        RETRY_DELAY_MIN
+    };
     let retry_interval = retry_interval.max(pause);
     let mut cloud = cloud.map(|cloud| (SearchLog::new(&cloud), cloud));
     loop {
@@ -118,7 +117,8 @@ async fn join_until_answered(
     agent: &str,
     retry_interval: Duration,
 ) -> Result<Vec<NodeName>, Stopped> {
-    let (mut delay, mut report_at) = (RETRY_DELAY_MIN, Some(Instant::now() + SILENCE_MAX));
+    let mut delay = RETRY_DELAY_MIN;
+    let mut report_at = Some(Instant::now() + SILENCE_MAX);
     loop {
         let joined = gossip.join(&[agent.to_owned()]).await?;
         // One of the addresses of a name is enough: it knows the others.
@@ -148,7 +148,8 @@ async fn join_through_cloud(
     log: &mut SearchLog,
     retry_interval: Duration,
 ) -> Result<Vec<NodeName>, Stopped> {
-    let (mut delay, mut reported) = (CLOUD_DELAY_MIN, String::new());
+    let mut delay = CLOUD_DELAY_MIN;
+    let mut reported = String::new();
     loop {
         let (error, pause) = match tribune_cloud::discover(cloud, log).await {
             Ok(found) => {

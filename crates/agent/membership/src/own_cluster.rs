@@ -99,10 +99,8 @@ pub async fn publish<T>(
 ) {
     let mut written = None;
     loop {
-        let ((tag, earlier, size), health) = (
-            read(&cluster.borrow_and_update()),
-            *disk.borrow_and_update(),
-        );
+        let (tag, earlier, size) = read(&cluster.borrow_and_update());
+        let health = *disk.borrow_and_update();
         if pool.describe(tag, health).await.is_err() {
             return;
         }

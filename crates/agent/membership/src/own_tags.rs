@@ -132,7 +132,8 @@ fn fit(wanted: &BTreeMap<String, String>) -> TagUpdate {
             let Ok(longer) = Tags::new(&extended) else {
                 break;
             };
-            (kept, tags) = (extended, longer);
+            kept = extended;
+            tags = longer;
         }
     }
     let shortage = (!left_out.is_empty()).then_some(Shortage::Optional(left_out));

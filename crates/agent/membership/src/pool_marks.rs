@@ -66,16 +66,13 @@ pub fn check_label(config: &RuntimeConfig) -> Result<(), Failure> {
     {
         return Ok(());
     }
-    let advice = match serves {
-        true => {
-            "serve_consul_agents empties gossip_label, which would cut this agent off from the \
+    let advice = if serves {
+        "serve_consul_agents empties gossip_label, which would cut this agent off from the \
              others. To change the label, set gossip_label = \"\" on ALL servers and client \
              agents, in other datacenters too, and restart them together"
-        }
-        false => {
-            "without serve_consul_agents, gossip_label would change, which would cut this agent \
+    } else {
+        "without serve_consul_agents, gossip_label would change, which would cut this agent \
              off from the others: set gossip_label = \"\""
-        }
     };
     Err(advice.to_owned().into())
 }
@@ -93,7 +90,8 @@ mod tests {
         std::fs::create_dir_all(&dir).unwrap();
         let starts = |hcl: &str| {
             let mut config = Arc::unwrap_or_clone(tribune_fixtures::config(hcl));
-            (config.role.data_dir, config.dev) = (Some(dir.clone()), false);
+            config.role.data_dir = Some(dir.clone());
+            config.dev = false;
             keep_label(&config).is_ok()
         };
         assert!(starts(SERVES) && starts(""), "it is alone");

@@ -105,7 +105,7 @@ async fn publish_streaming(pool: &LanPool) -> Result<(), Stopped> {
         .is_ok()
     {
         refusals.send_modify(|known| known.retain(|_, tried| tried.elapsed() < AGENT_SHOWN_FOR));
-        let names = Vec::from_iter(refusals.borrow().keys().cloned());
+        let names: Vec<_> = refusals.borrow().keys().cloned().collect();
         pool.set_tags([(STREAMING_AGENT, tag_value(&names).as_deref())])
             .await?;
         sleep(PUBLISH_INTERVAL).await;

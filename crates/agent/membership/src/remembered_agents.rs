@@ -84,7 +84,8 @@ mod tests {
     async fn the_first_peer_is_recorded_without_a_delay() {
         let dir = std::env::temp_dir().join(format!("tribune-peers-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
-        let (address, tags) = (([127, 0, 7, 1], 8301).into(), Tags::default());
+        let address = ([127, 0, 7, 1], 8301).into();
+        let tags = Tags::default();
         let description = NodeDescription {
             name: "peer".into(),
             address,

@@ -23,7 +23,8 @@ pub(crate) async fn follow(
     data_dir: Option<PathBuf>,
     names: &watch::Sender<Vec<String>>,
 ) {
-    let (mut members, mut listed) = (gossip.watch(), BTreeSet::new());
+    let mut members = gossip.watch();
+    let mut listed = BTreeSet::new();
     members.mark_changed();
     while members.changed().await.is_ok() {
         let pool = members.borrow_and_update().clone();

@@ -89,7 +89,8 @@ pub fn tagged_addresses(config: &RuntimeConfig) -> BTreeMap<String, String> {
 }
 
 pub fn node_row(config: &RuntimeConfig, identity: &Identity) -> NodeRow {
-    let (region, zone) = (config.node.region.clone(), config.node.zone.clone());
+    let region = config.node.region.clone();
+    let zone = config.node.zone.clone();
     let locality = (!region.is_empty()).then(|| Box::new(Locality { region, zone }));
     NodeRow {
         id: identity.node_id.to_string(),

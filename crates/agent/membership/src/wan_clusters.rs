@@ -108,7 +108,8 @@ async fn publish(
 
 /// Warns once for each set of servers in a conflict.
 async fn warn_of_conflicts(gossip: &Gossip) {
-    let (mut members, mut logged) = (gossip.watch(), Vec::<NameConflict>::new());
+    let mut members = gossip.watch();
+    let mut logged = Vec::<NameConflict>::new();
     loop {
         members.mark_unchanged();
         let conflicts = gossip.handle.name_conflicts();
@@ -123,11 +124,10 @@ async fn warn_of_conflicts(gossip: &Gossip) {
                 );
             }
         }
-        let new = Vec::from_iter(
-            conflicts
-                .into_iter()
-                .filter(|found| !logged.contains(found)),
-        );
+        let new: Vec<_> = conflicts
+            .into_iter()
+            .filter(|found| !logged.contains(found))
+            .collect();
         if new.is_empty() {
             if members.changed().await.is_err() {
                 return;

@@ -183,7 +183,7 @@ impl WanPool {
             while !has_other(&gossip.watch().borrow()) {
                 let known = KnownServer::outside(&gossip.watch().borrow(), datacenter);
                 let addresses = known.iter().map(|server| &server.address).chain(&earlier);
-                let addresses = Vec::from_iter(addresses.map(SocketAddr::to_string));
+                let addresses: Vec<_> = addresses.map(SocketAddr::to_string).collect();
                 if addresses.is_empty() || gossip.join(&addresses).await.is_err() {
                     break;
                 }
@@ -205,7 +205,8 @@ impl WanPool {
 
     /// Keeps the servers of other datacenters on disk, for the next start.
     async fn record_servers(&self, gossip: &Gossip, datacenter: &str) {
-        let (mut members, mut written) = (gossip.watch(), self.recalled.clone());
+        let mut members = gossip.watch();
+        let mut written = self.recalled.clone();
         members.mark_changed();
         while members.changed().await.is_ok() {
             let servers = KnownServer::outside(&members.borrow_and_update(), datacenter);
@@ -289,12 +290,15 @@ pub fn tags(config: &RuntimeConfig, identity: &Identity) -> BTreeMap<String, Str
 /// Warns if running servers name several primary datacenters, once for each set of names. During a
 /// promotion, they do so for a moment.
 async fn warn_of_primaries(gossip: &Gossip) {
-    let (mut members, mut known) = (gossip.watch(), BTreeSet::new());
+    let mut members = gossip.watch();
+    let mut known = BTreeSet::new();
     let primaries = |members: &Members, tag| {
         let living = members
             .values()
             .filter(|member| member.status == MemberStatus::Alive);
-        BTreeSet::from_iter(living.filter_map(|it| it.tags.get(tag).map(String::from)))
+        living
+            .filter_map(|it| it.tags.get(tag).map(String::from))
+            .collect::<BTreeSet<_>>()
     };
     while members.changed().await.is_ok() {
         if !primaries(&members.borrow_and_update(), PROMOTION).is_empty() {

@@ -104,7 +104,8 @@ pub fn meta_of(found: &Execution, index: u64, consistency: Consistency) -> Meta 
         known_leader: found.last_contact_ms.is_some(),
         last_contact_ms: found.last_contact_ms.unwrap_or_default(),
     };
-    let (effective, is_filtered) = (Some(consistency), found.is_filtered);
+    let effective = Some(consistency);
+    let is_filtered = found.is_filtered;
     Meta {
         effective,
         is_filtered,

@@ -155,7 +155,8 @@ fn kv_op(op: wire::KvOp) -> PlannedOp {
         "delete-cas" => write(KvCommand::DeleteCas(key.clone(), index)),
         "get" => (false, KvOp::Get(key.clone())),
         "get-or-empty" => {
-            let (flags, session) = (op.flags, op.session);
+            let flags = op.flags;
+            let session = op.session;
             (
                 false,
                 KvOp::GetOr(MissingKv {

@@ -99,9 +99,10 @@ impl ConsulFiles {
             reports,
             warnings: reader.warnings,
         };
-        match reader.faults.is_empty() {
-            true => Ok(files),
-            false => Err(TakeoverError::Unusable(reader.faults)),
+        if reader.faults.is_empty() {
+            Ok(files)
+        } else {
+            Err(TakeoverError::Unusable(reader.faults))
         }
     }
 }
@@ -181,7 +182,8 @@ impl Reader<'_> {
     }
 
     fn tokens(&mut self) -> io::Result<BTreeMap<String, String>> {
-        let (file, mut tokens) = (self.dir.join(TOKENS_FILE), BTreeMap::new());
+        let file = self.dir.join(TOKENS_FILE);
+        let mut tokens = BTreeMap::new();
         let Some(bytes) = read_file(&file)? else {
             return Ok(tokens);
         };

@@ -147,7 +147,8 @@ pub fn check(bytes: &[u8]) -> Result<Decoded<ImportedCheck>, FormatError> {
         notes: check.notes,
         ..definition.unwrap_or_default()
     };
-    let (service, token) = (check.service_id.as_str().into(), token.as_str().into());
+    let service = check.service_id.as_str().into();
+    let token = token.as_str().into();
     let item = ImportedCheck {
         definition,
         service,
@@ -176,7 +177,8 @@ pub fn report(bytes: &[u8]) -> Result<Decoded<TtlReport>, FormatError> {
     if check_id.is_empty() || matches!(status, CheckStatus::Other(_)) {
         return Err(FormatError::Missing("check ID with a status"));
     }
-    let (check, expires_wall_ms) = (check_id.as_str().into(), expires.saturating_mul(1000));
+    let check = check_id.as_str().into();
+    let expires_wall_ms = expires.saturating_mul(1000);
     Ok(Decoded {
         item: TtlReport {
             check,

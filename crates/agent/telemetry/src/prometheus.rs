@@ -56,9 +56,10 @@ impl Page {
             format!("{}=\"{value}\"", cleaned(name))
         };
         let labels: Vec<String> = labels.iter().chain(&quantile).map(label).collect();
-        let _ = match labels.is_empty() {
-            true => writeln!(self.text, "{name} {value}"),
-            false => writeln!(self.text, "{name}{{{}}} {value}", labels.join(",")),
+        let _ = if labels.is_empty() {
+            writeln!(self.text, "{name} {value}")
+        } else {
+            writeln!(self.text, "{name}{{{}}} {value}", labels.join(","))
         };
     }
 

@@ -73,7 +73,8 @@ fn selected(reading: &Reading) -> Vec<(f64, u64)> {
     let step = count.div_ceil(LINES_PER_SAMPLE_MAX).max(1);
     let mut selected = Vec::new();
     // How many numbers are behind us, and the start of the next group to select one from.
-    let (mut passed, mut start) = (0, 0);
+    let mut passed = 0;
+    let mut start = 0;
     for (number, times) in &reading.numbers {
         passed += times;
         while start < count && start + step.min(count - start) / 2 < passed {
@@ -226,7 +227,8 @@ mod tests {
 
     /// The numbers that a collector computes for a timer: their count, and the numbers by rank.
     fn collected(lines: &[String]) -> (f64, Vec<f64>) {
-        let (mut count, mut numbers) = (0.0, Vec::new());
+        let mut count = 0.0;
+        let mut numbers = Vec::new();
         for line in lines {
             let mut fields = line.split_once(':').unwrap().1.split('|');
             numbers.push(fields.next().unwrap().parse().unwrap());

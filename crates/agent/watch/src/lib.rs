@@ -415,12 +415,13 @@ fn texts(value: Value) -> Option<Vec<String>> {
 }
 
 fn check_path(call: &Call) -> Result<(), PlanError> {
-    match is_clean(&call.path) {
-        true => Ok(()),
-        false => Err(PlanError(format!(
+    if is_clean(&call.path) {
+        Ok(())
+    } else {
+        Err(PlanError(format!(
             "Cannot watch {:?}: {SHORTENED}",
             call.path
-        ))),
+        )))
     }
 }
 

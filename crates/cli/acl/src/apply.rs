@@ -116,7 +116,8 @@ fn name_field(noun: Noun) -> &'static str {
 }
 
 fn check_names(noun: Noun, entries: &Entries) -> Result<(), Failure> {
-    let (what, key) = (noun.words().0, name_field(noun));
+    let what = noun.words().0;
+    let key = name_field(noun);
     let mut seen = BTreeSet::new();
     for entry in entries {
         let name = entry.get(key).and_then(Value::as_str).unwrap_or_default();
@@ -173,7 +174,8 @@ impl Wait {
 
 /// Returns the name or accessor that identifies the entry.
 fn store(requests: &mut Requests<'_>, noun: Noun, mut entry: Value) -> Result<String, Failure> {
-    let ((what, list, id), key) = (noun.words(), name_field(noun));
+    let (what, list, id) = noun.words();
+    let key = name_field(noun);
     let name = text(&entry, key).to_owned();
     let failure = format!("Error applying {what} {name:?}");
     for field in ["/SecretID", "/Config/CACert", "/Config/ServiceAccountJWT"] {

@@ -52,7 +52,8 @@ pub(super) fn fill(
     object: &mut Value,
     adds: bool,
 ) -> Result<bool, Failure> {
-    let (flags, mut has_any) = (requests.flags, false);
+    let flags = requests.flags;
+    let mut has_any = false;
     for prefix in ["", "replace-", "append-"] {
         let list = |name: &str| flags.list(&format!("{prefix}{name}")).iter();
         let links = |noun, word: &str| {
@@ -87,10 +88,8 @@ pub(super) fn fill(
             ),
         ];
         for (field, merge_flag, new) in all {
-            let (new, adds) = (
-                new?,
-                prefix == "append-" || prefix.is_empty() && (adds || flags.bool(merge_flag)),
-            );
+            let new = new?;
+            let adds = prefix == "append-" || prefix.is_empty() && (adds || flags.bool(merge_flag));
             if !new.is_empty() {
                 has_any = true;
                 object[field] = items(&object[field])
@@ -132,7 +131,8 @@ pub(super) fn templates(
     name_flag: &str,
     file_flag: &str,
 ) -> Result<Vec<Value>, Failure> {
-    let (flags, mut all) = (requests.flags, Vec::new());
+    let flags = requests.flags;
+    let mut all = Vec::new();
     let template =
         |name: &str, vars: Value| json!({ "TemplateName": name, "TemplateVariables": vars });
     if let Some(name) = flags.given(name_flag) {

@@ -174,12 +174,13 @@ fn report(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .map(|used| [used.node, used.client, used.rule, used.count.to_string()])
         .collect();
     rows.order();
-    shown += &match rows.is_empty() {
-        true => "No program has sent an HTTP request without a token.\n".to_owned(),
-        false => format!(
+    shown += &if rows.is_empty() {
+        "No program has sent an HTTP request without a token.\n".to_owned()
+    } else {
+        format!(
             "\nRequests without a token:\n{}",
             titled(["Agent", "Client", "Right", "Requests"], rows)
-        ),
+        )
     };
     if !usage.rules.is_empty() {
         shown += &format!(

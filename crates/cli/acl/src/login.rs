@@ -59,7 +59,8 @@ fn login(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             ..failure
         })
     };
-    let (method, sink) = (required("method")?, Path::new(required("token-sink-file")?));
+    let method = required("method")?;
+    let sink = Path::new(required("token-sink-file")?);
     let unwritable = |why: io::Error| {
         Failure::text(format!(
             "Error writing {}: {}",

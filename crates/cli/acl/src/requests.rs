@@ -185,7 +185,8 @@ impl<'a> Requests<'a> {
                 "Must specify either the -id or -name parameters",
             )),
             (.., Some(name)) => {
-                let (what, colon) = (noun.name(), if noun == Noun::Policy { ":" } else { "" });
+                let what = noun.name();
+                let colon = if noun == Noun::Policy { ":" } else { "" };
                 let missing =
                     format!("Error determining {what} ID: No such {what} with name{colon} {name}");
                 Ok(text(

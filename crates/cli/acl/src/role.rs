@@ -80,7 +80,8 @@ const FIELDS: &[(&str, &str)] = &[("name", "Name"), ("description", "Description
 
 fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     required(flags, "name")?;
-    let (mut requests, mut role) = (Requests::new(console, flags)?, json!({}));
+    let mut requests = Requests::new(console, flags)?;
+    let mut role = json!({});
     if !grants::fill(&mut requests, &mut role, true)? {
         return Err(Failure::text(
             "Cannot create a role without specifying -policy-name, -policy-id, -service-identity, \

@@ -34,14 +34,12 @@ pub(super) fn list(
     rows: &Value,
 ) -> Result<(), Failure> {
     let entry = |row: &Value| {
-        let (title, all) = (
-            if noun == Noun::BindingRule {
-                "ID"
-            } else {
-                "Name"
-            },
-            whole(flags, noun, row),
-        );
+        let title = if noun == Noun::BindingRule {
+            "ID"
+        } else {
+            "Name"
+        };
+        let all = whole(flags, noun, row);
         let lines = all
             .lines()
             .filter(|line| !line.starts_with(&format!("{title}:")));
@@ -208,10 +206,8 @@ const GRANTS: [(&str, &str); 5] = [
 ];
 
 fn grant_line(field: &str, grant: &Value) -> String {
-    let (of, datacenters) = (
-        |name| text(grant, name),
-        joined(&grant["Datacenters"], "all"),
-    );
+    let of = |name| text(grant, name);
+    let datacenters = joined(&grant["Datacenters"], "all");
     match field {
         "ServiceIdentities" => format!("{} (Datacenters: {datacenters})", of("ServiceName")),
         "NodeIdentities" => format!("{} (Datacenter: {})", of("NodeName"), of("Datacenter")),

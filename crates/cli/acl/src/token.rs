@@ -148,10 +148,8 @@ const FIELDS: &[(&str, &str)] = &[
 ];
 
 fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (mut requests, mut token) = (
-        Requests::new(console, flags)?,
-        json!({ "Local": flags.bool("local") }),
-    );
+    let mut requests = Requests::new(console, flags)?;
+    let mut token = json!({ "Local": flags.bool("local") });
     if !grants::fill(&mut requests, &mut token, false)? {
         return Err(Failure::text(
             "Cannot create a token without specifying -policy-name, -policy-id, -role-name, \

@@ -174,9 +174,12 @@ impl Command {
 
 /// The flags of `agent`, from the table of the configuration.
 fn agent_flags() -> Vec<Flag> {
-    let of_row = |flag: tribune_config::flags::Flag| match flag.is_bool {
-        true => Flag::bool(flag.name, flag.doc),
-        false => Flag::text(flag.name, flag.doc),
+    let of_row = |flag: tribune_config::flags::Flag| {
+        if flag.is_bool {
+            Flag::bool(flag.name, flag.doc)
+        } else {
+            Flag::text(flag.name, flag.doc)
+        }
     };
     tribune_config::flags::flags()
         .into_iter()

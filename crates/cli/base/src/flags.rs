@@ -215,7 +215,8 @@ pub fn parse(flags: &[&'static Flag], words: &[String]) -> Result<Parsed, FlagEr
 }
 
 fn check(flag: &Flag, value: &str) -> Result<(), FlagError> {
-    let (name, given) = (flag.name.to_owned(), value.to_owned());
+    let name = flag.name.to_owned();
+    let given = value.to_owned();
     let refuse = |why: String| {
         Err(FlagError::Value {
             flag: name.clone(),

@@ -120,11 +120,10 @@ pub fn client(console: &mut Console, flags: &Parsed) -> Result<Client, Failure> 
                 .filter(|text| !has_no_effect(text))
         })
     };
-    let (config, token_file) = (
-        Config::from_lookup(lookup),
-        lookup("CONSUL_HTTP_TOKEN_FILE"),
-    );
-    let (datacenter, stale) = (given("datacenter"), flags.bool("stale"));
+    let config = Config::from_lookup(lookup);
+    let token_file = lookup("CONSUL_HTTP_TOKEN_FILE");
+    let datacenter = given("datacenter");
+    let stale = flags.bool("stale");
     let proxies = Proxies::from_lookup(|name| console.variable(name));
     config
         .and_then(|config| {

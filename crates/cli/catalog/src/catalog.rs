@@ -217,9 +217,12 @@ fn services(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let rows: Vec<Vec<String>> = services
         .into_iter()
-        .map(|(name, tags)| match flags.bool("tags") {
-            true => vec![name, tags.join(",")],
-            false => vec![name],
+        .map(|(name, tags)| {
+            if flags.bool("tags") {
+                vec![name, tags.join(",")]
+            } else {
+                vec![name]
+            }
         })
         .collect();
     // As in Consul, the last line has no blanks at its end.
@@ -257,7 +260,8 @@ async fn find_services(
     let (mut services, mut meta) = <(BTreeMap<String, Vec<String>>, Meta)>::default();
     if node.is_empty() {
         let found = read(client.catalog().services(), flags).answer().await?;
-        (services, meta) = (found.value, found.meta);
+        services = found.value;
+        meta = found.meta;
     } else {
         let mut found = read(client.catalog().node(node), flags).await?;
         if found.node.is_none()

@@ -34,7 +34,8 @@ counts as critical, and clients no longer find it. Without -enable and
 
 /// Source: transcripts/cli/services.txt.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (enable, disable) = (flags.bool("enable"), flags.bool("disable"));
+    let enable = flags.bool("enable");
+    let disable = flags.bool("disable");
     let reason = flags.text_or("reason", "");
     let service = flags.text_or("service", "");
     if enable && disable {

@@ -68,7 +68,8 @@ async fn estimate(
             .map(|(_, coord)| coord);
         found.ok_or_else(|| Failure::text(format!("Could not find a coordinate for node {name:?}")))
     };
-    let (from, to) = (find(first)?, find(&second)?);
+    let from = find(first)?;
+    let to = find(&second)?;
     let ms = round_trip_ms(from, to).ok_or_else(|| {
         Failure::text(format!(
             "the coordinates of {first:?} and {second:?} are not comparable"

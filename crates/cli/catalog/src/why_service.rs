@@ -159,7 +159,8 @@ fn balanced(instance: &WhyInstance, indexed: &IndexedBalancer<'_>) -> String {
             p99,
             ..
         } = known;
-        let (p50, p99) = (short(*p50), short(*p99));
+        let p50 = short(*p50);
+        let p99 = short(*p99);
         format!("; {requests} requests, {errors} failed, {open} open, p50 {p50}, p99 {p99}")
     });
     format!(

@@ -84,9 +84,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     members.iter_mut().for_each(name_segment);
     // Servers first, then by name.
     members.order_by(|a, b| (kind(b), &a.name).cmp(&(kind(a), &b.name)));
-    let rows = match flags.bool("detailed") {
-        true => detailed(&members),
-        false => plain(&members, !console.is_consul()),
+    let rows = if flags.bool("detailed") {
+        detailed(&members)
+    } else {
+        plain(&members, !console.is_consul())
     };
     console.print(&table(&rows));
     // Scripts get what Consul prints.

@@ -77,9 +77,10 @@ fn description(server: &SurvivingServer) -> String {
     let data = &server.data;
     let own_row = data.view().server(server.identity.raft_id());
     let committed = data.committed_index();
-    let unsure = match data.last_index > committed {
-        true => format!("entries after index {committed}"),
-        false => "none".to_owned(),
+    let unsure = if data.last_index > committed {
+        format!("entries after index {committed}")
+    } else {
+        "none".to_owned()
     };
     let text = block(&[
         (

@@ -58,7 +58,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
     let allowed = allowed_areas(flags)?;
-    let (as_json, client) = (wants_json(flags)?, console.client(flags)?);
+    let as_json = wants_json(flags)?;
+    let client = console.client(flags)?;
     let request = async {
         let answer = raw::read(&client, (ROUTE, ""), &[])
             .timeout(ANSWER_WAIT_MAX)

@@ -56,11 +56,13 @@ pub(super) fn timeout(flags: &Parsed) -> Result<Duration, Failure> {
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let prefix = without_slash(one_word(&flags.words)?.unwrap_or_default());
-    let (as_json, requests) = (wants_json(flags)?, Requests::new(console, flags)?);
+    let as_json = wants_json(flags)?;
+    let requests = Requests::new(console, flags)?;
     requests.require_history()?;
-    let applied = match flags.bool("wait") {
-        true => settle(console, &requests, prefix, None, timeout(flags)?)?,
-        false => read(&requests, prefix, ("applied", String::new()))?,
+    let applied = if flags.bool("wait") {
+        settle(console, &requests, prefix, None, timeout(flags)?)?
+    } else {
+        read(&requests, prefix, ("applied", String::new()))?
     };
     output::show(
         console,
@@ -77,7 +79,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 summary(nodes) + "\n"
             };
             let tables = [nodes_table(nodes), listeners_table(listeners), summary];
-            Vec::from_iter(tables.into_iter().filter(|table| !table.is_empty())).join("\n")
+            tables
+                .into_iter()
+                .filter(|table| !table.is_empty())
+                .collect::<Vec<_>>()
+                .join("\n")
         },
     );
     verdict(&applied, flags.bool("wait"))
@@ -137,7 +143,8 @@ pub(super) fn settle(
     written: Option<Written>,
     timeout: Duration,
 ) -> Result<Applied, Failure> {
-    let (began, mut known) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut known = Vec::new();
 
     loop {
         let is_late = began.elapsed() >= timeout;
@@ -175,7 +182,8 @@ fn keep_vanished(nodes: &mut Vec<NodeProgress>, mut known: Vec<NodeProgress>) {
         .iter_mut()
         .filter(|node| node.state == NodeState::Behind)
     {
-        (node.state, node.error) = (NodeState::Silent, "it no longer reports".to_owned());
+        node.state = NodeState::Silent;
+        node.error = "it no longer reports".to_owned();
     }
     nodes.append(&mut known);
 }
@@ -213,12 +221,11 @@ fn summary(nodes: &[NodeProgress]) -> String {
 
 /// The worst nodes, and the number of good ones.
 pub(super) fn live_table(nodes: &[NodeProgress]) -> String {
-    let mut open = Vec::from_iter(
-        nodes
-            .iter()
-            .filter(|it| it.state != NodeState::Current)
-            .cloned(),
-    );
+    let mut open: Vec<_> = nodes
+        .iter()
+        .filter(|it| it.state != NodeState::Current)
+        .cloned()
+        .collect();
     open.order_by_key(|node| Reverse(node.state));
     open.truncate(LIVE_ROWS_MAX);
     nodes_table(&open) + &summary(nodes)

@@ -83,7 +83,8 @@ pub(super) fn wait(
     prefix: &str,
     written: Option<Written>,
 ) -> Result<(), Failure> {
-    let (began, timeout) = (Instant::now(), applied::timeout(flags)?);
+    let began = Instant::now();
+    let timeout = applied::timeout(flags)?;
     let mut all = settle(console, home, prefix, written, timeout)?;
     let datacenters = loop {
         let (_, others) = list(flags, home, prefix)?;

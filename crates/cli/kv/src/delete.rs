@@ -55,7 +55,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(Failure::text(text));
     }
     let client = console.client(flags)?;
-    let (kv, failed) = (client.kv(), format!("Error! Failed deleting key {key}"));
+    let kv = client.kv();
+    let failed = format!("Error! Failed deleting key {key}");
     let exact = key_bytes(console, word);
     if let Some(index) = index {
         if !console.wait(with_reason(kv.delete_cas(exact, index), flags), &failed)? {

@@ -80,7 +80,8 @@ pub(super) fn show(console: &mut Console, all: &[Difference<'_>], most: usize) {
         if number >= most {
             continue;
         }
-        let (old, new) = (before.unwrap_or_default(), after.unwrap_or_default());
+        let old = before.unwrap_or_default();
+        let new = after.unwrap_or_default();
         if old.flags != new.flags && after.is_some() {
             console.line(&format!(
                 "    (flags: {} before, {} after)",

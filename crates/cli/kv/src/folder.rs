@@ -44,7 +44,9 @@ pub(super) fn is_hidden(name: &str) -> bool {
 /// Also returns the hidden names, except Git's and Tribune's files: nobody expects keys for them.
 pub(super) fn read(root: &Path) -> Result<(Files, BTreeSet<String>), ReadError> {
     let mut hidden = BTreeSet::new();
-    let (mut files, mut bytes, mut folders) = (Files::new(), 0, vec![String::new()]);
+    let mut files = Files::new();
+    let mut bytes = 0;
+    let mut folders = vec![String::new()];
     while let Some(folder) = folders.pop() {
         let failed = |name: &str, problem| ReadError {
             path: root.join(name),

@@ -38,11 +38,9 @@ Shows the value of a key, and exits 1 if there is none.
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (names, tree, in_base64) = (
-        flags.bool("keys"),
-        flags.bool("recurse"),
-        flags.bool("base64"),
-    );
+    let names = flags.bool("keys");
+    let tree = flags.bool("recurse");
+    let in_base64 = flags.bool("base64");
     let word = one_word(&flags.words)?.unwrap_or("");
     let key = without_slash(word);
     if key.is_empty() && !names && !tree {

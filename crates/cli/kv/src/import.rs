@@ -115,13 +115,15 @@ async fn write_all(
     mut imported: impl FnMut(&str),
 ) -> Result<(), Failure> {
     let mut rest = keys;
-    let (mut count_max, mut limit) = (TXN_OPS_MAX, TXN_OPS_MAX);
+    let mut count_max = TXN_OPS_MAX;
+    let mut limit = TXN_OPS_MAX;
     while !rest.is_empty() {
         let (batch, others) = rest.split_at(batch_len(rest, count_max));
         match write_patiently(&write, batch).await {
             Ok(()) => {
                 batch.iter().for_each(|entry| imported(&entry.key));
-                (rest, count_max) = (others, limit.min(2 * count_max));
+                rest = others;
+                count_max = limit.min(2 * count_max);
             }
             Err(error) if batch.len() > 1 && !error.is_transient() => {
                 count_max = batch.len() / 2;
@@ -157,7 +159,9 @@ async fn write_patiently(
 /// What is imported, and what is not.
 fn failure(keys: &[Key], rest: &[Key], batch: &[Key], error: &Error) -> Failure {
     let first = rest.first().map_or("", |entry| &entry.key);
-    let (done, total, unknown) = (keys.len() - rest.len(), keys.len(), batch.len());
+    let done = keys.len() - rest.len();
+    let total = keys.len();
+    let unknown = batch.len();
     let others = if error.is_transient() {
         // The answer may be lost after the write.
         format!("of the next {unknown}, from {first:?}, either all are or none")
@@ -340,7 +344,8 @@ mod tests {
 
     /// The keys that a server gets, which refuses one of them, and more than some at a time.
     async fn written(count: usize, bad: usize, ops_max: usize) -> (Vec<String>, usize, bool) {
-        let (written, requests) = (RefCell::new(Vec::new()), Cell::new(0));
+        let written = RefCell::new(Vec::new());
+        let requests = Cell::new(0);
         let write = async |batch: &[Key]| {
             requests.set(requests.get() + 1);
             let has_bad = batch.iter().any(|entry| entry.key == bad.to_string());

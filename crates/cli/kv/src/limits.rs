@@ -71,10 +71,8 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         ROUTE,
         without_slash(one_word(&flags.words)?.unwrap_or_default()),
     );
-    let (mut query, as_json) = (
-        params(flags, &["age", "bytes", "history"]),
-        wants_json(flags)?,
-    );
+    let mut query = params(flags, &["age", "bytes", "history"]);
+    let as_json = wants_json(flags)?;
     let writes = flags.bool("reset") || !query.is_empty();
     if writes && !flags.words.is_empty() {
         written_target(flags)?;
@@ -120,9 +118,12 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let head = ["Prefix", "History", "Age", "Bytes", "Used"]
             .map(str::to_owned)
             .into();
-        table(&Vec::from_iter(
-            [head].into_iter().chain(all.iter().map(row)),
-        ))
+        table(
+            &[head]
+                .into_iter()
+                .chain(all.iter().map(row))
+                .collect::<Vec<_>>(),
+        )
     });
     if flags.text("history") == Some("0") {
         datacenters::warn_of_unreached(console, &requests, path.1);

@@ -272,9 +272,10 @@ fn wait(
     prefix: &str,
     written: Option<Written>,
 ) -> Result<(), Failure> {
-    match flags.bool("all-datacenters") {
-        true => datacenters::wait(console, flags, requests, prefix, written),
-        false => applied::wait(console, requests, prefix, written, applied::timeout(flags)?),
+    if flags.bool("all-datacenters") {
+        datacenters::wait(console, flags, requests, prefix, written)
+    } else {
+        applied::wait(console, requests, prefix, written, applied::timeout(flags)?)
     }
 }
 
@@ -358,7 +359,9 @@ enum ValuesError {
 /// The values of a folder by their names.
 fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, ValuesError> {
     let checks = flags.text("check").is_none() || flags.bool("check");
-    let (mut values, mut bytes, mut errors) = (Files::new(), 0, Vec::new());
+    let mut values = Files::new();
+    let mut bytes = 0;
+    let mut errors = Vec::new();
     for (name, content) in files {
         let found = match formats::Format::of(&name) {
             Some((stem, format)) if flags.bool("spread") => format.spread(stem, &content),
@@ -390,9 +393,10 @@ fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, ValuesErro
             return Err(ValuesError::TooLarge);
         }
     }
-    let advice = match flags.bool("spread") {
-        true => "To push such a file whole, leave out -spread and pass -check=false",
-        false => "If your program accepts such a file, pass -check=false",
+    let advice = if flags.bool("spread") {
+        "To push such a file whole, leave out -spread and pass -check=false"
+    } else {
+        "If your program accepts such a file, pass -check=false"
     };
     if errors.is_empty() {
         Ok(values)
@@ -419,7 +423,8 @@ fn edits(
 
 /// It needs its key to be as it was read.
 fn edit(prefix: &str, name: &str, values: &Files, keys: &SortedMap<String, KvPair>) -> KeyEdit {
-    let (new, old) = (values.get(name), keys.get(name));
+    let new = values.get(name);
+    let old = keys.get(name);
     KeyEdit {
         key: format!("{prefix}{name}"),
         value: Base64(new.cloned().unwrap_or_default()),
@@ -465,7 +470,7 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         before: files.get(name).map(|value| Content::of_file(value)),
         after: values.get(name).map(|value| Content::of_file(value)),
     });
-    let shown = Vec::from_iter(shown.filter(|file| file.before != file.after));
+    let shown: Vec<_> = shown.filter(|file| file.before != file.after).collect();
     difference::show(console, &shown, SHORT);
     if shown.is_empty() {
         console.line("No differences");

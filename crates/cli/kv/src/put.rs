@@ -70,7 +70,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let value = Value::from(bytes).flags(flags.uint("flags").unwrap_or(0));
     let client = console.client(flags)?;
-    let (kv, session) = (client.kv(), flags.text_or("session", ""));
+    let kv = client.kv();
+    let session = flags.text_or("session", "");
     let exact = console.bytes_of(key);
     let (is_written, success, refusal) = match condition {
         Some("cas") => {

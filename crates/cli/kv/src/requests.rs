@@ -101,7 +101,8 @@ impl Requests {
         params: &Params,
         body: &Value,
     ) -> Result<Option<Value>, Failure> {
-        let (route, params) = (route.replace("/v1/", "/v1/dry-run/"), borrowed(params));
+        let route = route.replace("/v1/", "/v1/dry-run/");
+        let params = borrowed(params);
         match self.runtime.block_on(raw::send_with(
             &self.client,
             "PUT",
@@ -248,11 +249,12 @@ pub(super) fn confirm(
     flags: &Parsed,
     question: &str,
 ) -> Result<(), Failure> {
-    match flags.bool("yes") || console.confirm(question) {
-        true => Ok(()),
-        false => Err(Failure::text(
+    if flags.bool("yes") || console.confirm(question) {
+        Ok(())
+    } else {
+        Err(Failure::text(
             "Nothing was changed. Answer yes, or pass -yes.",
-        )),
+        ))
     }
 }
 

@@ -43,7 +43,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let prefix = &tribune_file_sync::folder_prefix(one_word(&flags.words)?.unwrap_or_default());
-    let (as_json, requests) = (wants_json(flags)?, Requests::new(console, flags)?);
+    let as_json = wants_json(flags)?;
+    let requests = Requests::new(console, flags)?;
     if flags.bool("stop") {
         requests.send::<Written>("DELETE", (PUSH, prefix), &Vec::new(), &Value::Null)?;
     }
@@ -78,9 +79,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         };
         let head =
             ["ID", "Prefix", "State", "Step", "Author", "Reason", "Error"].map(str::to_owned);
-        table(&Vec::from_iter(
-            [head.into()].into_iter().chain(all.iter().map(row)),
-        ))
+        table(
+            &[head.into()]
+                .into_iter()
+                .chain(all.iter().map(row))
+                .collect::<Vec<_>>(),
+        )
     });
     Ok(())
 }
@@ -92,7 +96,8 @@ pub(super) fn follow(
     prefix: &str,
     id: u64,
 ) -> Result<(), Failure> {
-    let (mut shown, mut heard_at) = (0, Instant::now());
+    let mut shown = 0;
+    let mut heard_at = Instant::now();
     loop {
         match requests.get::<Vec<Rollout>>((PUSH, prefix), &Vec::new()) {
             Ok(all) => {
@@ -102,7 +107,8 @@ pub(super) fn follow(
                     console.live("");
                     console.line(&step_line(&push, step));
                 }
-                (shown, heard_at) = (push.step, Instant::now());
+                shown = push.step;
+                heard_at = Instant::now();
                 if push.state != RolloutState::Running {
                     console.live("");
                     return end(console, requests, &push);

@@ -49,7 +49,8 @@ further back, pass -index.
 const UNDO: &str = "/v1/kv-undo/";
 
 fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let ((key, of_target), timeout) = (written_target(flags)?, applied::timeout(flags)?);
+    let (key, of_target) = written_target(flags)?;
+    let timeout = applied::timeout(flags)?;
     let is_prefix = key.ends_with('/') || !of_target.is_empty();
     let requests = Requests::new(console, flags)?;
     requests.require_history()?;
@@ -90,7 +91,7 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     // The servers decide which keys stay as they are.
     if let Some(changes) = tried.map(decode::<Vec<KeyDiff>>).transpose()? {
-        let changed = BTreeSet::from_iter(changes.into_iter().map(|change| change.key));
+        let changed: BTreeSet<_> = changes.into_iter().map(|change| change.key).collect();
         let spared = keys.extract_if(.., |diff| !changed.contains(&diff.key));
         left_out(console, "Of a session", spared.map(|diff| diff.key));
     }
@@ -116,9 +117,10 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         ));
         undone = Some(written);
     }
-    match flags.bool("wait") && !flags.bool("dry-run") {
-        true => applied::wait(console, &requests, key, undone, timeout),
-        false => Ok(()),
+    if flags.bool("wait") && !flags.bool("dry-run") {
+        applied::wait(console, &requests, key, undone, timeout)
+    } else {
+        Ok(())
     }
 }
 
@@ -175,7 +177,7 @@ fn without_history(
         .0
         .into_iter()
         .filter(|pair| pair.modify_index > index);
-    let mut keys = BTreeSet::from_iter(written.map(|pair| pair.key));
+    let mut keys: BTreeSet<_> = written.map(|pair| pair.key).collect();
     differences
         .iter()
         .for_each(|known| _ = keys.remove(&known.key));

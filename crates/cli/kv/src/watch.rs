@@ -200,13 +200,12 @@ fn plan(flags: &Parsed) -> Result<WatchPlan, Failure> {
 fn program(console: &Console, flags: &Parsed) -> Option<Exec> {
     let words = &flags.words;
     let shell = flags.text("shell").is_none() || flags.bool("shell");
-    let args = match shell {
-        true => {
-            let shell = console.variable("SHELL").filter(|shell| !shell.is_empty());
-            let shell = shell.unwrap_or_else(|| SHELL_DEFAULT.to_owned());
-            vec![shell, "-c".to_owned(), words.join(" ")]
-        }
-        false => words.clone(),
+    let args = if shell {
+        let shell = console.variable("SHELL").filter(|shell| !shell.is_empty());
+        let shell = shell.unwrap_or_else(|| SHELL_DEFAULT.to_owned());
+        vec![shell, "-c".to_owned(), words.join(" ")]
+    } else {
+        words.clone()
     };
     (!words.is_empty()).then_some(Exec {
         args,

@@ -58,10 +58,8 @@ fn required<'a>(flags: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
 }
 
 fn expose(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (gateway, service) = (
-        required(flags, "ingress-gateway")?,
-        required(flags, "service")?,
-    );
+    let gateway = required(flags, "ingress-gateway")?;
+    let service = required(flags, "service")?;
     required(flags, "port")?;
     let port = flags.uint("port").unwrap_or_default().cast_signed();
     let agent = Agent::new(console, flags)?;
@@ -149,7 +147,7 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let found: Vec<Lenient<ApiExport>> = Agent::new(console, flags)?
         .get("/v1/exported-services", "", &[])
         .map_err(failed("Error reading exported services"))?;
-    let exports = Vec::from_iter(found.into_iter().map(|Lenient(export)| export));
+    let exports: Vec<_> = found.into_iter().map(|Lenient(export)| export).collect();
     let mut rows = vec![vec!["Service".to_owned(), "Consumer Peers".to_owned()]];
     rows.extend(
         exports

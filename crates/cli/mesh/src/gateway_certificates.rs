@@ -19,7 +19,8 @@ pub(crate) struct GatewayCertificates {
 impl GatewayCertificates {
     /// None if the flags name no files.
     pub fn open(flags: &Parsed) -> Result<Option<GatewayCertificates>, Failure> {
-        let (certificates, keys) = (flags.list("cert-file"), flags.list("key-file"));
+        let certificates = flags.list("cert-file");
+        let keys = flags.list("key-file");
         if certificates.len() != keys.len() {
             return Err(Failure::text("Give one -key-file for each -cert-file"));
         }
@@ -49,10 +50,8 @@ impl GatewayCertificates {
     pub fn start(self, client: &Client, id: &str) -> (PublicTls, FileReporter) {
         let GatewayCertificates { store, tls } = self;
         tokio::spawn(boxed(warn_of_store(store.clone(), INGRESS_GATEWAY)));
-        let (cluster, owner) = (
-            Cluster::of_client(client.clone()),
-            format!("the gateway {id}"),
-        );
+        let cluster = Cluster::of_client(client.clone());
+        let owner = format!("the gateway {id}");
         (
             tls,
             FileReporter::start(cluster, owner, move || CertificateFile::of_store(&store)),

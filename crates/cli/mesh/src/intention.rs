@@ -240,11 +240,11 @@ fn get(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             .map(|(key, value)| [format!("Meta[{key}]:"), value]),
     );
     rows.push(["Created At:".to_owned(), found.created_at]);
-    let rows = Vec::from_iter(
-        rows.into_iter()
-            .filter(|[_, value]| !value.is_empty())
-            .map(Vec::from),
-    );
+    let rows: Vec<_> = rows
+        .into_iter()
+        .filter(|[_, value]| !value.is_empty())
+        .map(Vec::from)
+        .collect();
     console.print(&table(&rows));
     Ok(())
 }

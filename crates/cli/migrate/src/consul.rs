@@ -237,7 +237,7 @@ pub(crate) async fn gossip_keys(client: &Client) -> Result<Vec<String>, Failure>
     let pools = tribune_cli_base::decode::keyrings(&pools)
         .map_err(failed("The list of gossip keys is invalid"))?;
     let pool = pools.into_iter().find(|pool| !pool.wan).unwrap_or_default();
-    let mut keys = Vec::from_iter(pool.keys.into_keys());
+    let mut keys: Vec<_> = pool.keys.into_keys().collect();
     keys.order_by_key(|key| std::cmp::Reverse(pool.primary_keys.get(key)));
     Ok(keys)
 }

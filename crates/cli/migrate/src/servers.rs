@@ -138,7 +138,8 @@ impl Requests {
         if self.asked.contains_key(name) {
             return Ok(());
         }
-        let (verb, ip) = (self.verb, address.ip().to_string());
+        let verb = self.verb;
+        let ip = address.ip().to_string();
         let Some(script) = &self.script else {
             console.line(&format!("  Now {verb} Consul on {name} ({ip})."));
             self.asked.insert(name.to_owned(), None);
@@ -259,7 +260,10 @@ impl Routes {
         let entry = consul::address(&self.entry);
         let addresses = match self.given.get(name) {
             Some(address) => vec![address.clone()],
-            None => Vec::from_iter([entry.to_owned()].into_iter().chain(on_host(entry, raft))),
+            None => [entry.to_owned()]
+                .into_iter()
+                .chain(on_host(entry, raft))
+                .collect::<Vec<_>>(),
         };
         let mut reason = String::new();
         for address in &addresses {

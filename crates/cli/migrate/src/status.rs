@@ -144,10 +144,12 @@ fn text(status: &Status) -> String {
                 .to_vec()
         }));
     }
-    let (left, moved) = (status.consul_clients.len(), status.tribune_clients.len());
-    let advice = match status.foreign_servers.is_empty() {
-        true => "",
-        false => FOREIGN_ADVICE,
+    let left = status.consul_clients.len();
+    let moved = status.tribune_clients.len();
+    let advice = if status.foreign_servers.is_empty() {
+        ""
+    } else {
+        FOREIGN_ADVICE
     };
     format!(
         "{mode}\n{advice}Client agents that still run Consul: {left} of {}\n\n{}",
@@ -180,7 +182,7 @@ mod tests {
             let rows = text
                 .lines()
                 .filter(|line| line.contains("server of another cluster"));
-            let names = Vec::from_iter(rows.filter_map(|row| row.split(' ').next()));
+            let names: Vec<_> = rows.filter_map(|row| row.split(' ').next()).collect();
             assert_eq!(names, expected, "{text}");
         }
     }

@@ -268,7 +268,9 @@ fn may_pass(error: &Error) -> bool {
 /// Fails unless Tribune's servers would accept Consul's agents.
 pub(crate) fn check_ready(report: &ModeReport) -> Result<(), Failure> {
     let alive = report.servers.iter().filter(|server| server.alive);
-    let closed = Vec::from_iter(alive.filter(|server| !server.serves_consul_agents));
+    let closed: Vec<_> = alive
+        .filter(|server| !server.serves_consul_agents)
+        .collect();
     if closed.is_empty() {
         return Ok(());
     }

@@ -233,7 +233,8 @@ impl BalancedService {
             settings, retries, ..
         } = &*self.shared;
         retries.earn();
-        let (mut tried, mut last) = (Vec::new(), None);
+        let mut tried = Vec::new();
+        let mut last = None;
         loop {
             let instance = match self.pick_other(&tried).await {
                 Ok(instance) => instance,
@@ -434,7 +435,8 @@ async fn follow(settings: Settings, began: Instant, known: watch::Sender<Known>)
         Prefer::Any => Instance::default(),
         _ => place_of_agent(&read.transport, &known).await,
     };
-    let (open_max, slow_start) = (OPEN_MAX, Duration::ZERO);
+    let open_max = OPEN_MAX;
+    let slow_start = Duration::ZERO;
     let settings = SelectionSettings {
         policy,
         prefer,

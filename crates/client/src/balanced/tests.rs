@@ -32,8 +32,10 @@ impl Catalog {
         let rows = instances.iter().map(|instance| {
             let (node, status) = instance.split_once(' ').unwrap_or((instance, "passing"));
             let mut row = CheckServiceNode::default();
-            (row.node.node, row.node.address) = (node.to_owned(), node.to_owned());
-            (row.service.id, row.service.port) = ("web".to_owned(), 80);
+            row.node.node = node.to_owned();
+            row.node.address = node.to_owned();
+            row.service.id = "web".to_owned();
+            row.service.port = 80;
             row.node.locality = Some(Locality {
                 region: "r".into(),
                 zone: node.split_at(1).0.into(),
@@ -193,7 +195,8 @@ async fn instances_in_the_zone_of_the_agent_come_first() {
 
 /// Sends a request whose first attempts have these results, and returns where it was sent.
 async fn attempts(web: &BalancedService, results: Vec<Failure>) -> (Result<(), String>, usize) {
-    let (mut results, mut count) = (results.into_iter(), 0);
+    let mut results = results.into_iter();
+    let mut count = 0;
     let sent = web.request(|_| {
         count += 1;
         let result = results.next().map_or(Ok(()), Err);

@@ -43,7 +43,9 @@ impl Call {
     /// `name` follows `route`: a key, a service, an id. This escapes it.
     pub fn new(method: &'static str, route: &str, name: impl AsRef<[u8]>) -> Self {
         let path = format!("{route}{}", percent_encode(name.as_ref(), PATH));
-        let (query, body, token) = (Vec::new(), Bytes::new(), None);
+        let query = Vec::new();
+        let body = Bytes::new();
+        let token = None;
         Call {
             method,
             path,

@@ -40,9 +40,10 @@ struct Shared {
 impl Transport {
     pub(crate) fn new(config: Config, proxies: &Proxies) -> Result<Self, Error> {
         let endpoint = Endpoint::parse(&config.address, config.tls)?;
-        let tls = match endpoint.is_tls() {
-            true => Some(config_of_api(&config.tls_files, !config.tls_skip_verify)),
-            false => None,
+        let tls = if endpoint.is_tls() {
+            Some(config_of_api(&config.tls_files, !config.tls_skip_verify))
+        } else {
+            None
         };
         let tls = tls
             .transpose()
@@ -217,7 +218,8 @@ impl Transport {
         let sent = timeout(limit, sending).await;
         let answer = self.answered(call, target, sent)?;
         self.note_denial(&answer);
-        let (status, meta) = (answer.status().as_u16(), meta(answer.headers()));
+        let status = answer.status().as_u16();
+        let meta = meta(answer.headers());
         Ok(Reply {
             status,
             path: call.path.clone(),
@@ -227,7 +229,8 @@ impl Transport {
     }
 
     fn request(&self, call: &Call) -> Result<(String, Request<Full<bytes::Bytes>>), Error> {
-        let (pool, endpoint) = (&self.shared.pool, &self.shared.pool.endpoint);
+        let pool = &self.shared.pool;
+        let endpoint = &self.shared.pool.endpoint;
         let target = format!("{}{}", endpoint.prefix(), call.path_and_query());
         let proxy = pool.forwarding_proxy();
         let uri = match proxy {

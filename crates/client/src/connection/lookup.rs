@@ -24,10 +24,8 @@ pub(super) async fn unless_remembered(
     authority: String,
     lookup: impl Future<Output = io::Result<Vec<SocketAddr>>>,
 ) -> io::Result<Vec<SocketAddr>> {
-    let (slow, began) = (
-        || SLOW.lock().unwrap_or_else(PoisonError::into_inner),
-        Instant::now(),
-    );
+    let slow = || SLOW.lock().unwrap_or_else(PoisonError::into_inner);
+    let began = Instant::now();
     if let Some((_, addresses)) = slow().get(&authority).filter(|(until, _)| began < *until) {
         return Ok(addresses.clone());
     }

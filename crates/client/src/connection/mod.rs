@@ -223,13 +223,14 @@ async fn whole(response: Response<Incoming>) -> Result<Response<Bytes>, Cause> {
 
 /// The text for a server without TLS is that of Go.
 fn without_tls(cause: Cause) -> Cause {
-    match cause.is_plain_text() {
-        true => Cause::new(
+    if cause.is_plain_text() {
+        Cause::new(
             ErrorKind::Tls,
             "http: server gave HTTP response to HTTPS client",
             String::from(cause),
-        ),
-        false => cause,
+        )
+    } else {
+        cause
     }
 }
 

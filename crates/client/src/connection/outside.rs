@@ -132,7 +132,10 @@ pub fn encoded(text: &str) -> String {
 /// A query or a form, without the fields that are empty.
 pub fn query(fields: &[(&str, &str)]) -> String {
     let given = fields.iter().filter(|(_, value)| !value.is_empty());
-    Vec::from_iter(given.map(|(name, value)| format!("{name}={}", encoded(value)))).join("&")
+    given
+        .map(|(name, value)| format!("{name}={}", encoded(value)))
+        .collect::<Vec<_>>()
+        .join("&")
 }
 
 /// The pause that a server asks for, up to five minutes.

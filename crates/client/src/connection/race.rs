@@ -22,11 +22,9 @@ pub async fn connect(
 ) -> Result<TcpStream, Option<(SocketAddr, io::Error)>> {
     let attempt =
         |to: SocketAddr| async move { TcpStream::connect(to).await.map_err(|why| (to, why)) };
-    let (mut rest, mut attempts, mut last) = (
-        alternating(addresses).into_iter(),
-        FuturesUnordered::new(),
-        None,
-    );
+    let mut rest = alternating(addresses).into_iter();
+    let mut attempts = FuturesUnordered::new();
+    let mut last = None;
     loop {
         attempts.extend(rest.next().map(attempt));
         match timeout(NEXT_ADDRESS_AFTER, attempts.next()).await {
@@ -40,9 +38,10 @@ pub async fn connect(
 
 /// IPv4 and IPv6 take turns, so that a broken family costs one wait.
 fn alternating(addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<SocketAddr> {
-    let (mut v4, mut v6) = (0_usize.., 0_usize..);
+    let mut v4 = 0_usize..;
+    let mut v6 = 0_usize..;
     let turn = |it: SocketAddr| (if it.is_ipv4() { v4.next() } else { v6.next() }, it);
-    let mut all = Vec::from_iter(addresses.into_iter().map(turn));
+    let mut all: Vec<_> = addresses.into_iter().map(turn).collect();
     all.sort_by_key(|(turn, _)| *turn);
     all.into_iter().map(|(_, address)| address).collect()
 }

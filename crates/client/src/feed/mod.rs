@@ -157,7 +157,8 @@ impl Feed {
     /// # Errors
     /// As [`Feed::next`].
     pub async fn next_json(&mut self) -> Result<(String, String), Error> {
-        let (transport, call) = (&self.client.0, &self.call);
+        let transport = &self.client.0;
+        let call = &self.call;
         let open = |from: String| async move {
             Download::open(transport, &call.clone().with("from", from)).await
         };

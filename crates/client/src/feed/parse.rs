@@ -22,7 +22,8 @@ pub struct Parser {
 impl Parser {
     pub fn push(&mut self, bytes: &[u8]) {
         self.bytes.drain(..self.read);
-        (self.searched, self.read) = (self.searched - self.read, 0);
+        self.searched -= self.read;
+        self.read = 0;
         self.bytes.extend_from_slice(bytes);
     }
 
@@ -64,7 +65,8 @@ mod tests {
     use super::*;
 
     fn events(bytes: &[u8], step: usize) -> Vec<RawEvent> {
-        let (mut parser, mut found) = (Parser::default(), Vec::new());
+        let mut parser = Parser::default();
+        let mut found = Vec::new();
         for part in bytes.chunks(step) {
             parser.push(part);
             found.extend(std::iter::from_fn(|| parser.next_event()));

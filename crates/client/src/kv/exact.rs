@@ -47,7 +47,9 @@ pub(crate) fn transaction(call: &Call) -> Result<Call, Error> {
     };
     let mut sent = Call::new("PUT", "/v1/txn", "");
     sent.token.clone_from(&call.token);
-    let (mut cas, mut lock, mut tree) = (false, None, false);
+    let mut cas = false;
+    let mut lock = None;
+    let mut tree = false;
     for (name, value) in &call.query {
         let text = || value.clone().unwrap_or_default();
         match *name {
@@ -109,13 +111,15 @@ pub(crate) fn answer(call: &Call, reply: Reply) -> Result<Reply, Error> {
         (_, TxnOutcome::Refused(errors)) => {
             let what = errors.into_iter().next().unwrap_or_default().what;
             // The index or the lock is another's. Source: transcripts/txn.
-            match what.starts_with("failed to ") {
-                true => (200, Bytes::from_static(b"false")),
-                false => (status, Bytes::from(what)),
+            if what.starts_with("failed to ") {
+                (200, Bytes::from_static(b"false"))
+            } else {
+                (status, Bytes::from(what))
             }
         }
     };
-    (reply.status, reply.body) = (status, body);
+    reply.status = status;
+    reply.body = body;
     Ok(reply)
 }
 

@@ -76,9 +76,11 @@ impl LockSession {
     /// nobody can take the key before the lock-delay has passed.
     pub(super) fn hold(&mut self, sent: Duration) {
         self.alive.confirm(sent);
-        let (lock, id) = (self.lock.clone(), self.id().to_owned());
+        let lock = self.lock.clone();
+        let id = self.id().to_owned();
         self.alive.lose_after(watch_until_lost(lock, id));
-        let (lock, id) = (self.lock.clone(), self.id().to_owned());
+        let lock = self.lock.clone();
+        let id = self.id().to_owned();
         self.alive.after_loss(async move {
             sleep(STOP_TIME).await;
             end_surely(lock, id, false).await;

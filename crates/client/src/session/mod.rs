@@ -128,7 +128,8 @@ pub struct KeepAlive {
 impl KeepAlive {
     pub(crate) fn start(transport: Transport, id: String, lease: Lease) -> Self {
         let lease = SharedLease(Arc::new(Mutex::new(lease)));
-        let (lost, tasks) = (watch::Sender::new(false), JoinSet::new());
+        let lost = watch::Sender::new(false);
+        let tasks = JoinSet::new();
         let mut session = KeepAlive {
             transport,
             id,

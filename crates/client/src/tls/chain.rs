@@ -89,28 +89,37 @@ pub fn verify(
                 .filter_map(|it| Fields::of(it))
                 .any(|it| it.issuer().content == name)
     };
-    let (mut copies, mut left_out) = (Copies::default(), None);
+    let mut copies = Copies::default();
+    let mut left_out = None;
     let first = copies.add(&leaf)?;
-    let others = Vec::from_iter(others.iter().filter_map(|other| {
-        let copy = for_role(other, role)
-            .and_then(|it| copies.add(&intermediate(it, &leaf).ok_or(ChainError::Constraints)?));
-        if let Err(why) = &copy
-            && Fields::of(other).is_some_and(|it| is_issuer(it.subject().content))
-        {
-            left_out = Some(why.clone());
-        }
-        copy.ok()
-    }));
-    let issuers = Vec::from_iter(roots.roots.iter().filter(|root| is_issuer(&root.subject)));
+    let others: Vec<_> = others
+        .iter()
+        .filter_map(|other| {
+            let copy = for_role(other, role).and_then(|it| {
+                copies.add(&intermediate(it, &leaf).ok_or(ChainError::Constraints)?)
+            });
+            if let Err(why) = &copy
+                && Fields::of(other).is_some_and(|it| is_issuer(it.subject().content))
+            {
+                left_out = Some(why.clone());
+            }
+            copy.ok()
+        })
+        .collect();
+    let issuers: Vec<_> = roots
+        .roots
+        .iter()
+        .filter(|root| is_issuer(&root.subject))
+        .collect();
     let usable = RootCertStore::from_iter(issuers.iter().filter_map(|root| anchor(root, &leaf)));
     let left_out =
         left_out.or((usable.len() < issuers.len()).then(|| ChainError::Constraints.into()));
     let all = provider().signature_verification_algorithms.all;
-    let all = Vec::from_iter(all.iter().map(|it| OverOriginal(*it, &copies)));
-    let all = Vec::from_iter(
-        all.iter()
-            .map(|it| it as &dyn SignatureVerificationAlgorithm),
-    );
+    let all: Vec<_> = all.iter().map(|it| OverOriginal(*it, &copies)).collect();
+    let all: Vec<_> = all
+        .iter()
+        .map(|it| it as &dyn SignatureVerificationAlgorithm)
+        .collect();
     let parsed = ParsedCertificate::try_from(&first)?;
     verify_server_cert_signed_by_trust_anchor(&parsed, &usable, &others, now, &all).map_err(
         |error| match error {

@@ -31,7 +31,8 @@ pub(super) fn apply(constraints: &[u8], leaf: &Fields<'_>) -> Option<Vec<u8>> {
     }));
     let mut left = Vec::new();
     for list in elements(constraints)? {
-        let (mut bases, mut others) = (Vec::new(), Vec::new());
+        let mut bases = Vec::new();
+        let mut others = Vec::new();
         for subtree in elements(list.content)? {
             match *sequence(subtree.whole)?.first()? {
                 base @ Element {
@@ -63,10 +64,8 @@ fn is_within(name: &Element<'_>, base: &[u8]) -> Option<bool> {
     if name.tag == DIRECTORY {
         return Some(directory(name.content)?.starts_with(&directory(base)?));
     }
-    let (text, base) = (
-        str::from_utf8(name.content).ok()?,
-        str::from_utf8(base).ok()?.to_lowercase(),
-    );
+    let text = str::from_utf8(name.content).ok()?;
+    let base = str::from_utf8(base).ok()?.to_lowercase();
     let host = match name.tag {
         EMAIL if base.contains('@') => return Some(text.to_lowercase() == base),
         EMAIL => text.rsplit_once('@')?.1.to_lowercase(),
@@ -98,7 +97,7 @@ fn directory(name: &[u8]) -> Option<Vec<(&[u8], String)>> {
                 .to_lowercase();
             all.push((
                 id.content,
-                Vec::from_iter(text.split_whitespace()).join(" "),
+                text.split_whitespace().collect::<Vec<_>>().join(" "),
             ));
         }
     }

@@ -333,16 +333,16 @@ pub fn identity(files: &TlsFiles) -> Result<Option<Identity>, TlsError> {
         ));
     }
     let text = read(key_file)?;
-    let key =
-        PrivateKeyDer::from_pem_slice(&text).map_err(|error| {
-            match String::from_utf8_lossy(&text).contains("ENCRYPTED") {
-                true => TlsError::new(
-                    key_file,
-                    "it has a password: remove that with `openssl pkey`",
-                ),
-                false => not_pem(key_file, &error),
-            }
-        })?;
+    let key = PrivateKeyDer::from_pem_slice(&text).map_err(|error| {
+        if String::from_utf8_lossy(&text).contains("ENCRYPTED") {
+            TlsError::new(
+                key_file,
+                "it has a password: remove that with `openssl pkey`",
+            )
+        } else {
+            not_pem(key_file, &error)
+        }
+    })?;
     let unfit = |error| match error {
         rustls::Error::InconsistentKeys(_) => TlsError::new(
             key_file,

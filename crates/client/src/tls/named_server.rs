@@ -54,7 +54,8 @@ impl ServerCertVerifier for NamedServer {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let (original, certificate) = (certificate, &readable(certificate));
+        let original = certificate;
+        let certificate = &readable(certificate);
         let verified = self
             .usual
             .verify_server_cert(certificate, others, server, ocsp, now);
@@ -144,7 +145,8 @@ mod tests {
     #[test]
     fn a_server_may_show_the_certificate_that_the_user_names() {
         let [trusted, other] = [certificate(&["web"], None), certificate(&["web"], None)];
-        let (nameless, old) = (certificate(&[], None), certificate(&["web"], Some(2001)));
+        let nameless = certificate(&[], None);
+        let old = certificate(&["web"], Some(2001));
         let mut roots = RootCertStore::empty();
         for root in [&trusted, &nameless, &old] {
             roots.add(root.clone()).unwrap();
@@ -167,10 +169,8 @@ mod tests {
         params.not_after = rcgen::date_time_ymd(until, 1, 1);
         let newer = params.self_signed(pair).unwrap();
         let parts = sequence(newer.der()).unwrap();
-        let (fields, algorithm) = (
-            element(SEQUENCE, &[&parts[0].content[5..]]).unwrap(),
-            parts[1].whole.to_vec(),
-        );
+        let fields = element(SEQUENCE, &[&parts[0].content[5..]]).unwrap();
+        let algorithm = parts[1].whole.to_vec();
         let signature = element(0x03, &[&[0], &pair.sign(&fields).unwrap()]).unwrap();
         element(SEQUENCE, &[&fields, &algorithm, &signature])
             .unwrap()
@@ -180,10 +180,8 @@ mod tests {
     #[tokio::test]
     async fn a_named_certificate_of_version_1_is_accepted_with_its_key_and_in_its_time() {
         let [right_key, other] = [KeyPair::generate().unwrap(), KeyPair::generate().unwrap()];
-        let (named, ended) = (
-            old_certificate(&right_key, 2999),
-            old_certificate(&right_key, 2001),
-        );
+        let named = old_certificate(&right_key, 2999);
+        let ended = old_certificate(&right_key, 2001);
         let mut roots = RootCertStore::empty();
         roots.add(named.clone()).unwrap();
         let credentials = Credentials {

@@ -44,7 +44,7 @@ pub(super) fn load() -> Result<RootCertStore, TlsError> {
     let directories = match env::var_os(DIRECTORIES_VARIABLE) {
         Some(list) if !list.is_empty() => Vec::from_iter(env::split_paths(&list)),
         _ if bundle.is_some() => Vec::new(),
-        _ => Vec::from_iter(candidate_cert_dirs().map(PathBuf::from)),
+        _ => candidate_cert_dirs().map(PathBuf::from).collect::<Vec<_>>(),
     };
     load_from(bundle.as_deref(), &directories)
 }

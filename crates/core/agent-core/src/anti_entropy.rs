@@ -208,7 +208,8 @@ pub(crate) fn flush(state: &mut State) {
         .take_while(|next| *next == caller)
         .count();
     state.tokens.of_write = caller;
-    let (sync, mut bytes) = (&mut state.sync, 0);
+    let sync = &mut state.sync;
+    let mut bytes = 0;
     while sync.under_way.len() < items && bytes < ENTRY_BYTES_MAX {
         let Some((position, item)) = sync.queue.pop_first() else {
             break;
@@ -548,7 +549,8 @@ fn commands(state: &State) -> Vec<CatalogCommand> {
         .values_mut()
         .filter(|it| skip_node_update && it.service.is_some());
     for Register { node, .. } in with_service.skip(1) {
-        (node.meta, node.tagged_addresses) = (None, None);
+        node.meta = None;
+        node.tagged_addresses = None;
     }
     // Deregistrations come first: an id may have moved to another service.
     let deregisters = deregisters.into_iter().map(CatalogCommand::Deregister);

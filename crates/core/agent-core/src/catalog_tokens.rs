@@ -195,7 +195,11 @@ pub(crate) fn on_retry_due(state: &mut State) {
     let (earlier, later): (Vec<_>, Vec<_>) = denied
         .iter()
         .partition(|item| Some(*item) <= last_repeated.as_ref());
-    let mut due = Vec::from_iter(later.into_iter().chain(earlier).take(REPEATED_ITEMS_MAX));
+    let mut due: Vec<_> = later
+        .into_iter()
+        .chain(earlier)
+        .take(REPEATED_ITEMS_MAX)
+        .collect();
     *last_repeated = due.last().copied().cloned();
     // A service must be written before its checks.
     due.order();

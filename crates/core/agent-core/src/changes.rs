@@ -17,7 +17,8 @@ pub struct ChangedField {
 
 /// The fields that differ, by name.
 pub fn changed_fields<T: Serialize + ?Sized>(old: &T, new: &T) -> Vec<ChangedField> {
-    let (old, new) = (fields(old), fields(new));
+    let old = fields(old);
+    let new = fields(new);
     let names: SortedSet<&String> = old.keys().chain(new.keys()).collect();
     let value = |fields: &Map<String, Value>, name| fields.get(name).cloned().unwrap_or_default();
     let changed = names.into_iter().map(|name| ChangedField {
@@ -78,9 +79,12 @@ fn short_text(value: &Value) -> String {
 
 /// A value without the signs of JSON.
 fn value_text(value: &Value) -> String {
-    let joined = |parts: Vec<String>| match parts.is_empty() {
-        true => "none".to_owned(),
-        false => parts.join(","),
+    let joined = |parts: Vec<String>| {
+        if parts.is_empty() {
+            "none".to_owned()
+        } else {
+            parts.join(",")
+        }
     };
     match value {
         Value::Null => "none".to_owned(),

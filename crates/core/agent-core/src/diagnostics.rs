@@ -49,7 +49,8 @@ fn other_port(state: &State, check: &Check) -> Option<u16> {
 }
 
 pub(crate) fn runs(state: &State, now: Duration, check: &Check) -> WhyRuns {
-    let (id, history) = (&check.row.id, &check.history);
+    let id = &check.row.id;
+    let history = &check.history;
     let left = |timer: Timer| {
         let at = state.schedule.timers.get(&timer);
         at.map(|at| at.saturating_sub(now))

@@ -41,7 +41,8 @@ impl RequestError {
     pub(crate) fn collect_invalid_first<T>(
         results: impl Iterator<Item = Result<T, RequestError>>,
     ) -> Result<Vec<T>, RequestError> {
-        let (mut all, mut refused) = (Vec::new(), None);
+        let mut all = Vec::new();
+        let mut refused = None;
         for result in results {
             match result {
                 Ok(value) => all.push(value),

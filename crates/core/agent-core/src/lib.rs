@@ -144,7 +144,8 @@ impl AgentCore {
 
     /// Replaces the agent's tokens. They are no input or effect, so that no recorded run has them.
     pub fn set_tokens(&mut self, tokens: AgentTokens) {
-        (self.state.tokens.of_agent, self.state.tokens.retries) = (tokens, 0);
+        self.state.tokens.of_agent = tokens;
+        self.state.tokens.retries = 0;
         anti_entropy::compare_soon(&mut self.state);
     }
 
@@ -274,7 +275,8 @@ impl AgentCore {
     /// catalog and on disk.
     fn on_request(&mut self, id: RequestId, request: Request) {
         let state = &mut self.state;
-        let (touches, put) = (state.sync.touches, state.journal.put);
+        let touches = state.sync.touches;
+        let put = state.journal.put;
         let waits_for_catalog = matches!(request, Request::SyncNow);
         // Configuration files are read again at each start.
         let waits_for_disk = !matches!(request, Request::Declare(_));
@@ -388,7 +390,8 @@ impl AgentCore {
     fn take_effects(&mut self) -> Vec<Effect> {
         let state = &mut self.state;
         let mut effects = state.effects.take();
-        let (open, saved) = (state.sync.first_open(), state.journal.saved);
+        let open = state.sync.first_open();
+        let saved = state.journal.saved;
         self.waiting.retain(|request, waiting| {
             let is_synced = waiting
                 .synced

@@ -131,7 +131,8 @@ fn ready_checks(
     origin: Origin,
 ) -> Result<Vec<ReadyCheck>, RequestError> {
     let target = service.target(&state.settings);
-    let (id, count) = (service.row.id.as_str(), checks.len());
+    let id = service.row.id.as_str();
+    let count = checks.len();
     let ready = checks.into_iter().enumerate().map(|(at, mut check)| {
         if check.check_id.is_empty() {
             check.check_id = match (check.id.as_str(), count) {
@@ -160,7 +161,8 @@ fn ready_checks(
         refuse_status(&check, origin).map_err(bad_status)?;
         let plan = plan.map_err(named)?;
         size_limits::refuse_check(&check.check_id, &check.name, &check.notes).map_err(named)?;
-        let (check_id, service) = (check.check_id.as_str().into(), id.into());
+        let check_id = check.check_id.as_str().into();
+        let service = id.into();
         let persisted = PersistedCheck {
             definition: check,
             service,
@@ -268,7 +270,8 @@ pub(crate) fn restart_check(state: &mut State, id: &CheckId) {
 }
 
 pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
-    let (id, service) = (ready.id.clone(), ready.persisted.service.clone());
+    let id = ready.id.clone();
+    let service = ready.persisted.service.clone();
     let restored = state.journal.restored.remove(&id);
     let old = state.checks.get(&id);
     let was_declared = old.is_some_and(|old| old.is_declared);
@@ -301,7 +304,8 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
     } else {
         let of_same = old.filter(|old| old.persisted.service == service);
         let changed = of_same.map(|old| {
-            let (old, new) = (&old.persisted.definition, &ready.persisted.definition);
+            let old = &old.persisted.definition;
+            let new = &ready.persisted.definition;
             changed_fields(old, new)
                 .into_iter()
                 .map(|field| field.name)
@@ -392,7 +396,9 @@ fn replace_check(state: &mut State, ready: ReadyCheck, restored: Option<&Persist
 
 /// Notes for the log that an earlier check with this id is replaced.
 fn note_replaced(effects: &mut Effects, id: &CheckId, from: &ServiceId, by: &ServiceId) {
-    let (check, from, by) = (id.clone(), from.clone(), by.clone());
+    let check = id.clone();
+    let from = from.clone();
+    let by = by.clone();
     effects.push(Effect::Note(Note::CheckReplaced { check, from, by }));
 }
 

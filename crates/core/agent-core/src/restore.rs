@@ -80,9 +80,10 @@ fn restore_check(state: &mut State, id: CheckId, persisted: PersistedCheck) {
         target: target.as_deref(),
         within_service: persisted.within_service,
     };
-    let plan = match persisted.maintenance {
-        true => Ok(maintenance::plan(&persisted.definition)),
-        false => register::plan_in(state, &persisted.definition, scope, Origin::Disk),
+    let plan = if persisted.maintenance {
+        Ok(maintenance::plan(&persisted.definition))
+    } else {
+        register::plan_in(state, &persisted.definition, scope, Origin::Disk)
     };
     match plan {
         Ok(plan) => {

@@ -4,8 +4,9 @@ use std::fmt::Display;
 
 /// Joins a host and a port. An IPv6 address gets brackets, unless it has them.
 pub fn host_and_port(host: &str, port: impl Display) -> String {
-    match host.contains(':') && !host.starts_with('[') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
+    if host.contains(':') && !host.starts_with('[') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
     }
 }

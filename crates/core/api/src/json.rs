@@ -63,7 +63,8 @@ pub fn append_json<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> serde
 
 /// Lays out compact JSON. A second formatter would compile the encoder of each type twice.
 fn indent(mut rest: &[u8]) -> Vec<u8> {
-    let (mut out, mut depth) = (Vec::with_capacity(rest.len() + 256), 0_usize);
+    let mut out = Vec::with_capacity(rest.len() + 256);
+    let mut depth = 0_usize;
     let new_line = |out: &mut Vec<u8>, depth| {
         out.push(b'\n');
         (0..depth).for_each(|_| out.extend_from_slice(INDENT));

@@ -47,9 +47,10 @@ pub fn json(text: &str) -> Cow<'_, str> {
     }
     let mut shown = String::with_capacity(text.len());
     for symbol in text.chars() {
-        match needs_escape_in_text(symbol) {
-            true => shown.push_str(&format!("\\u{:04x}", u32::from(symbol))),
-            false => shown.push(symbol),
+        if needs_escape_in_text(symbol) {
+            shown.push_str(&format!("\\u{:04x}", u32::from(symbol)))
+        } else {
+            shown.push(symbol)
         }
     }
     Cow::Owned(shown)
@@ -61,9 +62,10 @@ fn escaped(text: &str, is_escaped: fn(char) -> bool) -> Cow<'_, str> {
     }
     let mut shown = String::with_capacity(text.len());
     for symbol in text.chars() {
-        match is_escaped(symbol) {
-            true => shown.extend(symbol.escape_default()),
-            false => shown.push(symbol),
+        if is_escaped(symbol) {
+            shown.extend(symbol.escape_default())
+        } else {
+            shown.push(symbol)
         }
     }
     Cow::Owned(shown)

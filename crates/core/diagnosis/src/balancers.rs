@@ -105,7 +105,7 @@ fn failure(report: &RoutingReport, node: &str) -> Option<Finding> {
         delays,
         ..
     } = report;
-    let causes = Vec::from_iter(failures.iter().chain(delays).map(String::as_str));
+    let causes: Vec<_> = failures.iter().chain(delays).map(String::as_str).collect();
     if causes.is_empty() {
         return None;
     }

@@ -53,10 +53,10 @@ pub(crate) fn add(
             destination: &pair.destination,
         })
     };
-    let pairs = Vec::from_iter(
-        all.filter(is_shown)
-            .filter_map(|pair| corrected(pair, facts)),
-    );
+    let pairs: Vec<_> = all
+        .filter(is_shown)
+        .filter_map(|pair| corrected(pair, facts))
+        .collect();
     if pairs.is_empty() {
         return;
     }
@@ -165,7 +165,8 @@ fn worst<'a>(callee: &Callee<'_>, pairs: &[&'a FailingCalls]) -> Option<&'a Fail
 }
 
 fn describe(pair: &FailingCalls) -> String {
-    let (errors, source) = (pair.errors, cut_name(&pair.source));
+    let errors = pair.errors;
+    let source = cut_name(&pair.source);
     // Another datacenter counts the calls that succeed there.
     let share = match pair.datacenter.as_str() {
         "" => format!("{errors} of {}", pair.requests),

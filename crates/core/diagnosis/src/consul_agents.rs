@@ -18,7 +18,8 @@ const UNCERTIFIED: &str = "a server has refused its certificate, or refused to s
     This is shown until the agent succeeds, or for two minutes after the last refusal";
 
 pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
-    let (consul, mode) = (&facts.consul, facts.view.mode());
+    let consul = &facts.consul;
+    let mode = facts.view.mode();
     let other = other_cluster(facts).filter(|_| viewer.is_operator());
     let of_servers = match mode {
         _ if other.is_some() && consul.living_servers.is_empty() => None,
@@ -48,14 +49,15 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
 /// It is only a warning while Consul's servers do the work.
 fn standby(facts: &Facts, mode: Mode, viewer: Viewer<'_>) -> Finding {
     let consul = &facts.consul;
-    let mut finding = match consul.living_servers.is_empty() {
-        true => without_consul(consul, mode),
-        false => naming_servers(
+    let mut finding = if consul.living_servers.is_empty() {
+        without_consul(consul, mode)
+    } else {
+        naming_servers(
             Finding::warning(ProblemKind::Standby, ""),
             consul,
             viewer,
             "",
-        ),
+        )
     };
     if mode != Mode::Withdrawn {
         return finding;
@@ -100,10 +102,8 @@ fn other_cluster(facts: &Facts) -> Option<Finding> {
     let mut finding = Finding::critical(ProblemKind::ConsulAgentsUnserved, "");
     finding.next_step = Some(wording::REMOVE_STRAY);
     finding.nodes = own_servers(facts);
-    let (names, own) = (
-        first_names(&consul.preferred_servers),
-        first_names(&finding.nodes),
-    );
+    let names = first_names(&consul.preferred_servers);
+    let own = first_names(&finding.nodes);
     let cause = if consul.living_servers.is_empty() {
         format!(
             "they use another cluster in this gossip pool ({names}), \
@@ -131,9 +131,10 @@ fn own_servers(facts: &Facts) -> BTreeSet<String> {
 }
 
 fn rivals(consul: &ConsulFacts, viewer: Viewer<'_>) -> Finding {
-    let effect = match consul.could_elect {
-        true => "; they could elect a leader, so this cluster accepts no writes",
-        false => "; the requests of the agents that choose it fail",
+    let effect = if consul.could_elect {
+        "; they could elect a leader, so this cluster accepts no writes"
+    } else {
+        "; the requests of the agents that choose it fail"
     };
     naming_servers(
         Finding::critical(ProblemKind::ConsulServers, ""),

@@ -68,7 +68,8 @@ pub(crate) fn add(
             let mut finding = Finding::critical(ProblemKind::NodeCutOff, &key).because(cause);
             finding.subject.node.clone_from(&agent.name);
             if let Some(node) = lost {
-                (finding.since_ms, finding.effects) = (node.since_ms, node.effects);
+                finding.since_ms = node.since_ms;
+                finding.effects = node.effects;
             }
             findings.push(finding);
         }

@@ -58,7 +58,8 @@ fn of_service(service: &ServiceName, pairs: &[(&DeniedCalls, Decision)]) -> Opti
         _ if decision.has_intention => "an intention denies them",
         _ => "no intention allows them",
     };
-    let (denied, source) = (worst.denied, cut_name(&worst.source));
+    let denied = worst.denied;
+    let source = cut_name(&worst.source);
     let cause = format!("{reason}: {denied} calls from {source} were denied in the last minute");
     let mut finding = Finding::warning(ProblemKind::CallsDenied, service.as_str()).because(&cause);
     finding.subject.service.clone_from(&worst.destination);

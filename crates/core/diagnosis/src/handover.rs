@@ -85,7 +85,8 @@ impl KnownServers {
                 }
             }
         }
-        (self.last, self.last_at_ms) = (reported.to_vec(), now_ms);
+        self.last = reported.to_vec();
+        self.last_at_ms = now_ms;
     }
 }
 
@@ -190,7 +191,8 @@ impl Trouble for DeniedCalls {
     /// The new leader lists the pair from its first denial, which alone would be no problem.
     fn continue_from(&mut self, earlier: &Self, _: u64) {
         if self.denied < BAD_CALLS_MIN {
-            (self.allowed, self.denied) = (earlier.allowed, earlier.denied);
+            self.allowed = earlier.allowed;
+            self.denied = earlier.denied;
         }
     }
 }

@@ -48,7 +48,8 @@ pub const PROBLEMS_MAX: usize = 500;
 
 /// What is wrong, as far as a viewer may know. `history` must have observed these facts.
 pub fn diagnose(facts: &Facts, history: &History, viewer: Viewer<'_>) -> Diagnosis {
-    let (mut problems, mut omitted) = (Vec::new(), SortedMap::new());
+    let mut problems = Vec::new();
+    let mut omitted = SortedMap::new();
     let mut listed = SortedMap::<ProblemKind, usize>::new();
     for mut finding in find(facts, history, viewer) {
         let of_kind = listed.entry(finding.kind).or_default();

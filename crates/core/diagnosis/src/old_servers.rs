@@ -25,7 +25,10 @@ pub struct FailingRows {
 pub fn of_old_servers(datacenter: &str, rows: &FailingRows, remote: Option<&str>) -> Diagnosis {
     let services = rows.services.as_ref().map_or(&[][..], |page| &page.rows);
     let nodes = rows.nodes.as_ref().map_or(&[][..], |page| &page.rows);
-    let mut findings = Vec::from_iter(nodes.iter().filter_map(|node| of_node(node, services)));
+    let mut findings: Vec<_> = nodes
+        .iter()
+        .filter_map(|node| of_node(node, services))
+        .collect();
     findings.extend(
         services
             .iter()

@@ -49,7 +49,7 @@ pub(crate) fn add(
         .iter()
         .filter_map(|agent| Some((agent.name.as_str(), agent.disk?)));
     let is_down = |name: &str| servers.iter().any(|row| row.name == name && !row.is_alive);
-    let disks = Vec::from_iter(disks.filter(|(name, _)| !is_down(name)));
+    let disks: Vec<_> = disks.filter(|(name, _)| !is_down(name)).collect();
     for server in servers
         .iter()
         .filter(|row| disks.iter().all(|(name, _)| *name != row.name))
@@ -105,7 +105,8 @@ fn of_server(
         if !node.effects.unavailable.is_empty() {
             finding.severity = Severity::Critical;
         }
-        (finding.since_ms, finding.effects) = (node.since_ms, node.effects);
+        finding.since_ms = node.since_ms;
+        finding.effects = node.effects;
     }
     finding.because(&cause)
 }

@@ -80,7 +80,7 @@ fn nodes_with_envoy(facts: &Facts, viewer: Viewer<'_>) -> Option<String> {
         .filter(|agent| agent.has_envoy)
         .map(|agent| &agent.name);
     let shown = names.filter(|name| filter.shows(Resource::Node, name.as_str()));
-    let shown = BTreeSet::from_iter(shown.cloned());
+    let shown: BTreeSet<_> = shown.cloned().collect();
     (!shown.is_empty()).then(|| first_names(&shown).to_string())
 }
 

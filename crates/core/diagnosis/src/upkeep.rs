@@ -166,7 +166,7 @@ fn releases(facts: &Facts, viewer: Viewer<'_>) -> Option<Finding> {
 
 /// The tag has the version of Consul's API, the commit if it is known, and since 0.5 the release.
 fn release(build: &str) -> String {
-    let parts = Vec::from_iter(build.split(':'));
+    let parts: Vec<_> = build.split(':').collect();
     match parts.as_slice() {
         [_, commit, release, "tribune"] => format!("{release} ({commit})"),
         [_, release, "tribune"] if release.starts_with('v') => (*release).to_owned(),

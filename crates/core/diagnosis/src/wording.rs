@@ -16,7 +16,9 @@ pub(crate) fn summary(problem: &Problem) -> String {
         prefix,
         ..
     } = &problem.subject;
-    let (count, total, nodes) = (problem.count, problem.total, &problem.nodes);
+    let count = problem.count;
+    let total = problem.total;
+    let nodes = &problem.nodes;
     let share = format!("{service}: {count} of {}", counted(total, "instance"));
     let verb = |one: &'static str, many: &'static str| if count == 1 { one } else { many };
     let is_unavailable = problem.unavailable.count > 0;
@@ -269,9 +271,10 @@ fn command_line(name: &str, flag: Option<String>, arguments: &[&str]) -> Option<
         }
         let is_safe = |sign: char| sign.is_ascii_alphanumeric() || "/._-=:".contains(sign);
         line.push(' ');
-        match !word.is_empty() && word.chars().all(is_safe) {
-            true => line.push_str(word),
-            false => line.push_str(&format!("'{}'", word.replace('\'', r"'\''"))),
+        if !word.is_empty() && word.chars().all(is_safe) {
+            line.push_str(word)
+        } else {
+            line.push_str(&format!("'{}'", word.replace('\'', r"'\''")))
         }
     }
     Some(line)

@@ -65,7 +65,8 @@ impl Arranger {
         }
         let is_taking_over = site.ownership().is_taking_over;
         if !is_taking_over {
-            (self.taking_over_since, self.obstacle) = (None, None);
+            self.taking_over_since = None;
+            self.obstacle = None;
         }
         let is_new_task = is_taking_over && self.taking_over_since.is_none();
         let has_reason = is_taking_over
@@ -105,9 +106,10 @@ impl Arranger {
     /// `is_complete` is false if a datacenter's changes could not be fetched or stored.
     pub fn caught_up(&mut self, site: Site<'_>, is_complete: bool) -> ArrangeStep {
         let is_done = is_complete || !self.is_patient(site, CATCH_UP_TIME_MAX);
-        match site.ownership().is_taking_over && is_done && unsettled_rows(site).is_none() {
-            true => ArrangeStep::Write(promotion::take_over(site, None)),
-            false => ArrangeStep::Idle,
+        if site.ownership().is_taking_over && is_done && unsettled_rows(site).is_none() {
+            ArrangeStep::Write(promotion::take_over(site, None))
+        } else {
+            ArrangeStep::Idle
         }
     }
 
@@ -212,7 +214,8 @@ fn keeps_own_tokens(site: Site<'_>) -> bool {
 
 /// The write that tells the other servers this one's `primary_datacenter`.
 fn report_setting(site: Site<'_>) -> Option<Command> {
-    let (obeyed, primary) = (site.ownership().configured, &site.settings.primary);
+    let obeyed = site.ownership().configured;
+    let primary = &site.settings.primary;
     let reported = site
         .view
         .copies()
@@ -288,7 +291,8 @@ fn join_own_federation(site: Site<'_>, peers: &[Peer]) -> Option<Command> {
         .ownership()
         .filter(|_| keeps_own_tokens(site))?;
     let mut arrangement = site.arrangement(Some(ownership.clone()));
-    let (source, lacks_tokens) = (ownership.primary.clone(), site.lacks_tokens());
+    let source = ownership.primary.clone();
+    let lacks_tokens = site.lacks_tokens();
     arrangement.streams.insert(
         CopyScope::Access,
         StreamSettings {

@@ -57,14 +57,12 @@ pub fn summary_to_settle(view: &View, scope: &CopyScope, shows_names: bool) -> O
     } else {
         String::new()
     };
-    let (source, rows) = (
-        &stream.settings.source,
-        if count == 1 {
-            "row differs"
-        } else {
-            "rows differ"
-        },
-    );
+    let source = &stream.settings.source;
+    let rows = if count == 1 {
+        "row differs"
+    } else {
+        "rows differ"
+    };
     match stream.is_foreign {
         _ if count == 0 => None,
         true if may_be_promoted_early(view, scope) => Some(format!(
@@ -126,7 +124,10 @@ pub fn may_name<'a>(rights: &Rights, ids: impl Iterator<Item = &'a RowId>) -> bo
 }
 
 pub(crate) fn some_names(names: impl Iterator<Item = impl Display>) -> String {
-    let mut names = Vec::from_iter(names.take(NAMES_MAX + 1).map(|name| name.to_string()));
+    let mut names: Vec<_> = names
+        .take(NAMES_MAX + 1)
+        .map(|name| name.to_string())
+        .collect();
     if let Some(last) = names.get_mut(NAMES_MAX) {
         "and more".clone_into(last);
     }
@@ -265,10 +266,16 @@ fn content(tables: &AclTables, row: &CopiedRow) -> String {
 
 fn access_content(tables: &AclTables, row: &AclRow) -> String {
     let quoted = |text: &String| (!text.is_empty()).then(|| format!("{text:?}"));
-    let title = Vec::from_iter([&row.name, &row.description].into_iter().filter_map(quoted));
-    let with_title = |what: &str| match title.is_empty() {
-        true => what.to_owned(),
-        false => format!("{} with {what}", title.join(" ")),
+    let title: Vec<_> = [&row.name, &row.description]
+        .into_iter()
+        .filter_map(quoted)
+        .collect();
+    let with_title = |what: &str| {
+        if title.is_empty() {
+            what.to_owned()
+        } else {
+            format!("{} with {what}", title.join(" "))
+        }
     };
     if let Details::Policy(policy) = &row.details {
         let places = policy.datacenters.join(", ");
@@ -291,7 +298,12 @@ fn access_content(tables: &AclTables, row: &AclRow) -> String {
             .map(|(kind, name, _)| format!("{kind} {name}"))
             .unwrap_or_default(),
     };
-    let grants = Vec::from_iter(row.grants().iter().map(grant)).join(", ");
+    let grants = row
+        .grants()
+        .iter()
+        .map(grant)
+        .collect::<Vec<_>>()
+        .join(", ");
     with_title(if grants.is_empty() {
         "no permissions"
     } else {

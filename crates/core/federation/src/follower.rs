@@ -185,7 +185,11 @@ impl Follower {
             last_success_ms: 0,
             last_error: None,
         };
-        let (basis, asked_after, awaited, idle_since, earlier) = (None, None, None, None, None);
+        let basis = None;
+        let asked_after = None;
+        let awaited = None;
+        let idle_since = None;
+        let earlier = None;
         Follower {
             scope,
             status,
@@ -240,7 +244,9 @@ impl Follower {
     }
 
     fn basis(&self, site: Site<'_>) -> Basis {
-        let (view, is_leader, token) = (site.view, site.is_leader, site.token());
+        let view = site.view;
+        let is_leader = site.is_leader;
+        let token = site.token();
         let revision = self.stream(site).map_or_else(
             || match &self.scope {
                 CopyScope::Access | CopyScope::Policies => view.acl().index(),
@@ -369,9 +375,10 @@ impl Follower {
     fn await_leader(&mut self, site: Site<'_>) -> Result<FollowStep, CopyError> {
         self.status.behind_since.get_or_insert(site.now);
         self.note_wait(site);
-        match self.is_leader_idle(site) {
-            true => Err(CopyError::LeaderIdle),
-            false => Ok(FollowStep::Pause(RETRY_PAUSE)),
+        if self.is_leader_idle(site) {
+            Err(CopyError::LeaderIdle)
+        } else {
+            Ok(FollowStep::Pause(RETRY_PAUSE))
         }
     }
 
@@ -423,9 +430,11 @@ impl Follower {
     }
 
     fn succeed(&mut self, site: Site<'_>, index: Index) {
-        (self.awaited, self.idle_since) = (None, None);
+        self.awaited = None;
+        self.idle_since = None;
         let status = &mut self.status;
-        (status.behind_since, status.index) = (None, index);
+        status.behind_since = None;
+        status.index = index;
         let will_fail = self.scope == CopyScope::Access && cannot_read_secrets(site);
         status.error = will_fail.then_some(CopyError::HiddenSecrets);
         status.last_success_ms = site.wall_ms;
@@ -433,13 +442,15 @@ impl Follower {
 
     fn fail(&mut self, site: Site<'_>, error: CopyError) -> FollowStep {
         let is_denied = matches!(error, CopyError::Denied(_));
-        (self.awaited, self.earlier) = (None, None);
+        self.awaited = None;
+        self.earlier = None;
         self.status.behind_since.get_or_insert(site.now);
         self.status.last_error = Some((site.wall_ms, error.clone()));
         self.status.error = Some(error);
-        match is_denied && site.is_leader && self.own_token(site).is_some() {
-            true => FollowStep::AskStanding,
-            false => FollowStep::Pause(RETRY_PAUSE),
+        if is_denied && site.is_leader && self.own_token(site).is_some() {
+            FollowStep::AskStanding
+        } else {
+            FollowStep::Pause(RETRY_PAUSE)
         }
     }
 }
@@ -479,18 +490,17 @@ fn commands(
     plan: CopyPlan,
     answer: &SourceChanges,
 ) -> Vec<Command> {
-    let (seen, is_followed) = (site.view.copies().seen(scope), plan.learned.is_some());
+    let seen = site.view.copies().seen(scope);
+    let is_followed = plan.learned.is_some();
     let purges = answer.purges.iter().filter(|(target, write)| {
         is_followed && !seen.knows(&RowId::Key(target.key.clone()), *write)
     });
     let purges = purges.map(|(target, _)| Command::History(HistoryCommand::Purge(target.clone())));
-    let (purges, off) = (
-        Vec::from_iter(purges),
-        Limits {
-            changes: 0,
-            ..Limits::default()
-        },
-    );
+    let purges = Vec::from_iter(purges);
+    let off = Limits {
+        changes: 0,
+        ..Limits::default()
+    };
     let mut parts = Parts::new(site, scope);
     let is_due = |prefix: &&Key| is_followed && !site.view.is_history_off(&prefix.0);
     for prefix in answer.history_off.iter().filter(is_due) {

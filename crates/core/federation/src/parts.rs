@@ -38,7 +38,8 @@ impl Parts {
 
     pub fn add(&mut self, changes: Vec<RowChange>, end: PartEnd) {
         let mut batches = batches(changes).into_iter().peekable();
-        let (mut rows, mut bytes) = (0, 0);
+        let mut rows = 0;
+        let mut bytes = 0;
         while let Some(batch) = batches.next() {
             if batches.peek().is_none() {
                 return self.push(batch, end);
@@ -47,7 +48,8 @@ impl Parts {
             bytes += encoded_bytes(&batch);
             let is_full = rows > PUSH_KEYS_MAX || bytes > GROUP_BYTES_MAX;
             if is_full {
-                (rows, bytes) = (0, 0);
+                rows = 0;
+                bytes = 0;
             }
             self.push(
                 batch,
@@ -83,7 +85,8 @@ impl Parts {
 
 /// The items in order, in lists that each fit into an entry.
 pub(crate) fn batches<T: serde::Serialize>(items: impl IntoIterator<Item = T>) -> Vec<Vec<T>> {
-    let (mut batches, mut bytes) = (Vec::<Vec<T>>::new(), 0);
+    let mut batches = Vec::<Vec<T>>::new();
+    let mut bytes = 0;
     for item in items {
         let size = encoded_bytes(&item);
         bytes += size;

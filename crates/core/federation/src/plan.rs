@@ -213,7 +213,8 @@ fn rank(change: &RowChange) -> (u8, Option<AclKind>) {
 }
 
 fn kinship(site: Site<'_>, scope: &CopyScope, source: &str, answer: &SourceChanges) -> Kinship {
-    let (copies, head) = (site.view.copies(), &answer.head);
+    let copies = site.view.copies();
+    let head = &answer.head;
     let was_primary = !matches!(scope, CopyScope::Keys(_)) && site.was_primary();
     let is_first = !copies.has_learned(scope) && !was_primary;
     let was_copied = !rolling_upgrade::origins(site.view, scope, source).is_empty();
@@ -300,7 +301,8 @@ struct Planner<'a> {
 
 impl Planner<'_> {
     fn compare(&mut self, id: &RowId, source: AtSource<'_>) -> Result<(), CopyError> {
-        let (site, copy) = (self.site, self.site.view.copied_row(id));
+        let site = self.site;
+        let copy = self.site.view.copied_row(id);
         if copy.is_none() && self.awaits_revocation(id, source) {
             if let AtSource::Present(theirs) = source
                 && !has_hidden_secret(&theirs.row)
@@ -423,7 +425,8 @@ impl Planner<'_> {
         copy: Option<&VersionedRow>,
         theirs: Option<&VersionedRow>,
     ) -> bool {
-        let (site, is_foreign) = (self.site, self.comparison.kinship == Kinship::Foreign);
+        let site = self.site;
+        let is_foreign = self.comparison.kinship == Kinship::Foreign;
         let has_secret = |row: &AclRow, secret: &str| {
             row.token()
                 .is_some_and(|token| token.secret.expose() == secret)
@@ -555,10 +558,8 @@ pub(crate) fn with_secret(site: Site<'_>, row: &CopiedRow) -> Option<CopiedRow> 
     let CopiedRow::Acl(row) = Some(row).filter(|row| has_hidden_secret(row))? else {
         return None;
     };
-    let (held, mut row) = (
-        site.view.acl().get(AclKind::Token, &row.id)?,
-        AclRow::clone(row),
-    );
+    let held = site.view.acl().get(AclKind::Token, &row.id)?;
+    let mut row = AclRow::clone(row);
     let (Details::Token(token), Some(held)) = (&mut row.details, held.token()) else {
         return None;
     };

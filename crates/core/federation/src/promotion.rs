@@ -20,7 +20,8 @@ use crate::{CopyError, Peer, Silence, Site, rolling_upgrade};
 /// What the peers' standings say about promoting a site. [`compare`] adds what their rows say.
 /// `copy_error` is why the site does not copy from the primary, if it does not.
 pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> Promotion {
-    let (name, previous) = (site.name(), site.primary());
+    let name = site.name();
+    let previous = site.primary();
     let mut report = Promotion {
         datacenter: name.to_owned(),
         previous: previous.to_owned(),
@@ -63,24 +64,24 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
             .filter(|it| !copies.has_learned(it))
             .all(has_copied)
             && !is_planned(site, peers);
-        report.obstacles.push(match is_of_upgrade {
-            true => format!(
+        report.obstacles.push(if is_of_upgrade {
+            format!(
                 "{name} has copied from {previous} only with a version before 0.5, so it cannot \
                  tell what it lacks. Upgrade {previous} first, or use -force if it is lost"
-            ),
-            false => format!("{name} has not finished its first copy from {previous}"),
+            )
+        } else {
+            format!("{name} has not finished its first copy from {previous}")
         });
     }
     for scope in site.owned_scopes() {
         let summary = differences::summary(site.view, &scope, true);
-        report
-            .obstacles
-            .extend(summary.map(|summary| match is_planned(site, peers) {
-                true => summary,
-                false => {
-                    format!("{summary}. If {previous} is lost, use -force, which keeps these rows")
-                }
-            }));
+        report.obstacles.extend(summary.map(|summary| {
+            if is_planned(site, peers) {
+                summary
+            } else {
+                format!("{summary}. If {previous} is lost, use -force, which keeps these rows")
+            }
+        }));
     }
     if let Some(error) = copy_error.filter(|_| is_planned(site, peers)) {
         report
@@ -208,10 +209,8 @@ pub fn catch_up(
     (peer, query): (&str, &CopyQuery),
     answer: &SourceChanges,
 ) -> Result<Vec<Command>, CopyError> {
-    let (stream, wanted) = (
-        site.view.copies().streams().get(&query.scope),
-        answer.head.position,
-    );
+    let stream = site.view.copies().streams().get(&query.scope);
+    let wanted = answer.head.position;
     let has_it = |cursor: EpochIndex| {
         // The stream may have passed an election of the peer since the query. A cursor that has not
         // moved proves nothing, because it may be in an epoch that a rollback has lost.
@@ -277,7 +276,8 @@ pub fn follow(site: Site<'_>, claim: &Claim) -> Option<Command> {
 
 /// The write that makes a site the primary at once.
 pub fn take_over(site: Site<'_>, claim: Option<Claim>) -> Command {
-    let (primary, earlier) = (site.name().to_owned(), site.ownership());
+    let primary = site.name().to_owned();
+    let earlier = site.ownership();
     let claim = claim.or(earlier.claim.clone());
     site.arrange(Ownership {
         primary,

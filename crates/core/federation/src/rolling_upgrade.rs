@@ -42,7 +42,10 @@ pub(crate) fn origins(view: &View, scope: &CopyScope, source: &str) -> Vec<Strin
     match scope {
         CopyScope::Access | CopyScope::Policies => {
             let origin = view.acl().origin().filter(|_| view.has_acl_copies());
-            Vec::from_iter(origin.map(|created_ms| created_ms.to_string()))
+            origin
+                .map(|created_ms| created_ms.to_string())
+                .into_iter()
+                .collect::<Vec<_>>()
         }
         CopyScope::Entries => {
             let roots = view.mesh_ca().primary.iter().flat_map(|trust| &trust.roots);
@@ -50,7 +53,10 @@ pub(crate) fn origins(view: &View, scope: &CopyScope, source: &str) -> Vec<Strin
         }
         CopyScope::Keys(prefix) => {
             let record = view.kv().get(&origin_key(source, prefix));
-            Vec::from_iter(record.map(|row| String::from_utf8_lossy(row.value()).into_owned()))
+            record
+                .map(|row| String::from_utf8_lossy(row.value()).into_owned())
+                .into_iter()
+                .collect::<Vec<_>>()
         }
     }
 }
@@ -123,7 +129,8 @@ fn changes(
         .map(|own| (own.row.id(), (Some(own.row), None)));
     let mut pairs = own.collect_map();
     for row in answer.rows.iter().filter(|row| !has_expired(site, row)) {
-        let (id, is_hidden) = (row.id(), has_hidden_secret(row));
+        let id = row.id();
+        let is_hidden = has_hidden_secret(row);
         if let (CopiedRow::Acl(token), RowId::Acl(AclKind::Token, _)) = (row, &id) {
             let held = site.view.acl().get(AclKind::Token, &token.id);
             let is_wanted = held.map_or(!site.lacks_tokens(), |held| held.is_global());
@@ -217,7 +224,8 @@ fn key_commands(site: Site<'_>, prefix: &Key, changes: Vec<Change>) -> Vec<Comma
         _ => None::<Arc<KvRow>>,
     };
     let edits = changes.into_iter().filter_map(|change| {
-        let (old, new) = (key_row(change.old), key_row(change.new));
+        let old = key_row(change.old);
+        let new = key_row(change.new);
         let expected = Some(old.as_ref().map_or(Index(0), |old| old.modify_index));
         Some(Edit {
             is_delete: new.is_none(),
@@ -225,7 +233,8 @@ fn key_commands(site: Site<'_>, prefix: &Key, changes: Vec<Change>) -> Vec<Comma
             expected,
         })
     });
-    let (mut pushes, mut bytes) = (Vec::<Vec<Edit>>::new(), 0);
+    let mut pushes = Vec::<Vec<Edit>>::new();
+    let mut bytes = 0;
     for edit in edits {
         let size = edit.row.key().len() + edit.row.value().len();
         bytes += size;

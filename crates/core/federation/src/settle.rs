@@ -82,7 +82,8 @@ pub fn choose(
     settlement: &Settlement,
 ) -> Result<BTreeSet<RowId>, SettleError> {
     rights.require(Resource::Operator.write(""))?;
-    let (copies, names) = (site.view.copies(), &settlement.names);
+    let copies = site.view.copies();
+    let names = &settlement.names;
     let mut chosen = BTreeSet::new();
     let mut unknown: SortedSet<&String> = names.iter().collect();
     let is_for_all = unknown.remove(&ALL_ROWS.to_owned()) || names.is_empty();
@@ -139,7 +140,8 @@ pub fn check_links(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), Settl
         let Some(CopiedRow::Acl(row)) = kept(site, id, conflict).map(|it| it.row) else {
             continue;
         };
-        let (mut missing, mut next) = (BTreeSet::new(), row.grants().to_vec());
+        let mut missing = BTreeSet::new();
+        let mut next = row.grants().to_vec();
         while let Some(grant) = next.pop() {
             let Grant::Link {
                 kind, id: linked, ..
@@ -183,7 +185,8 @@ pub fn check_peer(
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
     (peer, head): (&str, &SourceHead),
 ) -> Result<(), SettleError> {
-    let (copies, seen) = (site.view.copies(), site.view.copies().seen(scope));
+    let copies = site.view.copies();
+    let seen = site.view.copies().seen(scope);
     let present = copies
         .streams()
         .get(scope)
@@ -198,9 +201,10 @@ pub fn check_peer(
         let era = Era::of(epoch);
         Some(epoch) != present && (!head.has_era(era) || has_written(era))
     };
-    match head.lineage.is_related_to(&seen) && head.lineage.epochs_beyond(&seen).any(is_lost) {
-        true => Err(SettleError::Behind(peer.to_owned())),
-        false => Ok(()),
+    if head.lineage.is_related_to(&seen) && head.lineage.epochs_beyond(&seen).any(is_lost) {
+        Err(SettleError::Behind(peer.to_owned()))
+    } else {
+        Ok(())
     }
 }
 
@@ -283,12 +287,14 @@ fn label(site: Site<'_>, id: &RowId, conflict: &Conflict) -> String {
 
 /// The writes for the source of a scope, with the operator's token, if the copy's rows are kept.
 pub fn for_source(site: Site<'_>, scope: &CopyScope, chosen: &BTreeSet<RowId>) -> Vec<Command> {
-    let mut rows = Vec::from_iter(conflicts(site, scope, chosen).map(|(id, conflict)| {
-        (
-            id.clone(),
-            kept(site, id, conflict).map(|it| with_free_name(site, &it.row, chosen)),
-        )
-    }));
+    let mut rows: Vec<_> = conflicts(site, scope, chosen)
+        .map(|(id, conflict)| {
+            (
+                id.clone(),
+                kept(site, id, conflict).map(|it| with_free_name(site, &it.row, chosen)),
+            )
+        })
+        .collect();
     // A name must be free before it is taken, and the operator's own token must last to the end.
     rows.order_by_key(|(id, row)| match (id, row) {
         (RowId::Acl(AclKind::Token, _), None) => 2,
@@ -300,10 +306,8 @@ pub fn for_source(site: Site<'_>, scope: &CopyScope, chosen: &BTreeSet<RowId>) -
             .iter()
             .filter(|(_, row)| row.is_none())
             .map(|(id, _)| id.clone());
-        let (delete, put) = (
-            delete.collect(),
-            batch.into_iter().filter_map(|(_, row)| row),
-        );
+        let delete = delete.collect();
+        let put = batch.into_iter().filter_map(|(_, row)| row);
         command(CopyCommand::Adopt {
             put: put.collect(),
             delete,
@@ -333,7 +337,8 @@ fn with_free_name(site: Site<'_>, row: &CopiedRow, chosen: &BTreeSet<RowId>) -> 
 /// # Errors
 /// If an ordinary write of one of them would be refused.
 pub fn check_entries(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), SettleError> {
-    let (mut entries, mut adopted) = (site.view.entries().clone(), Vec::new());
+    let mut entries = site.view.entries().clone();
+    let mut adopted = Vec::new();
     for (id, conflict) in site.view.copies().conflicts(&CopyScope::Entries) {
         let RowId::Entry(key) = id else { continue };
         let is_other_kept = chosen.contains(id) == (conflict.kind == ConflictKind::Replaced);

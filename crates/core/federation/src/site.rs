@@ -99,7 +99,8 @@ impl<'a> Site<'a> {
     /// What to tell an operator whose `primary_datacenter` names this datacenter in vain. It counts
     /// as an edit from before the last promotion.
     pub fn ignored_setting(self) -> Option<String> {
-        let (ownership, name) = (self.view.copies().ownership()?, self.name());
+        let ownership = self.view.copies().ownership()?;
+        let name = self.name();
         let is_ignored = ownership.configured == name
             && ownership.configured_in == self.claim()?.term
             && !ownership.is_taking_over

@@ -168,11 +168,14 @@ pub(crate) fn new_claim(site: Site<'_>, peers: &[Peer]) -> Claim {
     };
     // A datacenter without token replication knows no other secret than that of its own token.
     let tokens = site.view.acl().list(AclKind::Token).map(|row| &**row);
-    let mut readers = Vec::from_iter(tokens.filter(|row| {
-        is_secret(row) && row.is_global() && allows(site, row, Resource::Acl.read(""))
-    }));
+    let mut readers: Vec<_> = tokens
+        .filter(|row| {
+            is_secret(row) && row.is_global() && allows(site, row, Resource::Acl.read(""))
+        })
+        .collect();
     readers.order_by_key(|row| !row.grants().iter().any(Grant::is_for_replication));
-    let (token, secrets) = (site.token(), readers.into_iter().map(secret_of));
+    let token = site.token();
+    let secrets = readers.into_iter().map(secret_of);
     let secrets = [token.expose()]
         .into_iter()
         .chain(secrets)

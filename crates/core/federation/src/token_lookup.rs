@@ -40,7 +40,8 @@ pub fn step(site: Site<'_>, answer: &SourceChanges) -> Lookup {
             Lookup::Wait
         };
     };
-    let (id, position) = (token.row.id(), answer.head.position);
+    let id = token.row.id();
+    let position = answer.head.position;
     if site.view.copied_row(&id).is_some() || copies.conflict(&id).is_some() || stream.is_foreign {
         return Lookup::Done;
     }

@@ -164,9 +164,12 @@ impl Comparison<'_> {
             Verdict::Keep => copy,
             Verdict::Merge(merged) => merged.as_ref(),
         };
-        let is_missed = |id: &IntentionId| match is_other_branch(pair.copy, theirs) {
-            true => self.copies.has_deleted(id),
-            false => self.copies.has_unseen_deletion(id, self.seen_by_source),
+        let is_missed = |id: &IntentionId| {
+            if is_other_branch(pair.copy, theirs) {
+                self.copies.has_deleted(id)
+            } else {
+                self.copies.has_unseen_deletion(id, self.seen_by_source)
+            }
         };
         let here = |caller: &str, peer: &str| {
             (is_later || !self.is_continued) && is_missed(&intention_id(source, caller, peer))

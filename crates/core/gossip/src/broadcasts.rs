@@ -93,7 +93,8 @@ impl Broadcasts {
 
     fn push(&mut self, topic: Topic, message: Vec<u8>, subject: Option<NodeName>) -> BroadcastId {
         self.last_id += 1;
-        let (bytes, id) = (Reverse(message.len()), Reverse(self.last_id));
+        let bytes = Reverse(message.len());
+        let id = Reverse(self.last_id);
         self.insert(
             Position {
                 topic,

@@ -27,7 +27,7 @@ pub(crate) fn send(state: &mut State, to: SocketAddr, messages: &[Message<'_>]) 
 /// Sends encoded messages to every node that has not failed or left, in one packet each.
 pub(crate) fn send_to_all(state: &mut State, parts: Vec<Vec<u8>>) {
     let present = state.nodes.iter().filter(|(_, node)| !node.is_gone());
-    let addresses = Vec::from_iter(present.map(|(_, node)| node.description.address));
+    let addresses: Vec<_> = present.map(|(_, node)| node.description.address).collect();
     for address in addresses {
         send_packet(state, address, parts.clone());
     }
@@ -36,7 +36,8 @@ pub(crate) fn send_to_all(state: &mut State, parts: Vec<Vec<u8>>) {
 /// Sends only news, in several packets if there is much. Topics after `last` are left out.
 fn send_news(state: &mut State, to: SocketAddr, last: Topic) {
     let room = room(state);
-    let (mut parts, mut free) = (Vec::new(), room);
+    let mut parts = Vec::new();
+    let mut free = room;
     for part in take_news(state, PACKETS_MAX * room, last) {
         let bytes = part.len() + PART_BYTES;
         if bytes > free {

@@ -84,7 +84,8 @@ pub(crate) fn answer(state: &mut State, asker: Asker, answer: KeyAnswer) {
 
 pub(crate) fn on_response(state: &mut State, response: &QueryResponse<'_>) {
     if let Ok(answer) = KeyAnswer::decode(response.payload) {
-        let (id, from) = (response.id, response.from.into());
+        let id = response.id;
+        let from = response.from.into();
         state.effects.push(Effect::KeyAnswer { id, from, answer });
     }
 }

@@ -52,7 +52,8 @@ pub(crate) fn on_alive(state: &mut State, alive: &Alive<'_>, topic: Topic) {
 fn on_alive_self(state: &mut State, alive: &Alive<'_>) {
     let own_description = state.local.describe();
     if alive.address != own_description.address {
-        let (name, address) = (state.local.name.clone(), own_description.address);
+        let name = state.local.name.clone();
+        let address = own_description.address;
         exchanges::check_conflict(
             state,
             Conflict {
@@ -186,7 +187,8 @@ pub(crate) fn on_suspicion_over(state: &mut State, name: &str) {
     let Some(node) = state.nodes.get_mut(name) else {
         return;
     };
-    let (incarnation, address) = (node.incarnation, node.description.address);
+    let incarnation = node.incarnation;
+    let address = node.description.address;
     let from = state.local.name.clone();
     let accusation = Accusation {
         incarnation,

@@ -127,9 +127,11 @@ impl Members {
         };
         let mut listed = SortedMap::new();
         listed.insert(local.name.clone(), ListedMember::new(member, 0));
-        let (ended, early_intents) = (SortedMap::new(), SortedMap::new());
+        let ended = SortedMap::new();
+        let early_intents = SortedMap::new();
         let clock = LamportClock::default();
-        let (mut events, queries) = (PassedOn::default(), PassedOn::default());
+        let mut events = PassedOn::default();
+        let queries = PassedOn::default();
         // As in Consul, the first event of a user has the time 2.
         events.clock.observe(1);
         Self {
@@ -224,7 +226,8 @@ pub(crate) fn on_alive(state: &mut State, name: &NodeName) {
     let Some(node) = state.nodes.get(name) else {
         return;
     };
-    let (description, status) = (node.description.clone(), MemberStatus::Alive);
+    let description = node.description.clone();
+    let status = MemberStatus::Alive;
     let mut member = Member {
         description,
         status,
@@ -460,10 +463,8 @@ pub(crate) fn on_reap_due(state: &mut State) {
         .members
         .early_intents
         .retain(|_, intent| now < intent.received_at + EARLY_INTENT_AGE_MAX);
-    let (failed_for, left_for) = (
-        state.timing.reconnect_timeout,
-        state.timing.tombstone_timeout,
-    );
+    let failed_for = state.timing.reconnect_timeout;
+    let left_for = state.timing.tombstone_timeout;
     reap(state, |member, ended_at| {
         let has_left = member.status == MemberStatus::Left;
         now >= ended_at + if has_left { left_for } else { failed_for }

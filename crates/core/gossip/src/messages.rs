@@ -43,7 +43,8 @@ pub(crate) fn on_message(state: &mut State, bytes: &[u8]) -> Result<(), WireErro
         }) => {
             let is_new = state.members.events.is_new(time, bytes);
             if is_new {
-                let (name, payload) = (name.to_owned(), payload.to_vec());
+                let name = name.to_owned();
+                let payload = payload.to_vec();
                 state.effects.push(Effect::Event(UserEvent {
                     time,
                     name,

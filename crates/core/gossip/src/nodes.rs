@@ -113,20 +113,25 @@ impl Nodes {
 
     /// Records a node as alive. A new one is probed at a random place in the order.
     pub fn set_alive(&mut self, alive: &Alive<'_>, rng: &mut ChaCha12Rng) -> NodeName {
-        let (name, tags) = (NodeName::from(alive.node), Tags::from_meta(alive.meta));
-        let (address, versions) = (alive.address, alive.versions);
+        let name = NodeName::from(alive.node);
+        let tags = Tags::from_meta(alive.meta);
+        let address = alive.address;
+        let versions = alive.versions;
         let description = NodeDescription {
             name,
             address,
             tags,
             versions,
         };
-        let (incarnation, state) = (alive.incarnation, State::Alive);
+        let incarnation = alive.incarnation;
+        let state = State::Alive;
         if let Some(node) = self.known.get_mut(alive.node) {
             if *node.description != description {
                 node.description = share(description);
             }
-            (node.incarnation, node.state, node.suspicion) = (incarnation, state, None);
+            node.incarnation = incarnation;
+            node.state = state;
+            node.suspicion = None;
             self.gone.remove(alive.node);
             return node.description.name.clone();
         }

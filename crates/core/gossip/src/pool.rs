@@ -153,9 +153,10 @@ impl Pool {
         let state = &mut self.state;
         match input {
             Input::Request { from, bytes } => {
-                let answer = match state.allows(from.ip()) {
-                    true => exchanges::on_request(state, from, &bytes),
-                    false => Some(exchanges::refuse_address(state, from.ip())),
+                let answer = if state.allows(from.ip()) {
+                    exchanges::on_request(state, from, &bytes)
+                } else {
+                    Some(exchanges::refuse_address(state, from.ip()))
                 };
                 state.effects.push(Effect::Answer(answer));
             }

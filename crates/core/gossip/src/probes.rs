@@ -22,10 +22,13 @@ pub(crate) fn on_due(state: &mut State) {
     let Some((name, node)) = state.nodes.next_to_probe(&mut state.rng) else {
         return;
     };
-    let (incarnation, address) = (node.incarnation, node.description.address);
+    let incarnation = node.incarnation;
+    let address = node.description.address;
     let is_suspect = node.state == NodeState::Suspect;
     let sequence = state.probes.next_sequence();
-    let (nacks_expected, nacks, has_stream_answer) = (0, 0, false);
+    let nacks_expected = 0;
+    let nacks = 0;
+    let has_stream_answer = false;
     let node = name.clone();
     state.probes.current = Some(Probe {
         sequence,
@@ -73,7 +76,9 @@ pub(crate) fn on_timeout(state: &mut State) {
     let Some(probe) = &state.probes.current else {
         return;
     };
-    let (sequence, target, node) = (probe.sequence, probe.address, probe.node.clone());
+    let sequence = probe.sequence;
+    let target = probe.address;
+    let node = probe.node.clone();
     let is_helper = |name: &NodeName, other: &_| *name != node && liveness::is_alive(other);
     let helpers = state
         .nodes
@@ -170,7 +175,8 @@ pub(crate) fn on_ping(state: &mut State, from: SocketAddr, ping: &Ping<'_>) {
     }
     let coordinate = state.probes.coordinates.own.encode();
     let mut answer = vec![Message::Ack(ping.sequence, &coordinate)];
-    let (node, own_name) = (ping.source_node, state.local.name.clone());
+    let node = ping.source_node;
+    let own_name = state.local.name.clone();
     if let Some(known) = state
         .nodes
         .get(node)
@@ -197,7 +203,8 @@ pub(crate) fn on_indirect_ping(state: &mut State, from: SocketAddr, request: &In
         return;
     }
     let requester = request.ping.source.unwrap_or(from);
-    let (their_sequence, wants_nack) = (request.ping.sequence, request.wants_nack);
+    let their_sequence = request.ping.sequence;
+    let wants_nack = request.wants_nack;
     let forwarded = ForwardedProbe {
         requester,
         sequence: their_sequence,

@@ -134,7 +134,8 @@ impl State {
 
 impl Local {
     pub fn description(&self) -> NodeDescription {
-        let (name, tags) = (self.name.clone(), self.tags.clone());
+        let name = self.name.clone();
+        let tags = self.tags.clone();
         NodeDescription {
             name,
             address: self.address,

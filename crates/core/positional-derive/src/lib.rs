@@ -59,7 +59,8 @@ fn has_serde_attribute(input: &DeriveInput) -> bool {
 }
 
 fn expand_struct(name: &Ident, fields: &Fields) -> TokenStream {
-    let (type_name, field_names) = (text_of(name), names_of(fields));
+    let type_name = text_of(name);
+    let field_names = names_of(fields);
     let visitor = quote!(::tribune_positional::FieldsVisitor::OF_STRUCT);
     let call = quote!(deserialize_struct(#type_name, #field_names, #visitor));
     let values = read_fields(fields);
@@ -73,7 +74,8 @@ fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
     let mut from_variant_arms = Vec::new();
     let mut from_fields_arms = Vec::new();
     for (variant_index, variant) in (0_u32..).zip(&data.variants) {
-        let (label, fields) = (&variant.ident, &variant.fields);
+        let label = &variant.ident;
+        let fields = &variant.fields;
         let read = match fields {
             Fields::Unit => quote!(content.unit_variant().and(Ok(Self::#label))),
             Fields::Unnamed(_) if fields.len() == 1 => {

@@ -192,10 +192,8 @@ impl OldAgents {
             if !is_ours || member.tags.get(PORT_VERSION).is_some() || status == PoolStatus::Left {
                 continue;
             }
-            let (ip, is_client) = (
-                member.address.ip(),
-                member.tags.get(ROLE) != Some(ROLE_SERVER),
-            );
+            let ip = member.address.ip();
+            let is_client = member.tags.get(ROLE) != Some(ROLE_SERVER);
             if !is_client {
                 let port = member.tags.get("port").and_then(|port| port.parse().ok());
                 old.servers
@@ -234,9 +232,11 @@ pub fn agents(members: &Members, datacenter: &str) -> PoolMembers {
     let agents = members.values().filter(is_agent).map(|member| {
         let name = NodeName::from(&*member.name);
         let node_id = member.tags.get("id").unwrap_or_default().to_owned();
-        let (address, status) = (member.address.ip(), status(member));
+        let address = member.address.ip();
+        let status = status(member);
         let is_server = server_address(member).is_some();
-        let (cluster, disk) = (ClusterTag::of(member), DiskHealth::of(member));
+        let cluster = ClusterTag::of(member);
+        let disk = DiskHealth::of(member);
         let certificate_end = member.tags.get(CERTIFICATE_END).map(str::to_owned);
         let agent = PoolMember {
             name,
@@ -313,11 +313,10 @@ mod tests {
         let tags = tags
             .iter()
             .map(|(name, value)| (name.to_string(), value.to_string()));
-        let (name, tags) = (
-            tribune_gossip::NodeName::from(name),
-            Tags::new(&tags.collect()),
-        );
-        let (tags, versions) = (tags.unwrap(), [1, 5, 2, 2, 5, 4]);
+        let name = tribune_gossip::NodeName::from(name);
+        let tags = Tags::new(&tags.collect());
+        let tags = tags.unwrap();
+        let versions = [1, 5, 2, 2, 5, 4];
         let description = NodeDescription {
             name: name.clone(),
             address,

@@ -257,9 +257,13 @@ mod tests {
 
     fn pool(servers: &[(&str, ClusterTag, PoolStatus)]) -> PoolMembers {
         let member = |(name, cluster, status): &(&str, ClusterTag, PoolStatus)| {
-            let (node_id, address) = (String::new(), [10, 0, 0, 1].into());
-            let (name, cluster, status) = (NodeName::from(*name), *cluster, *status);
-            let (is_server, disk) = (true, DiskHealth::Good);
+            let node_id = String::new();
+            let address = [10, 0, 0, 1].into();
+            let name = NodeName::from(*name);
+            let cluster = *cluster;
+            let status = *status;
+            let is_server = true;
+            let disk = DiskHealth::Good;
             (
                 name.folded(),
                 PoolMember {
@@ -297,7 +301,8 @@ mod tests {
     #[test]
     fn an_empty_server_starts_a_cluster_only_if_no_other_has_data() {
         use PoolStatus::{Alive, Failed, Left};
-        let (own_name, server) = (NodeName::from("own"), "Other".into());
+        let own_name = NodeName::from("own");
+        let server = "Other".into();
         let server = ServerRow {
             name: server,
             ..ServerRow::default()
@@ -477,7 +482,8 @@ mod tests {
 
     #[test]
     fn a_cluster_is_young_only_if_all_clocks_say_so() {
-        let (began, minute) = (1_000_000, 60);
+        let began = 1_000_000;
+        let minute = 60;
         for (now, uptime, expected) in [
             (began, 0, true),
             (began + 10 * minute, 10 * minute, true),
@@ -526,7 +532,8 @@ mod tests {
                 Some(2),
             ),
         ] {
-            let (pool, remembered) = (pool(&servers), remembered.map(Uuid::from_u128));
+            let pool = pool(&servers);
+            let remembered = remembered.map(Uuid::from_u128);
             let formation = Formation {
                 remembered,
                 ..formation(&own_name, &pool, START)

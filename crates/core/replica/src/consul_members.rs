@@ -107,10 +107,12 @@ impl Census {
     pub fn of(members: &Members, datacenter: &str) -> Census {
         let mut census = Census::default();
         for member in members.values().filter(|member| is_of(member, datacenter)) {
-            let (program, status) = (Program::of(member), status(member));
+            let program = Program::of(member);
+            let status = status(member);
             let is_alive = status == PoolStatus::Alive;
             if program.is_consul_server() && status != PoolStatus::Left {
-                let (name, address) = (member.name.to_string(), port_address(member));
+                let name = member.name.to_string();
+                let address = port_address(member);
                 census.consul_servers.push(ConsulServer {
                     name,
                     address,

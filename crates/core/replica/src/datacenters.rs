@@ -65,7 +65,7 @@ impl Datacenter {
             name: name.into(),
             servers,
         };
-        let mut all = Vec::from_iter(by_name.into_iter().map(datacenter));
+        let mut all: Vec<_> = by_name.into_iter().map(datacenter).collect();
         let here = coordinate(own).unwrap_or_default();
         let distance = |it: &Datacenter| {
             if it.name == home {
@@ -107,7 +107,7 @@ impl Datacenter {
             .servers
             .iter()
             .filter_map(|server| server.coordinate.as_ref());
-        let mut distances = Vec::from_iter(measured.map(|there| from.distance_s(there)));
+        let mut distances: Vec<_> = measured.map(|there| from.distance_s(there)).collect();
         distances.order_by(f64::total_cmp);
         distances
             .get(distances.len() / 2)
@@ -149,7 +149,8 @@ mod tests {
 
     #[test]
     fn datacenters_are_listed_by_distance_until_they_leave() {
-        let (mut members, mut coordinates) = (Members::default(), PoolCoordinates::new());
+        let mut members = Members::default();
+        let mut coordinates = PoolCoordinates::new();
         let servers = [
             ("a.home", Alive, "3", Some(0.0)),
             ("a.far", Alive, "3", Some(0.08)),
@@ -160,7 +161,8 @@ mod tests {
             ("a.old", Alive, "2", None),
         ];
         for (port, (name, status, version, place)) in (1..).zip(servers) {
-            let (dc, port) = (name.split_at(2).1, format!("{port}"));
+            let dc = name.split_at(2).1;
+            let port = format!("{port}");
             let tags = [
                 ("role", "consul"),
                 ("dc", dc),
@@ -168,10 +170,8 @@ mod tests {
                 (PORT_VERSION, version),
             ];
             let tags = tags.map(|(key, value)| (key.to_owned(), value.to_owned()));
-            let (address, tags) = (
-                ([10, 0, 0, 1], 8302).into(),
-                Tags::new(&tags.into()).unwrap(),
-            );
+            let address = ([10, 0, 0, 1], 8302).into();
+            let tags = Tags::new(&tags.into()).unwrap();
             let node = NodeDescription {
                 name: name.into(),
                 address,

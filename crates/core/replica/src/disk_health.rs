@@ -65,7 +65,8 @@ impl DiskWatch {
     /// To be called at each tick with the current state of the disk.
     pub fn update(&mut self, now: Duration, found: DiskHealth) {
         if found >= self.health || now >= self.found_at + BETTER_AFTER {
-            (self.health, self.found_at) = (found, now);
+            self.health = found;
+            self.found_at = now;
         }
     }
 
@@ -81,7 +82,8 @@ mod tests {
 
     #[test]
     fn a_disk_is_better_only_after_a_time_without_trouble() {
-        let (mut watch, at) = (DiskWatch::default(), Duration::from_secs);
+        let mut watch = DiskWatch::default();
+        let at = Duration::from_secs;
         for (second, found, expected) in [
             (1, DiskHealth::Good, DiskHealth::Good),
             (2, DiskHealth::Stalled, DiskHealth::Stalled),

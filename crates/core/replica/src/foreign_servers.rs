@@ -127,7 +127,8 @@ pub(crate) enum Comparison {
 /// Compares the clusters of two servers. `servers` are the numbers of servers in both.
 pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> Comparison {
     if own_hello.datacenter != other.datacenter {
-        let (own_datacenter, other) = (own_hello.datacenter.clone(), other.datacenter.clone());
+        let own_datacenter = own_hello.datacenter.clone();
+        let other = other.datacenter.clone();
         return Comparison::Refused(Refusal::Datacenter {
             own: own_datacenter,
             other,

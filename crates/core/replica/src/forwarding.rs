@@ -81,7 +81,9 @@ impl WaitingRequest {
         is_uncertain: bool,
     ) -> WaitingRequest {
         let bytes = encoded_bytes(&work);
-        let (sent_at, attempts, answered) = (None, 0, 0);
+        let sent_at = None;
+        let attempts = 0;
+        let answered = 0;
         WaitingRequest {
             request,
             work,
@@ -231,7 +233,8 @@ impl Forwarding {
         if self.leader == leader {
             return;
         }
-        (self.leader, self.leader_since) = (leader, now);
+        self.leader = leader;
+        self.leader_since = now;
         self.unsent = self.waiting.keys().copied().collect_set();
         for waiting in self.waiting.values_mut() {
             if leader.0 != 0 {
@@ -320,7 +323,8 @@ impl Forwarding {
         response: LeaderResponse,
     ) -> Option<ClientAnswer> {
         let waiting = self.remove((response.process, response.number))?;
-        let (request, lost) = (waiting.request, waiting.lost());
+        let request = waiting.request;
+        let lost = waiting.lost();
         Some(match (&waiting.work, response.result) {
             (LeaderWork::Write(..), Ok(LeaderAnswer::Write { outcome, at })) => {
                 if at > applied {
@@ -424,7 +428,8 @@ mod tests {
 
     #[test]
     fn a_full_queue_refuses_writes_but_no_renewals() {
-        let (mut forwarding, deadline) = (Forwarding::new(1), Duration::from_secs(7));
+        let mut forwarding = Forwarding::new(1);
+        let deadline = Duration::from_secs(7);
         let value = bytes::Bytes::from(vec![0; PENDING_BYTES_MAX / 4]);
         let set = || KvSet {
             key: "a".into(),
@@ -460,7 +465,8 @@ mod tests {
 
     #[test]
     fn a_waiting_write_is_sent_again_after_twice_the_time() {
-        let (mut forwarding, deadline) = (Forwarding::new(1), Duration::from_secs(7));
+        let mut forwarding = Forwarding::new(1);
+        let deadline = Duration::from_secs(7);
         let set = KvSet {
             key: "a".into(),
             value: b"1".to_vec().into(),
@@ -487,7 +493,8 @@ mod tests {
 
     #[test]
     fn a_write_of_a_client_agent_keeps_its_origin_and_a_newer_copy_replaces_it() {
-        let (mut forwarding, deadline) = (Forwarding::new(1), Duration::from_secs(7));
+        let mut forwarding = Forwarding::new(1);
+        let deadline = Duration::from_secs(7);
         let set = KvSet {
             key: "a".into(),
             value: b"1".to_vec().into(),

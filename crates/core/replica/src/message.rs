@@ -268,7 +268,8 @@ mod tests {
 
     #[test]
     fn queries_and_requests_say_how_long_their_sender_waits() {
-        let (query, remaining_ms) = (Bytes::from_static(b"query"), 2_000);
+        let query = Bytes::from_static(b"query");
+        let remaining_ms = 2_000;
         let request = QueryRequest {
             process: 1,
             number: 2,

@@ -48,7 +48,7 @@ impl NameConflict {
             .into_iter()
             .filter(|(_, clusters)| clusters.len() > 1);
         let conflicts = shared.map(|(name, clusters)| {
-            let mut clusters = Vec::from_iter(clusters.into_values());
+            let mut clusters: Vec<_> = clusters.into_values().collect();
             clusters.order();
             NameConflict {
                 datacenter: name.to_owned(),
@@ -111,7 +111,8 @@ mod tests {
             let tags = tags
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
                 .collect();
-            let (address, tags) = (([10, 0, 0, host], 8302).into(), Tags::new(&tags).unwrap());
+            let address = ([10, 0, 0, host], 8302).into();
+            let tags = Tags::new(&tags).unwrap();
             let node = NodeDescription {
                 name: name.into(),
                 address,

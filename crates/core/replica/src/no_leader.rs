@@ -188,7 +188,8 @@ mod tests {
                 .map(|name| ((*name).to_owned(), format!("{name}:8300")));
             let empty = empty.iter().map(|name| (*name).to_owned()).collect();
             let own_name = "s1".to_owned();
-            let (silent, unwritable) = (silent.collect(), Vec::new());
+            let silent = silent.collect();
+            let unwritable = Vec::new();
             let missing = MissingVoters {
                 own: own_name,
                 silent,
@@ -211,8 +212,10 @@ mod tests {
         let lost = "too many servers lost their data (s2, s3)";
         let expected = format!("{lost}: stop s1 and run `tribune recover` there");
         check(&[], &["s2", "s3"], 3, &expected);
-        let (own_name, unwritable) = ("s1".to_owned(), ["s2", "s3"].map(str::to_owned).into());
-        let (silent, empty) = (Vec::new(), Vec::new());
+        let own_name = "s1".to_owned();
+        let unwritable = ["s2", "s3"].map(str::to_owned).into();
+        let silent = Vec::new();
+        let empty = Vec::new();
         let missing = MissingVoters {
             own: own_name,
             silent,

@@ -74,10 +74,12 @@ impl Processes {
     /// Processes an introduction, which another server may have passed on. False if the process has
     /// to wait.
     pub fn introduce(&mut self, hello: &Hello, is_direct: bool, now: Duration) -> bool {
-        let (server, address) = (hello.server.raft_id, hello.server.address.as_str());
+        let server = hello.server.raft_id;
+        let address = hello.server.address.as_str();
         match self.accepted.get_mut(&server) {
             Some(known) if known.id == hello.process => {
-                (known.address, known.heard_at) = (address.to_owned(), now);
+                known.address = address.to_owned();
+                known.heard_at = now;
                 return true;
             }
             Some(known) if now < known.heard_at + GONE_AFTER => {

@@ -331,8 +331,11 @@ fn the_catalog_follows_the_gossip_pool_within_a_second() {
         (PoolStatus::Failed, Some(CheckStatus::Critical)),
         (PoolStatus::Left, None),
     ] {
-        let (name, address) = (agent.clone(), [10, 0, 0, 1].into());
-        let (node_id, is_server, cluster) = (String::new(), false, ClusterTag::Unknown);
+        let name = agent.clone();
+        let address = [10, 0, 0, 1].into();
+        let node_id = String::new();
+        let is_server = false;
+        let cluster = ClusterTag::Unknown;
         let disk = DiskHealth::Good;
         let member = PoolMember {
             name,
@@ -472,13 +475,15 @@ fn the_rest_of_a_lock_delay_holds_after_a_restart_with_any_clock() {
     let Outcome::SessionCreated(two) = rig.write(session(60_000)) else {
         panic!("a session")
     };
-    let (mut bytes, mut snapshot) = (Vec::new(), tribune_state::Restore::default());
+    let mut bytes = Vec::new();
+    let mut snapshot = tribune_state::Restore::default();
     rig.replica
         .view()
         .records()
         .for_each(|record| record.put(&mut bytes));
     snapshot.load(&bytes).unwrap();
-    let (store, term) = (snapshot.finish().unwrap(), rig.hard_state.term);
+    let store = snapshot.finish().unwrap();
+    let term = rig.hard_state.term;
     let members = Members {
         voters: vec![7],
         ..Members::default()
@@ -604,7 +609,8 @@ fn a_log_that_a_later_program_has_written_stops_this_one() {
     rig.write(put("a", "1"));
     let data = tribune_state::codec::encode_entry(&Stamp::default(), &raise(LEVEL_MAX.0 + 1));
     rig.log.last_mut().expect("an entry").data = data;
-    let (hard_state, log) = (rig.hard_state, rig.log);
+    let hard_state = rig.hard_state;
+    let log = rig.log;
     let replica = Replica::new(
         config(),
         Duration::ZERO,
@@ -948,7 +954,8 @@ fn a_new_cluster_with_only_copied_entries_ends_for_another_one() {
 
 #[test]
 fn a_cluster_that_somebody_may_miss_never_ends_for_another_one() {
-    let (young, old) = (Duration::from_secs(1), Duration::from_secs(11 * 60));
+    let young = Duration::from_secs(1);
+    let old = Duration::from_secs(11 * 60);
     let register =
         |registration: Register| Command::Catalog(CatalogCommand::Register(registration.into()));
     let settings = AutopilotSettings {
@@ -962,7 +969,8 @@ fn a_cluster_that_somebody_may_miss_never_ends_for_another_one() {
         }
         .into(),
     );
-    let (gates, source) = ([("gate".to_owned(), true)].into(), GateSource::Operator);
+    let gates = [("gate".to_owned(), true)].into();
+    let source = GateSource::Operator;
     let gates = SystemCommand::FeatureGates(
         FeatureGatesSet {
             gates,

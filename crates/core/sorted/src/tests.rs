@@ -170,7 +170,9 @@ fn the_order_of_insertion_does_not_affect_equality() {
 #[test]
 fn a_map_has_the_bytes_of_a_standard_one_and_reads_entries_in_any_order() {
     for count in [0, 1, 2 * KEYS] {
-        let entries = Vec::from_iter((0..count).map(|number| (number * 7 % KEYS, number)));
+        let entries: Vec<_> = (0..count)
+            .map(|number| (number * 7 % KEYS, number))
+            .collect();
         let mut model = BTreeMap::new();
         model.extend(entries.clone());
         // A list of pairs has the encoding of a map, here with repeated and unordered keys.

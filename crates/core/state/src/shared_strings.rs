@@ -36,7 +36,8 @@ impl OtherFields {
             Ok(Value::Object(members)) => members,
             _ => Map::new(),
         };
-        let (mut fields, default) = (members(value), members(&default));
+        let mut fields = members(value);
+        let default = members(&default);
         fields.retain(|name, member| default.get(name) != Some(member));
         OtherFields(Value::Object(fields).to_string().into())
     }
@@ -195,11 +196,12 @@ mod tests {
                 "1".to_owned(),
             )])))
         };
-        let (mut value, other) = (map(), map());
+        let mut value = map();
+        let other = map();
         share_map(&mut value, other.as_ref());
         assert!(Arc::ptr_eq(&value.unwrap().0, &other.unwrap().0));
-        let (mut value, other): (Option<Tags>, Option<Tags>) =
-            (Some(["a".to_owned()].into()), Some(["b".to_owned()].into()));
+        let mut value: Option<Tags> = Some(["a".to_owned()].into());
+        let other: Option<Tags> = Some(["b".to_owned()].into());
         share_some(&mut value, other.as_ref());
         assert_eq!(value.as_deref(), Some(&["a".to_owned()][..]));
     }

@@ -51,7 +51,8 @@ impl<T> Default for First<T> {
 }
 
 pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
-    let (catalog, kv) = (&tables.catalog, &tables.kv);
+    let catalog = &tables.catalog;
+    let kv = &tables.kv;
     // A node has the empty id.
     let failing: BTreeSet<InstanceKey> = catalog
         .failing_checks()

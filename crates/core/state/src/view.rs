@@ -71,10 +71,8 @@ impl View {
     }
 
     fn rows(&self, query: &Query, rights: &Rights, filter: &RowFilter<'_>) -> (Index, Body) {
-        let (tables, too_costly) = (
-            &*self.tables,
-            Body::Catalog(catalog::CatalogBody::TooCostly),
-        );
+        let tables = &*self.tables;
+        let too_costly = Body::Catalog(catalog::CatalogBody::TooCostly);
         match query {
             Query::Kv(query) => {
                 let (index, rows) = kv::answer(&tables.kv, query, filter);

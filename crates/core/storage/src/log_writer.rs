@@ -226,7 +226,8 @@ impl<D: Disk> LogWriter<D> {
             }
             return Ok(());
         }
-        (self.is_space_low, self.is_removed) = (self.wal.is_space_low(), false);
+        self.is_space_low = self.wal.is_space_low();
+        self.is_removed = false;
         let is_space_low = self.is_space_low;
         emit(LogOutput::Event(LogEvent::Appended { is_space_low }));
         if now < self.retry_at {
@@ -296,7 +297,8 @@ mod tests {
     fn rig() -> Rig {
         let disk = CrashDisk::default();
         let mut options = WalOptions::salted(7);
-        (options.segment_bytes_first, options.segment_bytes_max) = (8 << 10, 64 << 10);
+        options.segment_bytes_first = 8 << 10;
+        options.segment_bytes_max = 64 << 10;
         options.ballast_bytes = 16 << 10;
         let mut wal = Wal::open(disk.clone(), options).unwrap().0;
         wal.restore_ballast().unwrap();
@@ -319,7 +321,8 @@ mod tests {
                 &mut dyn FnMut(LogOutput),
             ) -> Result<(), AppendError>,
         ) -> Vec<LogEvent> {
-            let (mut events, plan) = (Vec::new(), &mut self.plan);
+            let mut events = Vec::new();
+            let plan = &mut self.plan;
             act(&mut self.writer, self.now, &mut |output| match output {
                 LogOutput::Event(event) => events.push(event),
                 LogOutput::Prefill(next) => assert!(plan.replace(next).is_none(), "one at a time"),

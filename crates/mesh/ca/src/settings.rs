@@ -112,9 +112,13 @@ impl CaSettings {
             .iter()
             .filter(|(_, value)| !value.is_null() && *value != "");
         let is_unknown = |key: &&str| KEYS.iter().all(|(name, _)| !is_same_field(name, key));
-        let unknown = Vec::from_iter(given.map(|(key, _)| key.as_str()).filter(is_unknown));
+        let unknown: Vec<_> = given
+            .map(|(key, _)| key.as_str())
+            .filter(is_unknown)
+            .collect();
         (!unknown.is_empty()).then(|| {
-            let (unknown, known) = (unknown.join(", "), KEYS.map(|(name, _)| name).join(", "));
+            let unknown = unknown.join(", ");
+            let known = KEYS.map(|(name, _)| name).join(", ");
             format!("these settings of the CA have no effect: {unknown}. It knows {known}")
         })
     }

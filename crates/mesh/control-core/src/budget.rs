@@ -112,7 +112,8 @@ impl Reservation {
     }
 
     fn resize_main_part(&mut self, bytes: usize) -> Result<(), OverBudget> {
-        let (budget, more) = (&self.budget, bytes.saturating_sub(self.bytes));
+        let budget = &self.budget;
+        let more = bytes.saturating_sub(self.bytes);
         let tenths = match self.holder {
             Holder::Client => 7,
             Holder::Connection => 8,
@@ -169,8 +170,9 @@ mod tests {
             reservation.resize(bytes).map(|()| reservation)
         };
         assert!(reserve(Holder::Client, 1).is_err() && reserve(Holder::Proxy, 1001).is_err());
-        let mut small =
-            Vec::from_iter((0..99).map_while(|_| reserve(Holder::Connection, 1000).ok()));
+        let mut small: Vec<_> = (0..99)
+            .map_while(|_| reserve(Holder::Connection, 1000).ok())
+            .collect();
         assert_eq!(small.len(), 25);
         assert!(
             large.overdraw(320_000),

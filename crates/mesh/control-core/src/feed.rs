@@ -203,14 +203,17 @@ impl Feed {
                 why,
                 retry_s: Some(now_s + SHORTAGE_S),
             });
-            (self.plan, self.sent_plan, self.plan_bytes) = (None, None, 0);
+            self.plan = None;
+            self.sent_plan = None;
+            self.plan_bytes = 0;
             effects.append(&mut self.step(Input::Wake, now_s));
         }
         let has_room = memory.overdraw(self.bytes());
         for effect in effects.iter_mut().filter(|_| !has_room) {
             if let Effect::Send(Update::Plan(plan)) = effect {
                 plan.deny_for_lack_of_memory();
-                (self.plan, self.sent_plan) = (Some((**plan).clone()), None);
+                self.plan = Some((**plan).clone());
+                self.sent_plan = None;
                 self.plan_bytes = size::of_plan(plan);
                 _ = memory.overdraw(self.bytes());
             }

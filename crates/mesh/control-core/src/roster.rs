@@ -359,7 +359,9 @@ impl Roster {
             .members
             .iter()
             .filter(|(_, member)| member.connections.is_empty());
-        let mut absent = Vec::from_iter(absent.map(|(id, member)| (member.left_s, id.clone())));
+        let mut absent: Vec<_> = absent
+            .map(|(id, member)| (member.left_s, id.clone()))
+            .collect();
         absent.order();
         for (_, id) in absent
             .iter()

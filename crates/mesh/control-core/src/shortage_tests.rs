@@ -62,7 +62,12 @@ impl Proxy {
             };
             Some(Input::Read(*id, Ok(reading)))
         };
-        let mut inputs = Vec::from_iter(self.topics.iter().filter_map(read).chain([Input::Wake]));
+        let mut inputs: Vec<_> = self
+            .topics
+            .iter()
+            .filter_map(read)
+            .chain([Input::Wake])
+            .collect();
         while let Some(input) = inputs.pop() {
             let mut effects = self.feed.step(input, now_s);
             self.feed

@@ -66,7 +66,8 @@ impl EntryWaits {
             Some(wait) if index(&wait.known) > index(known) => new(),
             Some(wait) if *wait.known == **known => wait,
             _ => {
-                let (wait, bytes) = (new(), WAIT_FIXED_BYTES + encoded_bytes(&key));
+                let wait = new();
+                let bytes = WAIT_FIXED_BYTES + encoded_bytes(&key);
                 waits.insert(key, Arc::downgrade(&wait), bytes);
                 wait
             }
@@ -116,7 +117,8 @@ mod tests {
                 modify_index: Index(1),
             };
             let body = Body::Entries(Vec::from_iter((self.content > 0).then(|| Arc::new(row))));
-            let (index, at) = (Index(self.index), LogIndex(self.index));
+            let index = Index(self.index);
+            let at = LogIndex(self.index);
             let answer = Answer {
                 index,
                 index_without_wait: index,
@@ -128,7 +130,8 @@ mod tests {
         }
 
         fn write(&mut self, content: u8) {
-            (self.index, self.content) = (self.index + 1, content);
+            self.index += 1;
+            self.content = content;
             let answer = self.answer();
             for waiting in self.answers.iter_mut().filter(|answer| answer.is_none()) {
                 *waiting = Some(answer.clone());
@@ -166,7 +169,8 @@ mod tests {
         fn ask(&self, known: &Arc<SharedAnswer>) -> Task<NextAnswer> {
             let mut locked = self.server.lock().unwrap();
             let at_once = (locked.index > known.answer().index.0).then(|| locked.answer());
-            let (server, number) = (self.server.clone(), locked.answers.len());
+            let server = self.server.clone();
+            let number = locked.answers.len();
             locked.answers.push(at_once);
             boxed(poll_fn(move |_| {
                 match server.lock().unwrap().answers[number].clone() {
@@ -177,7 +181,8 @@ mod tests {
         }
 
         fn subscribe(&self, caller: Caller, known: EntryRows) -> Proxy {
-            let (world, shared) = (self.clone(), known.share());
+            let world = self.clone();
+            let shared = known.share();
             let next = boxed(async move {
                 world
                     .waits
@@ -209,7 +214,8 @@ mod tests {
 
     #[test]
     fn proxies_with_the_same_rows_and_token_share_one_request_and_its_answer() {
-        let (world, mut proxies) = (World::default(), Vec::new());
+        let world = World::default();
+        let mut proxies = Vec::new();
         for (caller, requests) in [
             (Caller::Anonymous, 1),
             (Caller::Anonymous, 1),

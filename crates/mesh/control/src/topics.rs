@@ -49,7 +49,8 @@ pub(crate) async fn follow(
     inputs: mpsc::Sender<Box<Input>>,
 ) {
     let mut earlier_nodes = Vec::new();
-    let (mut last_caller, mut next) = (Caller::Anonymous, None);
+    let mut last_caller = Caller::Anonymous;
+    let mut next = None;
     loop {
         let caller = match reader {
             Reader::Proxy => proxy_token.clone(),
@@ -134,7 +135,9 @@ async fn entries(
         None => control.read(caller, typed.clone()).await?,
     };
     let reading = Reading::Entries(rows.to_vec());
-    let (control, caller, which) = (control.clone(), caller.clone(), which.clone());
+    let control = control.clone();
+    let caller = caller.clone();
+    let which = which.clone();
     // It joins a wait only once the feed has taken the reading, so no answer waits for a slow feed.
     let change = boxed(async move {
         let waits = &control.memory.entry_waits;

@@ -16,7 +16,9 @@ pub fn of_field<T: Field>(field: &T) -> usize {
 /// The number of strings, numbers, lists and objects in JSON, before it is parsed. An empty list or
 /// object counts twice.
 pub fn count_values(json: &[u8]) -> usize {
-    let (mut count, mut is_in_string, mut bytes) = (1, false, json.iter());
+    let mut count = 1;
+    let mut is_in_string = false;
+    let mut bytes = json.iter();
     while let Some(byte) = bytes.next() {
         match byte {
             b'"' => is_in_string = !is_in_string,

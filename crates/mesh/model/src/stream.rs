@@ -194,7 +194,7 @@ impl XdsClient {
             .map(|(kind, why)| format!("rejected its {kind}: {why}"));
         let waits = (!self.waits_for.is_empty())
             .then(|| format!("waits for its configuration: {}", self.waits_for));
-        let faults = Vec::from_iter(rejected.chain(waits));
+        let faults: Vec<_> = rejected.chain(waits).collect();
         (!faults.is_empty()).then(|| faults.join("; "))
     }
 }

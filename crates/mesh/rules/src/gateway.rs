@@ -62,11 +62,12 @@ fn unlisted<'a, T: Listed>(services: &'a [String], items: &[T]) -> Vec<&'a str> 
 /// terminating one all others.
 pub fn wildcard_services(gateway: ProxyKind, catalog: &[Instance]) -> Vec<String> {
     let rows = || catalog.iter().map(|instance| &instance.service);
-    let mut in_mesh =
-        Vec::from_iter(rows().filter_map(|row| Some(row.connect_destination()?.to_string())));
+    let mut in_mesh: Vec<_> = rows()
+        .filter_map(|row| Some(row.connect_destination()?.to_string()))
+        .collect();
     in_mesh.order();
     let plain = rows().filter(|row| row.kind.is_empty() && row.service.as_str() != SERVER_SERVICE);
-    let mut names = Vec::from_iter(plain.map(|row| row.service.to_string()));
+    let mut names: Vec<_> = plain.map(|row| row.service.to_string()).collect();
     names.order();
     names.dedup();
     let wants_mesh = gateway == ProxyKind::IngressGateway;

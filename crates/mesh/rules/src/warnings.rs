@@ -199,7 +199,8 @@ pub fn of_hidden_protocols(
     entry: &Entry,
     related: impl IntoIterator<Item = Entry>,
 ) -> Option<String> {
-    let (mut global, mut names) = (None, Vec::new());
+    let mut global = None;
+    let mut names = Vec::new();
     for entry in related.into_iter().chain([entry.clone()]) {
         match entry {
             Entry::ProxyDefaults(entry) => global = entry.protocol().to_lowercase().known(),

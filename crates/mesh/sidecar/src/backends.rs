@@ -106,7 +106,7 @@ impl Backends {
                 }
             }
         };
-        let all = Vec::from_iter(targets.iter().map(backend));
+        let all: Vec<_> = targets.iter().map(backend).collect();
         self.fault = fault;
         self.all = all.iter().flatten().cloned().collect();
         all
@@ -354,7 +354,8 @@ mod tests {
             targets: vec![target],
             ..Plan::default()
         };
-        let (mut backends, monitor) = (Backends::default(), Monitor::new("edge"));
+        let mut backends = Backends::default();
+        let monitor = Monitor::new("edge");
         let mut load = |content: Option<String>| {
             content
                 .into_iter()

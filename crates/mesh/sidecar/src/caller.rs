@@ -61,7 +61,8 @@ struct Leaf {
 
 impl Caller {
     pub fn new(service: &str) -> Arc<Caller> {
-        let (service, known) = (service.to_owned(), watch::Sender::default());
+        let service = service.to_owned();
+        let known = watch::Sender::default();
         Arc::new(Caller {
             service,
             own: Arc::default(),
@@ -193,7 +194,8 @@ impl Callee {
     /// Only a terminating gateway needs the name, and not every service has a valid one.
     fn server_name(&self) -> Option<ServerName<'static>> {
         let (trust, datacenter) = self.place()?;
-        let (service, domain) = (&self.service, &trust.trust_domain);
+        let service = &self.service;
+        let domain = &trust.trust_domain;
         ServerName::try_from(format!("{service}.default.{datacenter}.internal.{domain}")).ok()
     }
 }
@@ -221,7 +223,8 @@ mod tests {
         }
 
         fn sign(&self, datacenter: &str, service: &str) -> Certificate {
-            let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+            let mut params = CertificateParams::default();
+            let key = KeyPair::generate().unwrap();
             let uri = format!("spiffe://a.consul/ns/default/dc/{datacenter}/svc/{service}");
             params.subject_alt_names = vec![SanType::URI(uri.try_into().unwrap())];
             Certificate {
@@ -276,7 +279,9 @@ mod tests {
 
     #[tokio::test]
     async fn one_configuration_verifies_its_callee_and_follows_a_change_of_the_root() {
-        let (caller, old, new) = (Caller::new("edge"), Ca::new(), Ca::new());
+        let caller = Caller::new("edge");
+        let old = Ca::new();
+        let new = Ca::new();
         let (config, name) = caller.tls("db", "").unwrap();
         assert_eq!(
             (call(&config, old.sign("dc1", "db")).await, name()),

@@ -189,10 +189,8 @@ impl SentCounters {
     }
 
     fn take(&self) -> SentCalls {
-        let (unreached, unanswered) = (
-            self.unreached.swap(0, Relaxed),
-            self.unanswered.swap(0, Relaxed),
-        );
+        let unreached = self.unreached.swap(0, Relaxed);
+        let unanswered = self.unanswered.swap(0, Relaxed);
         let error_responses = self.error_responses.swap(0, Relaxed);
         SentCalls {
             calls: self.answered.swap(0, Relaxed) + error_responses + unreached + unanswered,
@@ -301,7 +299,7 @@ mod tests {
             }
             incoming.report(*second, "web").is_some()
         };
-        let seconds = Vec::from_iter((1..=120).filter(is_reported));
+        let seconds: Vec<_> = (1..=120).filter(is_reported).collect();
         assert_eq!(seconds, [1, 10, 13, 15, 17, 19, 20, 30, 60, 120]);
     }
 

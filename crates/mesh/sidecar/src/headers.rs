@@ -124,12 +124,18 @@ fn header(head: &Parts, name: &str) -> Option<Vec<u8>> {
         ":authority" => HOST.as_str(),
         name => name,
     };
-    let values = Vec::from_iter(head.headers.get_all(name).iter().map(HeaderValue::as_bytes));
+    let values: Vec<_> = head
+        .headers
+        .get_all(name)
+        .iter()
+        .map(HeaderValue::as_bytes)
+        .collect();
     (!values.is_empty()).then(|| values.join(&b','))
 }
 
 fn time_text(format: &str, wall_ms: u64) -> String {
-    let (seconds, fraction) = (wall_ms / 1000, format!("{:03}", wall_ms % 1000));
+    let seconds = wall_ms / 1000;
+    let fraction = format!("{:03}", wall_ms % 1000);
     match format {
         "" => GoTime::from_unix_ms(seconds * 1000)
             .to_string()

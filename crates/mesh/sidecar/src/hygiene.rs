@@ -129,12 +129,11 @@ pub(crate) fn remove_identity(headers: &mut HeaderMap) {
 
 /// False if there was none.
 fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) -> bool {
-    let names = Vec::from_iter(
-        headers
-            .keys()
-            .filter(|name| is_unwanted(name.as_str()))
-            .cloned(),
-    );
+    let names: Vec<_> = headers
+        .keys()
+        .filter(|name| is_unwanted(name.as_str()))
+        .cloned()
+        .collect();
     for name in &names {
         headers.remove(name);
     }

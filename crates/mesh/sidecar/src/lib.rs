@@ -118,10 +118,11 @@ pub fn run(options: Options, mut updates: mpsc::Receiver<Update>, reporter: Box<
                 () = &mut reporting => break,
             }
         }
-        for ending in Vec::from_iter(sidecar.ports.into_iter().map(end)) {
+        for ending in sidecar.ports.into_iter().map(end).collect::<Vec<_>>() {
             ending.await;
         }
-        let (recorder, log) = (sidecar.monitor.recorder.clone(), sidecar.access_log);
+        let recorder = sidecar.monitor.recorder.clone();
+        let log = sidecar.access_log;
         let flush = move || {
             tribune_request_log::flush(recorder.as_deref(), log.as_ref().map(|log| &log.lines));
         };
@@ -270,7 +271,8 @@ impl Sidecar {
         earlier.retain(|port| !port.has_drained());
         for planned in &self.plan.listeners {
             let Plan { http, .. } = &self.plan;
-            let (public, log) = (self.options.public_tls.as_ref(), self.access_log.clone());
+            let public = self.options.public_tls.as_ref();
+            let log = self.access_log.clone();
             let sites = Sites::new(planned, http, &self.identities, public, &backends, log);
             if let Some(why) = &sites.fault {
                 self.monitor.warn(
@@ -330,7 +332,8 @@ impl Sidecar {
             };
             match socket.and_then(start) {
                 Ok(started) => {
-                    (*proxy, *fault) = (Some(started), None);
+                    *proxy = Some(started);
+                    *fault = None;
                     tracing::info!(
                         proxy = self.options.id,
                         address,

@@ -255,13 +255,11 @@ impl Router for Listener {
             }
             return refuse("the service has reached MaxInboundConnections");
         }
-        let (role, peer) = (
-            sites.role,
-            Peer {
-                addresses,
-                identity: caller,
-            },
-        );
+        let role = sites.role;
+        let peer = Peer {
+            addresses,
+            identity: caller,
+        };
         let connect = |peer| Rc::new(Connection::new(&self, role, site, peer));
         Some(match &self.monitor.recorder {
             Some(recorder) if site.is_http && is_traced(role) => Rc::new(TracedSession {

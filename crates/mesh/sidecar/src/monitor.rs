@@ -117,7 +117,8 @@ impl Monitor {
     ) -> Arc<SentCounters> {
         let calls = Outgoing::default();
         let counters = calls.counters.clone();
-        let (source, datacenter) = (source.to_owned(), datacenter.to_lowercase());
+        let source = source.to_owned();
+        let datacenter = datacenter.to_lowercase();
         self.state().callees.push(Callee {
             source,
             expected,

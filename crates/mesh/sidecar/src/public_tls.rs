@@ -32,7 +32,8 @@ impl PublicTls {
 
     /// Only for a listener that does not verify its clients.
     pub(crate) fn add_to(&self, config: &mut ServerConfig) {
-        let (store, of_mesh) = (self.store.clone(), config.cert_resolver.clone());
+        let store = self.store.clone();
+        let of_mesh = config.cert_resolver.clone();
         config.cert_resolver = Arc::new(FilesFirst { store, of_mesh });
         self.resumption.enable(config);
     }
@@ -65,7 +66,8 @@ mod tests {
     #[tokio::test]
     async fn only_an_ingress_listener_shows_the_files_and_only_for_their_names() {
         let signed = |name: &str| rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
-        let (public, of_mesh) = (signed("shop.example.org"), signed("*.ingress.consul"));
+        let public = signed("shop.example.org");
+        let of_mesh = signed("*.ingress.consul");
         let directory = tempfile::tempdir().unwrap();
         let pem = public.cert.pem() + &public.signing_key.serialize_pem();
         std::fs::write(directory.path().join("shop.pem"), pem).unwrap();

@@ -159,7 +159,7 @@ mod tests {
             ["404 No", "200 OK"].map(|status| {
                 let (mut stream, _) = listener.accept().unwrap();
                 let lines = BufReader::new(&stream).lines().map(Result::unwrap);
-                let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+                let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
                 let rest = "Content-Length: 0\r\nConnection: close\r\n\r\n";
                 write!(stream, "HTTP/1.1 {status}\r\n{rest}").unwrap();
                 head[0].contains("format=")

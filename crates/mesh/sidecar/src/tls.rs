@@ -393,16 +393,16 @@ mod tests {
 
     #[tokio::test]
     async fn both_ends_refuse_a_foreign_an_expired_and_a_misnamed_certificate() {
-        let (ours, theirs) = (root(), root());
+        let ours = root();
+        let theirs = root();
         let identity = |signer: &CertifiedIssuer<'_, KeyPair>, id: &str, year| {
-            let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+            let mut params = CertificateParams::default();
+            let key = KeyPair::generate().unwrap();
             params.subject_alt_names =
                 vec![SanType::URI(format!("spiffe://{id}").try_into().unwrap())];
             params.not_after = rcgen::date_time_ymd(year, 1, 1);
-            let (chain, key) = (
-                params.signed_by(&key, signer).unwrap().pem(),
-                Secret::new(key.serialize_pem()),
-            );
+            let chain = params.signed_by(&key, signer).unwrap().pem();
+            let key = Secret::new(key.serialize_pem());
             let certificate = Certificate {
                 service: "db".into(),
                 chain,

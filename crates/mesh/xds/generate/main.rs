@@ -3,10 +3,8 @@
 use std::io::{Read, stdin};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (mut bytes, folder) = (
-        Vec::new(),
-        std::env::args().nth(1).ok_or("name a directory")?,
-    );
+    let mut bytes = Vec::new();
+let folder = std::env::args().nth(1).ok_or("name a directory")?;
     stdin().read_to_end(&mut bytes)?;
     let mut config = prost_build::Config::new();
     // Without `Debug`, no private key can reach a log.

@@ -138,7 +138,8 @@ fn outcome(mesh: &Value) -> Option<Outcome> {
 }
 
 fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outcome) {
-    let (datacenter, domain) = ("dc1", "consul.");
+    let datacenter = "dc1";
+    let domain = "consul.";
     let inputs = PlanInputs {
         entries,
         datacenter,
@@ -229,7 +230,9 @@ fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value
 
 /// Who ignores the field in silence, if anybody does.
 fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Option<&'static str> {
-    let (mut is_accepted, mut moves_own_proxy, mut moves_envoy) = (false, false, false);
+    let mut is_accepted = false;
+    let mut moves_own_proxy = false;
+    let mut moves_envoy = false;
     for (position, mut mesh) in surroundings(fixture, pointer).into_iter().enumerate() {
         let before = if position == 0 { None } else { outcome(&mesh) };
         // A mesh that is valid only with the field is compared with the plain one.
@@ -267,7 +270,9 @@ fn check(cases: &[Case]) {
     let fixture = fixture();
     let plain = outcome(&fixture.mesh).unwrap();
     assert_eq!(plain.warnings, [""; 0]);
-    let listed = Vec::from_iter(include_str!("../testdata/idle-fields.txt").lines());
+    let listed: Vec<_> = include_str!("../testdata/idle-fields.txt")
+        .lines()
+        .collect();
     let mut differences = Vec::new();
     for case in cases
         .iter()

@@ -75,16 +75,19 @@ impl Protocol {
             removed,
         }: Response,
     ) -> Bytes {
-        let (type_url, resources) = (kind.url(), resources.into_iter());
+        let type_url = kind.url();
+        let resources = resources.into_iter();
         let body = match self {
             Protocol::Delta => {
-                let resources = Vec::from_iter(resources.map(|(name, resource)| {
-                    message!(DeltaResource {
-                        name,
-                        version: &resource.version,
-                        resource: resource.body.clone()
+                let resources: Vec<_> = resources
+                    .map(|(name, resource)| {
+                        message!(DeltaResource {
+                            name,
+                            version: &resource.version,
+                            resource: resource.body.clone()
+                        })
                     })
-                }));
+                    .collect();
                 message!(DeltaResponse {
                     type_url,
                     nonce,
@@ -94,8 +97,9 @@ impl Protocol {
                 .encode_to_vec()
             }
             Protocol::StateOfTheWorld => {
-                let resources =
-                    Vec::from_iter(resources.map(|(_, resource)| resource.body.clone()));
+                let resources: Vec<_> = resources
+                    .map(|(_, resource)| resource.body.clone())
+                    .collect();
                 message!(DiscoveryResponse {
                     type_url,
                     version_info: &nonce,
@@ -252,7 +256,7 @@ fn shortened(text: &str) -> String {
 
 /// Envoy begins with the name of a resource, may print all of it, and ends with the reason.
 fn abridged(text: &str) -> String {
-    let mut line = Vec::from_iter(text.split_whitespace()).join(" ");
+    let mut line = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if line.len() > TEXT_CHARS_MAX {
         let [start, end] = [TEXT_CHARS_MAX / 4, line.len() - TEXT_CHARS_MAX / 2]
             .map(|at| line.floor_char_boundary(at));

@@ -223,11 +223,10 @@ impl Attempt<'_> {
         secret: &CertificateSecret,
         issued: Issued,
     ) -> Result<(), AcmeError> {
-        let (keys, expires) = (
-            &self.shared.config.keys,
-            GoTime::from_unix_ms(issued.not_after_ms),
-        );
-        let (certificate, open_order) = (keys.certificate(self.name), keys.open_order(self.name));
+        let keys = &self.shared.config.keys;
+        let expires = GoTime::from_unix_ms(issued.not_after_ms);
+        let certificate = keys.certificate(self.name);
+        let open_order = keys.open_order(self.name);
         self.shared.require_no_history(&certificate).await?;
         self.shared.require_no_history(&open_order).await?;
         self.record.succeed(issued);
@@ -241,7 +240,8 @@ impl Attempt<'_> {
     }
 
     async fn fail(mut self, error: &AcmeError) -> Result<(), AcmeError> {
-        let (last, mut ops) = (self.transport.last_response(), Vec::new());
+        let last = self.transport.last_response();
+        let mut ops = Vec::new();
         let retry_after_ms = last.retry_after_ms.unwrap_or_default();
         let ports = &self.shared.config.ports;
         let context = AttemptContext {

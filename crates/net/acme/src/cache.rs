@@ -59,7 +59,8 @@ pub(crate) async fn run(shared: Arc<Shared>, data_dir: PathBuf) {
         }
     });
     drop(found);
-    let (mut changes, mut has_failed) = (store.changes(), false);
+    let mut changes = store.changes();
+    let mut has_failed = false;
     loop {
         let mut held = Certificates::clone(&store.certificates.load());
         held.retain(|_, held| held.directory == config.directory);
@@ -74,9 +75,10 @@ pub(crate) async fn run(shared: Arc<Shared>, data_dir: PathBuf) {
             );
         }
         has_failed = outcome.is_err();
-        match has_failed {
-            true => sleep(RETRY_PAUSE).await,
-            false => drop(changes.changed().await),
+        if has_failed {
+            sleep(RETRY_PAUSE).await
+        } else {
+            drop(changes.changed().await)
         }
     }
 }

@@ -163,7 +163,8 @@ mod tests {
                 has_tls,
             }
         };
-        let (both, https) = ([listener(false), listener(true)], [listener(true)]);
+        let both = [listener(false), listener(true)];
+        let https = [listener(true)];
         let [http, alpn] = [ChallengeKind::Http01, ChallengeKind::TlsAlpn01];
         assert_eq!(challenges(None, &both), Ok(vec![http, alpn]));
         assert_eq!(challenges(None, &https), Ok(vec![alpn]));

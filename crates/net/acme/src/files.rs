@@ -102,7 +102,8 @@ mod tests {
     #[test]
     fn a_file_is_reported_near_its_end_or_with_an_error() {
         let cause = |life_days: i64, left_days: i64, error: Option<&str>| {
-            let (validity, error) = (Some(-life_days * DAY_S..0), error.map(str::to_owned));
+            let validity = Some(-life_days * DAY_S..0);
+            let error = error.map(str::to_owned);
             let file = CertificateFile {
                 path: "a.pem".to_owned(),
                 validity,

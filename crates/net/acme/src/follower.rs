@@ -16,7 +16,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         .presence
         .set(Some(to_json(&responder.follow(&Snapshot::default()))));
     // A balancer that starts while there is no leader still gets its certificates.
-    let (folder, mut index, mut consistency) = (shared.config.keys.state(), 0, Consistency::Any);
+    let folder = shared.config.keys.state();
+    let mut index = 0;
+    let mut consistency = Consistency::Any;
     loop {
         match shared.cluster.list(&folder, index, consistency).await {
             Ok((pairs, new_index)) => {

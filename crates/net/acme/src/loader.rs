@@ -41,10 +41,12 @@ type Settled = SortedMap<String, Difference>;
 
 /// Never returns.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    let (mut snapshots, mut names) = (shared.snapshot.subscribe(), shared.names.subscribe());
+    let mut snapshots = shared.snapshot.subscribe();
+    let mut names = shared.names.subscribe();
     let mut settled = Settled::new();
     loop {
-        let (snapshot, mut pause) = (snapshots.borrow_and_update().clone(), FILES_PAUSE);
+        let snapshot = snapshots.borrow_and_update().clone();
+        let mut pause = FILES_PAUSE;
         if let Some(snapshot) = snapshot {
             let outcome = settle_all(&shared, &snapshot, &mut settled).await;
             // A refusal needs an operator, so a handshake gains nothing by waiting.
@@ -82,7 +84,8 @@ async fn settle_all(
     );
     settled.retain(|name, difference| open.get(name) == Some(difference));
     open.retain(|name, _| !settled.contains_key(name));
-    let (mut open, mut outcome) = (open.into_iter().peekable(), Ok(()));
+    let mut open = open.into_iter().peekable();
+    let mut outcome = Ok(());
     while open.peek().is_some() {
         let batch = open
             .by_ref()
@@ -138,7 +141,8 @@ fn differences(
         .iter()
         .filter(|name| !snapshot.names.contains_key(*name));
     let difference = |name: &String| {
-        let (record, is_wanted) = (snapshot.names.get(name), wanted.contains(name));
+        let record = snapshot.names.get(name);
+        let is_wanted = wanted.contains(name);
         let issued = record.and_then(|record| record.value.certificate.as_ref());
         let held = shared.store.held(name, &shared.config.directory);
         let recorded_serial = issued.map(|issued| &issued.serial);
@@ -148,7 +152,8 @@ fn differences(
         let may_have_key = record.is_some() && held.is_none();
         let is_open = (recorded_serial != held_serial || may_have_key) && !is_useless;
         (is_open && is_dns_name(name)).then(|| {
-            let (recorded_serial, held_serial) = (recorded_serial.cloned(), held_serial.cloned());
+            let recorded_serial = recorded_serial.cloned();
+            let held_serial = held_serial.cloned();
             (
                 name.clone(),
                 Difference {

@@ -25,7 +25,8 @@ const STEPS_AT_ONCE_MAX: usize = 4;
 
 /// Never returns.
 pub(crate) async fn run(shared: Arc<Shared>) {
-    let (mut snapshots, mut names) = (shared.snapshot.subscribe(), shared.names.subscribe());
+    let mut snapshots = shared.snapshot.subscribe();
+    let mut names = shared.names.subscribe();
     let mut holdings = shared.presence.holding();
     let mut running = TaskSet::default();
     let mut busy = BTreeSet::<String>::new();
@@ -41,7 +42,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let mut pause = FILES_PAUSE;
         if let (Some(snapshot), Some(session), Some(wanted)) = (snapshot, session, shared.wanted())
         {
-            let (now_ms, new_names_max) = (wall_ms(), shared.config.new_names_max);
+            let now_ms = wall_ms();
+            let new_names_max = shared.config.new_names_max;
             observations.ages.observe(&snapshot, whole_ms(clock.now()));
             shared.store.visits.set_watched(awaiting_visits(&snapshot));
             observations.visited = shared.store.visits.visited();
@@ -55,7 +57,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             let plan = plan(&situation, now_ms);
             for (step, name) in plan.steps {
                 if busy.len() < STEPS_AT_ONCE_MAX && busy.insert(name.to_owned()) {
-                    let (snapshot, session) = (snapshot.clone(), session.clone());
+                    let snapshot = snapshot.clone();
+                    let session = session.clone();
                     let record = snapshot.names.get(name);
                     let early =
                         record.and_then(|record| observations.early_retry(name, &record.value));
@@ -149,13 +152,11 @@ impl Job {
 
     /// The first write makes sure that only one balancer asks.
     async fn ask(&self, shared: &Shared, record: Versioned<NameRecord>) -> Result<(), AcmeError> {
-        let (
-            key,
-            Versioned {
-                value: mut record,
-                index,
-            },
-        ) = (shared.config.keys.name(&self.name), record);
+        let key = shared.config.keys.name(&self.name);
+        let Versioned {
+            value: mut record,
+            index,
+        } = record;
         let Some(issued) = &mut record.certificate else {
             return Ok(());
         };
@@ -167,7 +168,8 @@ impl Job {
             .await?;
 
         let transport = Transport::new(shared.config.trusted.clone());
-        let (directory, wanted_id) = (&shared.config.directory, id.as_deref().unwrap_or_default());
+        let directory = &shared.config.directory;
+        let wanted_id = id.as_deref().unwrap_or_default();
         let Some(window_ms) = renewal_window(&transport, directory, wanted_id).await? else {
             return Ok(());
         };
@@ -205,7 +207,9 @@ impl Job {
         shared: &Shared,
         record: Versioned<NameRecord>,
     ) -> Result<(), AcmeError> {
-        let (keys, name, index) = (&shared.config.keys, &self.name, record.index);
+        let keys = &shared.config.keys;
+        let name = &self.name;
+        let index = record.index;
         let mut ops = vec![
             txn::check_index(keys.name(name), index),
             txn::delete(keys.name(name)),
@@ -215,9 +219,10 @@ impl Job {
             ops.push(txn::delete(key));
         }
         shared.cluster.commit(&ops).await?;
-        match self.snapshot.ledger.new_names_ms.contains_key(name) {
-            true => shared.uncount_name(name).await,
-            false => Ok(()),
+        if self.snapshot.ledger.new_names_ms.contains_key(name) {
+            shared.uncount_name(name).await
+        } else {
+            Ok(())
         }
     }
 }

@@ -40,7 +40,8 @@ impl Reporter {
         mut update: impl FnMut(&HeldKey) + Send + 'static,
     ) -> Reporter {
         let key = Arc::new(key);
-        let (mut task, task_key) = (JoinSet::new(), key.clone());
+        let mut task = JoinSet::new();
+        let task_key = key.clone();
         task.spawn(boxed(async move {
             loop {
                 update(&task_key);

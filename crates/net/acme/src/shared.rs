@@ -84,7 +84,8 @@ impl Shared {
         &self,
         change: &(dyn Fn(&mut Ledger) -> Result<(), AcmeError> + Sync),
     ) -> Result<(), AcmeError> {
-        let (key, mut attempts) = (self.config.keys.ledger(), 0);
+        let key = self.config.keys.ledger();
+        let mut attempts = 0;
         loop {
             let pair = self.cluster.read(&key, Consistency::Newest).await?;
             let Versioned {

@@ -37,7 +37,8 @@ pub(crate) fn of_all(shared: &Shared) -> Vec<CertificateStatus> {
     let snapshot = shared.snapshot.borrow().clone().unwrap_or_default();
     let of_presence = shared.presence.holding().borrow().error.clone();
     let obstacle = of_presence.or_else(|| shared.obstacle.borrow().clone());
-    let (names_max, now_ms) = (shared.config.new_names_max, wall_ms());
+    let names_max = shared.config.new_names_max;
+    let now_ms = wall_ms();
     let status = |name: String| {
         // The record may be deleted, or hidden from the token.
         let held = shared.store.held(&name, &shared.config.directory);
@@ -194,7 +195,8 @@ mod tests {
             }
         }));
         report(&key, vec![CertificateTrouble::default()]);
-        let (mut last, mut pauses_s) = (requests.recv().await.unwrap(), Vec::new());
+        let mut last = requests.recv().await.unwrap();
+        let mut pauses_s = Vec::new();
         while pauses_s.len() < 12 {
             let now = requests.recv().await.unwrap();
             pauses_s.push((now - last).as_secs());

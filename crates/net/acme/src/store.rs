@@ -164,7 +164,8 @@ impl HeldCertificate {
     /// It must both start and end later. Otherwise, a CA that starts to backdate its certificates
     /// would have each renewal undone.
     pub fn is_newer_than(&self, other: &HeldCertificate) -> bool {
-        let (own, others) = (self.info(), other.info());
+        let own = self.info();
+        let others = other.info();
         own.not_before_s > others.not_before_s && own.not_after_s > others.not_after_s
     }
 }
@@ -188,9 +189,10 @@ impl Certificate {
 
 fn plain_name(name: &str) -> Cow<'_, str> {
     let name = name.trim_end_matches('.');
-    match name.bytes().any(|byte| byte.is_ascii_uppercase()) {
-        true => name.to_ascii_lowercase().into(),
-        false => name.into(),
+    if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        name.to_ascii_lowercase().into()
+    } else {
+        name.into()
     }
 }
 
@@ -254,7 +256,8 @@ mod tests {
         let store = Store::attach(&Arc::default());
         let names = (0..5000).map(|number| (format!("{number}.test"), held.clone()));
         store.change_certificates(&|all| all.extend(names.clone()));
-        let (earlier, count) = (store.certificates.load_full(), Arc::strong_count(&held));
+        let earlier = store.certificates.load_full();
+        let count = Arc::strong_count(&held);
         store.change_certificates(&|all| drop(all.insert("new.test".to_owned(), held.clone())));
         assert_eq!(
             (earlier.len(), store.certificates.load().len()),

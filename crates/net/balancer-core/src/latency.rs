@@ -97,10 +97,8 @@ mod tests {
         for us in
             (0..100).chain((7..26).flat_map(|power| [(1 << power) - 1, 1 << power, 3 << power]))
         {
-            let (time, end) = (
-                Duration::from_micros(us),
-                end_of(bucket_of(Duration::from_micros(us))),
-            );
+            let time = Duration::from_micros(us);
+            let end = end_of(bucket_of(Duration::from_micros(us)));
             let us_max = us + us / 8 + 1;
             assert!(
                 time < end && end <= Duration::from_micros(us_max),

@@ -199,7 +199,8 @@ impl Limits {
 
     /// Says so if another value than the given one counts.
     pub fn warning(&self) -> Option<String> {
-        let (given, used) = (self.max_streams, self.streams_max());
+        let given = self.max_streams;
+        let used = self.streams_max();
         (used < given).then(|| {
             format!("max_streams is {given}, but this stream_window_bytes allows only {used}")
         })

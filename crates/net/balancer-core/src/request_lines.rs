@@ -56,7 +56,8 @@ impl RequestLines {
 
     /// What hyper is to read instead of the next bytes. None if it can read them as they are.
     pub fn encode(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
-        let (mut encoded, mut rest) = (None::<Vec<u8>>, bytes);
+        let mut encoded = None::<Vec<u8>>;
+        let mut rest = bytes;
         while !rest.is_empty() {
             let length = match self.place {
                 Place::Unknown | Place::Other => rest.len(),
@@ -67,7 +68,8 @@ impl RequestLines {
                 _ => (&mut &*rest).skip_until(b'\n').unwrap_or(rest.len()),
             };
             let (part, after) = rest.split_at(length);
-            let (reader, before) = (self.reader, bytes.len() - rest.len());
+            let reader = self.reader;
+            let before = bytes.len() - rest.len();
             if self.place == Place::RequestLine && part.iter().any(|byte| reader.encodes(*byte)) {
                 let encoded = encoded.get_or_insert_with(|| bytes.split_at(before).0.to_vec());
                 part.iter().for_each(|byte| encode(*byte, reader, encoded));
@@ -117,7 +119,8 @@ impl RequestLines {
     }
 
     fn after_line(&mut self, line: &[u8]) -> Place {
-        let (is_cut, line) = (!line.ends_with(b"\n"), line.trim_ascii_end());
+        let is_cut = !line.ends_with(b"\n");
+        let line = line.trim_ascii_end();
         match self.place {
             // Some clients send an empty line after a body.
             Place::RequestLine if line.is_empty() => Place::RequestLine,
@@ -290,7 +293,8 @@ mod tests {
         ];
         let random = &mut crate::selection::hash_of(b"a seed", 1);
         for _ in 0..200 {
-            let (mut sent, mut expected) = (String::new(), String::new());
+            let mut sent = String::new();
+            let mut expected = String::new();
             for _ in 0..5 {
                 *random = crate::selection::hash_of(&[], *random);
                 let other = others[usize::try_from(*random).unwrap() % others.len()];

@@ -173,7 +173,8 @@ impl LoadBalancer {
     /// # Errors
     /// The first setting that cannot be used.
     pub fn parse(block: &Value) -> Result<LoadBalancer, SettingsError> {
-        let (mut block, mut limits) = (block.clone(), Limits::default());
+        let mut block = block.clone();
+        let mut limits = Limits::default();
         let mut take = |name| {
             block
                 .as_object_mut()?

@@ -87,7 +87,8 @@ impl Instance {
     }
 
     pub(crate) fn of_any(row: &CheckServiceNode) -> Instance {
-        let (node, service) = (&row.node, &row.service);
+        let node = &row.node;
+        let service = &row.service;
         let has_warning = row
             .checks
             .iter()

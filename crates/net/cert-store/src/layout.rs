@@ -20,7 +20,8 @@ pub(crate) struct Listing {
 /// # Errors
 /// If the directory itself cannot be read, or there are too many files.
 pub(crate) fn list(directory: &Path) -> io::Result<Listing> {
-    let (mut listing, mut entries_left) = (Listing::default(), ENTRIES_MAX);
+    let mut listing = Listing::default();
+    let mut entries_left = ENTRIES_MAX;
     for below in add_pairs(directory, &mut listing.pairs, &mut entries_left)? {
         match add_pairs(&below, &mut listing.pairs, &mut entries_left) {
             Ok(_) => {}
@@ -37,7 +38,8 @@ fn add_pairs(
     pairs: &mut HashMap<PathBuf, PathBuf>,
     entries_left: &mut usize,
 ) -> io::Result<Vec<PathBuf>> {
-    let (mut files, mut directories) = (BTreeSet::new(), Vec::new());
+    let mut files = BTreeSet::new();
+    let mut directories = Vec::new();
     for entry in fs::read_dir(directory)? {
         let too_many = || io::Error::other(format!("it has more than {ENTRIES_MAX} files"));
         *entries_left = entries_left.checked_sub(1).ok_or_else(too_many)?;

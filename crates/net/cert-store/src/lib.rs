@@ -141,13 +141,11 @@ impl CertificateStore {
     }
 
     fn find(&self, name: &str, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        let (index, wanted) = (
-            self.index.load(),
-            Wanted {
-                schemes,
-                now_s: now_s(),
-            },
-        );
+        let index = self.index.load();
+        let wanted = Wanted {
+            schemes,
+            now_s: now_s(),
+        };
         let issued = || self.issuer.get()?.certificate(name);
         let invalid = || {
             index
@@ -172,7 +170,8 @@ impl CertificateStore {
     }
 
     fn start_watcher(self: &Arc<Self>) -> Option<mpsc::Sender<()>> {
-        let ((running, ended), store) = (mpsc::channel(), Arc::downgrade(self));
+        let (running, ended) = mpsc::channel();
+        let store = Arc::downgrade(self);
         let thread = std::thread::Builder::new().name("certificates".to_owned());
         match thread.spawn(move || watch_files(&store, &ended)) {
             Ok(_) => Some(running),

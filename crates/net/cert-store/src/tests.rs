@@ -68,7 +68,8 @@ fn signed(label: &str, host: &str, (from, to): (i32, i32), key: &KeyPair) -> Str
     params
         .distinguished_name
         .push(rcgen::DnType::CommonName, label);
-    (params.not_before, params.not_after) = (date_time_ymd(from, 1, 1), date_time_ymd(to, 1, 1));
+    params.not_before = date_time_ymd(from, 1, 1);
+    params.not_after = date_time_ymd(to, 1, 1);
     params.self_signed(key).unwrap().pem()
 }
 
@@ -135,7 +136,8 @@ fn the_most_exact_and_then_the_newest_valid_certificate_wins() {
 
 #[test]
 fn a_file_near_its_end_is_served_but_needs_a_successor() {
-    let (directory, key) = (Directory::new(), KeyPair::generate().unwrap());
+    let directory = Directory::new();
+    let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(["a.test".to_owned()]).unwrap();
     params
         .distinguished_name
@@ -185,7 +187,8 @@ fn a_broken_pair_keeps_the_old_certificate_and_is_reported_once() {
             directory: None,
         };
         let files = if is_named { named } else { directory.files() };
-        let (store, key) = (unwatched(&files), KeyPair::generate().unwrap());
+        let store = unwatched(&files);
+        let key = KeyPair::generate().unwrap();
         let new = signed("new", "a.test", VALID, &key);
         let error = || store.files()[0].error.clone().unwrap_or_default();
         assert_eq!(changes(&store), 0);
@@ -215,7 +218,8 @@ fn a_broken_pair_keeps_the_old_certificate_and_is_reported_once() {
 fn a_check_between_the_two_files_of_a_renewal_reports_nothing() {
     let directory = Directory::new();
     directory.add("old", "a.test", VALID);
-    let (store, key) = (unwatched(&directory.files()), KeyPair::generate().unwrap());
+    let store = unwatched(&directory.files());
+    let key = KeyPair::generate().unwrap();
     fs::remove_file(directory.path("old.crt")).unwrap();
     store.check_files();
     directory.write("old.crt", &signed("new", "a.test", VALID, &key));
@@ -241,12 +245,11 @@ fn a_directory_gains_and_loses_certificates_but_keeps_them_while_it_is_missing()
         [served(&store, "a.test"), served(&store, "b.test")],
         ["", "b"]
     );
-    let listed = Vec::from_iter(
-        store
-            .files()
-            .into_iter()
-            .map(|file| (file.names, file.error)),
-    );
+    let listed: Vec<_> = store
+        .files()
+        .into_iter()
+        .map(|file| (file.names, file.error))
+        .collect();
     assert!(matches!(&*listed, [(names, None), (_, Some(_))] if names == &["b.test"]));
     let files = directory.files();
     drop(directory);
@@ -292,7 +295,8 @@ fn a_directory_below_that_cannot_be_read_hides_no_other_file() {
 
 #[tokio::test]
 async fn a_new_file_is_found_without_a_signal() {
-    let (directory, store) = (Directory::new(), Arc::<CertificateStore>::default());
+    let directory = Directory::new();
+    let store = Arc::<CertificateStore>::default();
     store.use_files(Files::default().load().unwrap());
     assert!(lock(&store.watcher).is_none());
     store.use_files(directory.files().load().unwrap());

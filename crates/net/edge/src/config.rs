@@ -155,7 +155,8 @@ impl Config {
 
     /// Open connections hold their recorder, so each reload would otherwise leave its threads.
     pub(crate) fn keep_recorder_of(&mut self, earlier: &Config) {
-        let (old, new) = (&earlier.settings, &self.settings);
+        let old = &earlier.settings;
+        let new = &self.settings;
         if (
             &old.access_log,
             &old.tracing,

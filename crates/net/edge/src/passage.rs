@@ -138,10 +138,8 @@ impl<'a> Passage<'a> {
             && let listener = &self.session.port.listener.name
             && routing.table.has_tls_routes(listener)
         {
-            let (server_name, client) = (
-                Some(host_of(&head.headers)),
-                self.session.addresses.client.ip(),
-            );
+            let server_name = Some(host_of(&head.headers));
+            let client = self.session.addresses.client.ip();
             handshake.check_host(
                 &routing.table,
                 Connection {
@@ -202,7 +200,8 @@ impl<'a> Passage<'a> {
                     edits.apply_to_request(&mut head.headers, is_secure);
                 }
                 PlannedStep::ResponseHeaders(_) => {
-                    let (position, is_secure) = (self.position, self.is_secure(head));
+                    let position = self.position;
+                    let is_secure = self.is_secure(head);
                     self.exchange(entry).pass_back_from(position, is_secure);
                 }
                 PlannedStep::Addresses(list) if self.is_refused_by(list, &entry.route, head) => {

@@ -70,9 +70,10 @@ impl HttpSession {
 
     pub fn address_header(&self, origin: IpAddr) -> Option<HeaderValue> {
         let write = || origin.to_string().try_into().ok();
-        match origin == self.addresses.client.ip() {
-            true => self.address_header.get_or_init(write).clone(),
-            false => write(),
+        if origin == self.addresses.client.ip() {
+            self.address_header.get_or_init(write).clone()
+        } else {
+            write()
         }
     }
 }

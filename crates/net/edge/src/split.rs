@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn a_split_counts_as_working_only_while_its_first_read_is_due() {
-        let (unread, zero) = (Selection::default(), Duration::ZERO);
+        let unread = Selection::default();
+        let zero = Duration::ZERO;
         assert_eq!(
             [zero, UNREAD_TIME_MAX].map(|age| working(&unread, age, zero)),
             [1, 0]

@@ -57,7 +57,9 @@ impl Sticky {
         let Some(mark) = self.marks.get(affinity.split) else {
             return;
         };
-        let (name, pin, attributes) = (&self.name, affinity.pin, &self.attributes);
+        let name = &self.name;
+        let pin = affinity.pin;
+        let attributes = &self.attributes;
         let cookie = format!("{name}={mark:0MARK_DIGITS$x}{pin:016x}{attributes}");
         if let Ok(cookie) = HeaderValue::try_from(cookie) {
             drop(headers.try_append(SET_COOKIE, cookie));

@@ -111,7 +111,7 @@ mod tests {
         let mut ids = Vec::from(refused.map(|sent| id_for(sent, true)));
         ids.push(id_for(&["abc"], false));
         for id in &ids {
-            let groups = Vec::from_iter(id.split('-'));
+            let groups: Vec<_> = id.split('-').collect();
             assert_eq!(
                 Vec::from_iter(groups.iter().map(|group| group.len())),
                 [8, 4, 4, 4, 12]

@@ -53,7 +53,8 @@ impl Queue {
             return false;
         };
         let mut batch = lock(batch);
-        let (before, after) = (batch.bytes.len(), batch.bytes.len() + item.len());
+        let before = batch.bytes.len();
+        let after = batch.bytes.len() + item.len();
         if after > SHARD_BYTES_MAX {
             batch.dropped += 1;
             return false;
@@ -79,7 +80,8 @@ impl Shard {
     pub fn take(&self, batch: &mut Batch) {
         batch.bytes.clear();
         batch.bytes.shrink_to(2 * BATCH_BYTES);
-        (batch.count, batch.dropped) = (0, 0);
+        batch.count = 0;
+        batch.dropped = 0;
         std::mem::swap(batch, &mut lock(&self.0));
     }
 }

@@ -153,7 +153,8 @@ impl Record {
 
     /// Queues the line and the span.
     pub fn end(&self, labels: Labels<'_>) {
-        let (instance, problem) = (self.instance.borrow(), self.problem.borrow());
+        let instance = self.instance.borrow();
+        let problem = self.problem.borrow();
         let summary = Summary {
             client: self.client,
             request: self.request.as_ref(),

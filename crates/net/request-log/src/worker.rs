@@ -48,9 +48,12 @@ static ENDING: Mutex<Vec<Weak<Signal>>> = Mutex::new(Vec::new());
 
 /// Waits for a round of each worker, and for the last round of all that are ending.
 pub(crate) fn flush<'a>(workers: impl Iterator<Item = &'a Worker>) {
-    let mut signals = Vec::from_iter(workers.map(|worker| worker.signal.clone()));
+    let mut signals: Vec<_> = workers.map(|worker| worker.signal.clone()).collect();
     signals.extend(lock(&ENDING).iter().filter_map(Weak::upgrade));
-    let rounds = Vec::from_iter(signals.iter().map(|signal| signal.raise(Urgency::Flush)));
+    let rounds: Vec<_> = signals
+        .iter()
+        .map(|signal| signal.raise(Urgency::Flush))
+        .collect();
     let deadline = Instant::now() + LAST_ROUND_TIME_MAX;
     let is_done = |(signal, round): (&Arc<Signal>, u64)| signal.wait_for(round, deadline);
     if !signals.iter().zip(rounds).all(is_done) {
@@ -71,7 +74,8 @@ impl Worker {
         std::thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || {
-                let (mut next, mut urgency) = (NextRound::OnDemand, Urgency::Idle);
+                let mut next = NextRound::OnDemand;
+                let mut urgency = Urgency::Idle;
                 while urgency != Urgency::End {
                     urgency = signal.begin_round(&next, gather_time);
                     next = round(urgency);

@@ -81,7 +81,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_start_waits_for_the_port_of_a_process_that_is_ending() {
         let open_after = async |attempts: u32| {
-            let (mut tries, began) = (0, Instant::now());
+            let mut tries = 0;
+            let began = Instant::now();
             let result = open_at_start(&"127.0.0.1:1", "HTTP", ENDING_TIME_MAX, async || {
                 tries += 1;
                 if tries > attempts {

@@ -53,7 +53,8 @@ pub(super) async fn write_command(
         _ => RequestKind::Write,
     };
     let work = agent_message::encode(&work(command, write));
-    let (have, limit) = (work.len(), ENTRY_BYTES_MAX);
+    let have = work.len();
+    let limit = ENTRY_BYTES_MAX;
     if have > limit + REQUEST_FIXED_BYTES {
         return Err(ClusterError::TooLarge { have, limit });
     }
@@ -103,7 +104,8 @@ async fn export(
             Caller::Anonymous => AgentWork::Export(id, step),
             caller => AgentWork::ExportOf(caller, id, step),
         };
-        let (link, work) = (link.clone(), agent_message::encode(&work));
+        let link = link.clone();
+        let work = agent_message::encode(&work);
         async move { link.request_reply(kind, work.into()).await }
     };
     let Reply::ExportHead(head) = *request(ExportStep::Begin(read.consistency)).await? else {

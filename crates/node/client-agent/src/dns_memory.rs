@@ -71,7 +71,8 @@ impl Memory for AgentMemory {
 }
 
 async fn follow(reader: Arc<Reader>, key: (Query, Caller), max: Duration) {
-    let (store, mut next) = (&reader.store, Some(Index(0)));
+    let store = &reader.store;
+    let mut next = Some(Index(0));
     // Once the agent is stopping, queries no longer wait.
     while let Some(index) = next.filter(|_| !reader.ending.is_cancelled()) {
         let wait = (index.0 > 0).then_some(Wait { index, max });

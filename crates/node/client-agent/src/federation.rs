@@ -206,7 +206,8 @@ impl Federation {
         let (agent, run) = ClientAgent::start_remote(settings, list, remote);
         let follow = follow(Arc::downgrade(self), name);
         let task = tokio::spawn(boxed(async { _ = tokio::join!(run, follow) }));
-        let (agent, used_at) = (Arc::new(agent), Instant::now());
+        let agent = Arc::new(agent);
+        let used_at = Instant::now();
         Link {
             agent,
             servers,

@@ -225,7 +225,8 @@ fn register_gauges(reader: &Arc<Reader>, registry: &Registry) {
         let Some(reader) = reader.upgrade() else {
             return;
         };
-        let (store, keepers) = (reader.store.clone(), reader.keepers.clone());
+        let store = reader.store.clone();
+        let keepers = reader.keepers.clone();
         let mut put = |name, count| {
             gauges.push(ComputedGauge {
                 name,

@@ -47,7 +47,8 @@ pub async fn promote(
         Ok(CallOutcome::Failed(why)) => return Err(PromotionError::Failed(why)),
         Ok(_) | Err(ClusterError::UnknownRequest) => {
             let why = PromotionError::EarlierVersion(name.to_owned());
-            let (datacenter, obstacles) = (name.to_owned(), vec![why.to_string()]);
+            let datacenter = name.to_owned();
+            let obstacles = vec![why.to_string()];
             let report = Promotion {
                 datacenter,
                 obstacles,
@@ -85,12 +86,11 @@ async fn look(federation: &Arc<Federation>, report: &mut Promotion) -> Result<()
     let all = federation.ask_all(|cluster, name| {
         let is_silent = silent.iter().any(|silent| silent == name);
         async move {
-            match is_silent {
-                true => Err(ClusterError::NoLeader),
-                false => {
-                    let call = ServerCall::Copies(Box::new(CopyCall::Standing));
-                    cluster.call(call, Caller::Anonymous).await
-                }
+            if is_silent {
+                Err(ClusterError::NoLeader)
+            } else {
+                let call = ServerCall::Copies(Box::new(CopyCall::Standing));
+                cluster.call(call, Caller::Anonymous).await
             }
         }
     });
@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn the_loser_of_two_promotions_hears_who_has_won() {
-        let (datacenter, previous) = ("north".to_owned(), "east".to_owned());
+        let datacenter = "north".to_owned();
+        let previous = "east".to_owned();
         let mut report = Promotion {
             datacenter,
             previous,

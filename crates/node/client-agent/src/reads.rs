@@ -59,7 +59,8 @@ impl Reader {
             return Box::pin(self.read_remote(remote, query, key, read)).await;
         }
         let accepts_copy = read.is_cached || read.consistency == Consistency::Stale;
-        let (is_blocking, is_internal) = (read.wait.is_some(), read.source == Source::Agent);
+        let is_blocking = read.wait.is_some();
+        let is_internal = read.source == Source::Agent;
         let mode = ReadMode {
             accepts_copy,
             is_blocking,
@@ -150,7 +151,8 @@ impl Reader {
             .link
             .request_own(&request, caller, Consistency::Stale)
             .await?;
-        let (at, batch) = (answer.answer().at, batch_of(answer)?);
+        let at = answer.answer().at;
+        let batch = batch_of(answer)?;
         self.store.step(|it, now| {
             it.copies
                 .views
@@ -223,7 +225,8 @@ impl Reading<'_> {
         };
         // It is sent when it is first awaited, and stays pending while copies are tried.
         let mut request = pin!(reader.request(key, read, kind, 0));
-        let (mut input, mut failure) = (ReadInput::Start, NoLeader);
+        let mut input = ReadInput::Start;
+        let mut failure = NoLeader;
         let rows = loop {
             input = match store.step(|it, moment| self.core.step(&mut it.copies, moment, input)) {
                 ReadStep::FromView(view, None) => match store.shared_answer(&view, query, caller) {

@@ -26,7 +26,9 @@ pub async fn follow_pool(pool: PoolChanges, list: watch::Sender<OwnCluster>) {
         mut found,
         datacenter,
     } = pool;
-    let (mut is_reported, mut replacement, start) = (false, Replacement::default(), Instant::now());
+    let mut is_reported = false;
+    let mut replacement = Replacement::default();
+    let start = Instant::now();
     loop {
         let mut own_cluster = list.borrow().clone();
         let before = own_cluster.id();

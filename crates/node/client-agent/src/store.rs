@@ -89,7 +89,8 @@ pub(super) struct StoreState {
 impl CopyStore {
     pub fn open(link: Arc<ServerLink>, config: ViewsConfig, rights: RightsCache) -> CopyStore {
         let read = |dir: &PathBuf| cache_file::read(&dir.join(FILE), FILE_BYTES_MAX);
-        let (saved, age_max) = (config.data_dir.as_ref().and_then(read), config.age_max);
+        let saved = config.data_dir.as_ref().and_then(read);
+        let age_max = config.age_max;
         let views = Views::restore(saved.unwrap_or_default(), wall_ms(), age_max);
         let resolver = rights.resolver.clone();
         let copies = Copies {
@@ -152,7 +153,8 @@ impl CopyStore {
         query.unload();
         let key = encode_query(query, caller);
         if self.lock().copies.is_outdated(&key, found) {
-            let (moment, rows) = (self.link.moment(), encode_answer(&answer, usize::MAX));
+            let moment = self.link.moment();
+            let rows = encode_answer(&answer, usize::MAX);
             self.lock()
                 .copies
                 .replace_answer(&moment, key, caller, found, rows);
@@ -208,7 +210,8 @@ impl CopyStore {
             RightsStep::Use(rights) => Ok(rights),
             RightsStep::Refuse(why) => Err(why.into()),
             RightsStep::UseAndRenew(rights) => {
-                let (store, caller) = (self.clone(), caller.clone());
+                let store = self.clone();
+                let caller = caller.clone();
                 let renewal = async move { _ = store.renew(&caller, consistency).await };
                 self.link.runtime.spawn(boxed(renewal));
                 Ok(rights)
@@ -253,7 +256,8 @@ impl CopyStore {
 
     /// Forgets idle views, and keeps the file current.
     pub async fn maintain(self: &Arc<Self>) {
-        let (mut saved, mut saved_at) = (self.lock().copies.views.revisions(), Duration::ZERO);
+        let mut saved = self.lock().copies.views.revisions();
+        let mut saved_at = Duration::ZERO;
         loop {
             sleep(MAINTENANCE_INTERVAL).await;
             let ((grants, rows), now) = self.step(|state, moment| {
@@ -271,7 +275,8 @@ impl CopyStore {
                 SAVE_ROWS_INTERVAL
             };
             if grants != saved.0 || saved_at + interval <= now {
-                (saved, saved_at) = ((grants, rows), now);
+                saved = (grants, rows);
+                saved_at = now;
                 self.save().await;
             }
         }

@@ -43,7 +43,8 @@ impl Export {
         has_secrets: bool,
         permit: OwnedSemaphorePermit,
     ) -> Result<Export, ClusterError> {
-        let ((encoder, mut encoded), (counted, bytes)) = (mpsc::channel(1), oneshot::channel());
+        let (encoder, mut encoded) = mpsc::channel(1);
+        let (counted, bytes) = oneshot::channel();
         let index = view.index().0;
         let started = background::spawn("export", move || {
             let _permit = permit;

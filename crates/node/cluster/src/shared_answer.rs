@@ -271,7 +271,8 @@ mod tests {
 
     #[test]
     fn the_bytes_for_agents_need_memory_once_and_as_long_as_the_answer_exists() {
-        let (index, body) = (Index(1), Body::ConnectRoots(Vec::new()));
+        let index = Index(1);
+        let body = Body::ConnectRoots(Vec::new());
         let answer = Answer {
             index,
             index_without_wait: index,
@@ -298,7 +299,8 @@ mod tests {
 
     #[test]
     fn a_named_encoding_is_found_while_another_is_made() {
-        let (index, body) = (Index(1), Body::ConnectRoots(Vec::new()));
+        let index = Index(1);
+        let body = Body::ConnectRoots(Vec::new());
         let answer = Answer {
             index,
             index_without_wait: index,
@@ -369,7 +371,8 @@ mod tests {
             (first_copy(&rows[..127]), Ok(127)),
             (first_copy(&rows), Err(ClusterError::AnswerTooLong)),
         ] {
-            let (index, at) = (Index(1), LogIndex(1));
+            let index = Index(1);
+            let at = LogIndex(1);
             let answer = Answer {
                 index,
                 index_without_wait: index,

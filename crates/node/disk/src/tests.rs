@@ -233,10 +233,8 @@ fn a_removed_log_file_is_no_full_disk_and_may_come_back() {
         hard_state: Some(HardState::default()),
         ..Batch::default()
     };
-    let (file, aside) = (
-        scratch.0.join("wal-0000000000000001"),
-        scratch.0.join("aside"),
-    );
+    let file = scratch.0.join("wal-0000000000000001");
+    let aside = scratch.0.join("aside");
     fs::rename(&file, &aside).unwrap();
     assert_eq!(wal.append(&batch), Err(AppendError::Removed));
     fs::rename(&aside, &file).unwrap();

@@ -47,17 +47,16 @@ impl PoolKeys {
                 .filter(|member| member.status == MemberStatus::Alive);
             living.map(|member| member.name.clone()).collect()
         };
-        let (mut missing, mut answers) = (living(), Answers::new());
+        let mut missing = living();
+        let mut answers = Answers::new();
         let (sender, mut received) = mpsc::channel(missing.len() + 1);
         // If this agent has left the pool, nobody answers.
         let _ = self
             .requests
             .send(Request::AskKeys(request, relay_factor, sender))
             .await;
-        let (deadline, is_alone) = (
-            Instant::now() + KEY_QUERY_TIME_MAX,
-            !self.keyring.borrow().is_strict(),
-        );
+        let deadline = Instant::now() + KEY_QUERY_TIME_MAX;
+        let is_alone = !self.keyring.borrow().is_strict();
         while !missing.is_empty()
             && let Ok(Some((node, answer))) = timeout_at(deadline, received.recv()).await
         {
@@ -108,7 +107,8 @@ pub async fn carry_out(
     // A long key would not fit into a packet. No key has this length.
     let key = key.expose().get(..33).unwrap_or(key.expose());
     if matches!(action, KeyAction::Use | KeyAction::Remove) {
-        let (mut lists, text) = (ask(KeyAction::List, &[]).await, STANDARD.encode(key));
+        let mut lists = ask(KeyAction::List, &[]).await;
+        let text = STANDARD.encode(key);
         for list in lists.iter_mut().flat_map(Answers::values_mut).flatten() {
             list.failure = foreseen(*action, &text, list);
         }
@@ -138,8 +138,11 @@ fn foreseen(action: KeyAction, key: &str, list: &KeyAnswer) -> Option<String> {
 }
 
 fn report(is_wan: bool, answers: Answers) -> PoolReport {
-    let (nodes, mut failed, mut silent) = (answers.len(), 0, 0);
-    let (mut messages, mut keys) = (BTreeMap::new(), BTreeMap::<_, (usize, usize)>::new());
+    let nodes = answers.len();
+    let mut failed = 0;
+    let mut silent = 0;
+    let mut messages = BTreeMap::new();
+    let mut keys = BTreeMap::<_, (usize, usize)>::new();
     for (node, answer) in answers {
         let (count, why) = match answer {
             None => (
@@ -157,7 +160,8 @@ fn report(is_wan: bool, answers: Answers) -> PoolReport {
                 for key in own_keys.into_iter().take(2 * KEYS_MAX) {
                     let is_primary = key == primary_key;
                     let (installed, used) = keys.entry(key).or_default();
-                    (*installed, *used) = (*installed + 1, *used + usize::from(is_primary));
+                    *installed += 1;
+                    *used += usize::from(is_primary);
                 }
                 continue;
             }

@@ -103,10 +103,8 @@ impl Gossip {
         config: PoolConfig,
         key_file: Option<PathBuf>,
     ) -> Result<Gossip, StartError> {
-        let (port, keyring) = (
-            config.address.port(),
-            watch::Sender::new(config.keyring.clone()),
-        );
+        let port = config.address.port();
+        let keyring = watch::Sender::new(config.keyring.clone());
         let pool = Pool::new(config, std::time::Duration::ZERO, random_bytes())?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -130,7 +128,8 @@ impl Gossip {
         let name = pool.name().clone();
         let driver = {
             let _context = runtime.enter();
-            let (events, knows_pool) = (events.clone(), knows_pool.clone());
+            let events = events.clone();
+            let knows_pool = knows_pool.clone();
             let published = Published {
                 members: publisher,
                 events,
@@ -147,7 +146,8 @@ impl Gossip {
             // Connections are cancelled: nothing else is left.
             runtime.shutdown_background();
         })?;
-        let (stop, thread) = (Some(stop.drop_guard()), Some(thread));
+        let stop = Some(stop.drop_guard());
+        let thread = Some(thread);
         let join_failure = watch::Sender::default();
         Ok(Gossip {
             keys,
@@ -200,7 +200,8 @@ impl Gossip {
     /// If this agent has left the pool.
     pub fn join<'a>(&'a self, agents: &'a [String]) -> BoxFuture<'a, Result<JoinResult, Stopped>> {
         Box::pin(async move {
-            let (mut addresses, mut failures) = (Vec::new(), Vec::new());
+            let mut addresses = Vec::new();
+            let mut failures = Vec::new();
             for agent in agents {
                 match resolve(agent, self.port).await {
                     Ok(found) => addresses.extend(found),

@@ -27,7 +27,8 @@ pub const NOT_ALLOWED_MAX: usize = 64;
 
 impl Log {
     pub fn member(&self, event: MemberEvent, member: &Member) {
-        let (node, address) = (&*member.name, member.address);
+        let node = &*member.name;
+        let address = member.address;
         match event {
             MemberEvent::Joined => info!(node, %address, "node joined the gossip pool"),
             MemberEvent::Failed => {

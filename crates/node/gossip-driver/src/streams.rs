@@ -63,7 +63,8 @@ pub(super) async fn serve(listener: std::net::TcpListener, requests: mpsc::Sende
             }
             Ok((stream, from)) => {
                 *open.entry(from.ip()).or_default() += 1;
-                let (requests, inbox) = (requests.clone(), inbox.clone());
+                let requests = requests.clone();
+                let inbox = inbox.clone();
                 connections.spawn(boxed(async move {
                     let work = receive(stream, from, &requests, &inbox);
                     let result = timeout(CONNECTION_TIME_MAX, work).await;
@@ -155,7 +156,8 @@ async fn read_message(
     stream: &mut TcpStream,
     inbox: &Arc<Semaphore>,
 ) -> io::Result<(Vec<u8>, OwnedSemaphorePermit)> {
-    let (mut bytes, mut end) = (Vec::new(), MessageEnd::default());
+    let mut bytes = Vec::new();
+    let mut end = MessageEnd::default();
     let mut permit = reserve(&mut bytes, inbox).await?;
     loop {
         if bytes.len() == bytes.capacity() {

@@ -194,7 +194,9 @@ impl Driver {
                     check,
                 } = &note
                 {
-                    let (id, name, check) = (service.clone(), name.clone(), check.clone());
+                    let id = service.clone();
+                    let name = name.clone();
+                    let check = check.clone();
                     let removed = RemovedService {
                         id,
                         name,
@@ -211,7 +213,8 @@ impl Driver {
 
     fn probe(&mut self, request: ProbeRequest) {
         let limit = request.timeout + PROBE_GRACE;
-        let (check, generation) = (request.check.clone(), request.generation);
+        let check = request.check.clone();
+        let generation = request.generation;
         let requested = Instant::now();
         let work = self.prober.probe(request);
         self.running.spawn(boxed(async move {
@@ -234,8 +237,10 @@ impl Driver {
     }
 
     fn propose(&mut self, command: Command) {
-        let (cluster, caller) = (self.cluster.clone(), self.core.caller_of_write());
-        let (is_starting, awaits_token) = (self.is_starting(), self.awaits_token.clone());
+        let cluster = self.cluster.clone();
+        let caller = self.core.caller_of_write();
+        let is_starting = self.is_starting();
+        let awaits_token = self.awaits_token.clone();
         let is_repeat = self.core.is_repeating_denied();
         self.running.spawn(boxed(async move {
             let may_lack_token = is_starting && caller.is_anonymous();

@@ -108,7 +108,8 @@ impl Registry {
 
     /// Creates counters that differ in one label.
     pub fn family(&self, name: &'static str, label: &'static str) -> CounterFamily {
-        let (epoch, counters) = (self.shared.epoch.clone(), ArcSwap::default());
+        let epoch = self.shared.epoch.clone();
+        let counters = ArcSwap::default();
         let family = Arc::new(Family {
             name,
             label,
@@ -144,7 +145,8 @@ impl Registry {
 
     /// The numbers of one sample in the last complete interval.
     pub fn last_interval(&self, name: &str) -> Aggregate {
-        let (all, shown) = (self.all(), self.shared.epoch.now().saturating_sub(1));
+        let all = self.all();
+        let shown = self.shared.epoch.now().saturating_sub(1);
         let sample = all.samples.iter().find(|sample| sample.id.name == name);
         sample
             .map(|sample| sample.read(shown).interval)

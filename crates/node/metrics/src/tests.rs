@@ -118,14 +118,14 @@ fn a_value_that_is_not_seen_for_an_hour_is_forgotten() {
 #[test]
 fn threads_that_count_together_lose_nothing() {
     let registry = Registry::new();
-    let (counter, sample) = (
-        registry.counter("c", Vec::new()),
-        registry.sample("s", Vec::new()),
-    );
+    let counter = registry.counter("c", Vec::new());
+    let sample = registry.sample("s", Vec::new());
     let family = registry.family("f", "v");
     std::thread::scope(|scope| {
         for thread in 0..4 {
-            let (counter, sample, family) = (counter.clone(), sample.clone(), family.clone());
+            let counter = counter.clone();
+            let sample = sample.clone();
+            let family = family.clone();
             scope.spawn(move || {
                 for number in 0..1000 {
                     counter.incr();

@@ -106,7 +106,8 @@ impl Trends {
 
     /// The name is case-sensitive, like the permission to read it.
     pub fn service(&self, name: &str, now_s: u64) -> Vec<ServicePoint> {
-        let (service, history) = (self.hasher.hash_one(name), lock(&self.services));
+        let service = self.hasher.hash_one(name);
+        let history = lock(&self.services);
         let Some(since_s) = history.since_s else {
             return Vec::new();
         };
@@ -117,7 +118,8 @@ impl Trends {
             total,
         };
         let mut counts = history.current.get(&service).copied().unwrap_or_default();
-        let (mut points, mut time_s) = (Vec::new(), now_s);
+        let mut points = Vec::new();
+        let mut time_s = now_s;
         let recent = history
             .changes
             .iter()
@@ -197,7 +199,11 @@ mod tests {
                 time,
                 ..ClusterPoint::default()
             });
-            Vec::from_iter(trends.cluster().iter().map(|point| point.time))
+            trends
+                .cluster()
+                .iter()
+                .map(|point| point.time)
+                .collect::<Vec<_>>()
         };
         assert_eq!(
             (0..400).map(|time| record(time).len()).max(),

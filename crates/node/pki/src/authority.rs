@@ -185,8 +185,8 @@ impl Authority {
                 .push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         if spec.used_by == LeafUse::Intermediate {
-            (params.is_ca, params.extended_key_usages) =
-                (IsCa::Ca(BasicConstraints::Constrained(0)), Vec::new());
+            params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+            params.extended_key_usages = Vec::new();
             params
                 .key_usages
                 .extend([KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign]);
@@ -263,7 +263,8 @@ fn params(
     uri: Option<&str>,
     valid_for: Duration,
 ) -> Result<CertificateParams, AuthorityError> {
-    let (mut params, now) = (CertificateParams::default(), OffsetDateTime::now_utc());
+    let mut params = CertificateParams::default();
+    let now = OffsetDateTime::now_utc();
     let end = valid_for
         .try_into()
         .ok()

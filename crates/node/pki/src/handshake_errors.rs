@@ -74,7 +74,8 @@ impl TlsFault {
     /// The cause and the remedy. `who` has the fault, and `server_name` is that of its datacenter.
     pub fn explain(self, who: &str, server_name: &str) -> String {
         let mut labels = server_name.splitn(3, '.').skip(1);
-        let (datacenter, domain) = (labels.next().unwrap_or(""), labels.next().unwrap_or(""));
+        let datacenter = labels.next().unwrap_or("");
+        let domain = labels.next().unwrap_or("");
         match self {
             TlsFault::NoTls => format!(
                 "{who} has no TLS and no certificate, and the server requires both; give it \

@@ -84,7 +84,8 @@ impl PortTls {
             .with_protocol_versions(versions)?
             .with_client_cert_verifier(Arc::new(LaterVerifier { algorithms }))
             .with_cert_resolver(own.clone());
-        let (roots, verifies_name) = (roots.clone(), settings.verifies_server_name);
+        let roots = roots.clone();
+        let verifies_name = settings.verifies_server_name;
         let verifier = Arc::new(ServerVerifier {
             roots,
             verifies_name,
@@ -96,8 +97,8 @@ impl PortTls {
             .with_custom_certificate_verifier(verifier.clone())
             .with_client_cert_resolver(own.clone());
         // A resumed session would skip the certificates.
-        (acceptor.send_tls13_tickets, acceptor.session_storage) =
-            (0, Arc::new(NoServerSessionStorage {}));
+        acceptor.send_tls13_tickets = 0;
+        acceptor.session_storage = Arc::new(NoServerSessionStorage {});
         connector.resumption = Resumption::disabled();
         Ok(PortTls {
             settings,

@@ -51,7 +51,8 @@ pub async fn ask_once(
     work: &AgentWork,
     remaining: Duration,
 ) -> io::Result<(AnswerHead, Vec<u8>)> {
-    let (work, remaining_ms) = (agent_message::encode(work).into(), whole_ms(remaining));
+    let work = agent_message::encode(work).into();
+    let remaining_ms = whole_ms(remaining);
     let request = AgentRequest {
         number: 0,
         answered: 0,

@@ -156,14 +156,16 @@ fn start_prefill<D: Disk + Clone + 'static>(
     disk: &D,
     jobs: &Sender<DiskJob>,
 ) -> Option<JoinHandle<()>> {
-    let (mut disk, done) = (disk.clone(), jobs.clone());
+    let mut disk = disk.clone();
+    let done = jobs.clone();
     let spawned = spawn_thread("prefill", move || {
         let _ = done.send(DiskJob::Prefilled(plan.run(&mut disk)));
     });
     spawned
         .inspect_err(|error| {
             // The log then creates the segment itself.
-            let (call, name) = ("starting a thread to fill", "the next log file".to_owned());
+            let call = "starting a thread to fill";
+            let name = "the next log file".to_owned();
             let error = DiskError::Io {
                 call,
                 name,

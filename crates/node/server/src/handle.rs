@@ -256,12 +256,11 @@ impl Server {
         write: Write,
         origin: Option<Origin>,
     ) -> impl Future<Output = Result<Outcome, ClusterError>> {
-        let (began, sample) = (self.shared.now(), self.metrics.write(&command));
+        let began = self.shared.now();
+        let sample = self.metrics.write(&command);
         let reader = matches!(command, Command::Txn(_)).then(|| write.caller.clone());
-        let (priority, (responder, answer)) = (
-            Priority::of_write(&command, write.source),
-            oneshot::channel(),
-        );
+        let priority = Priority::of_write(&command, write.source);
+        let (responder, answer) = oneshot::channel();
         let queued = check_datacenter(write.datacenter.as_deref(), &self.profile.datacenter)
             .and_then(|()| self.check_write_rate(&command, &write))
             .and_then(|()| {
@@ -488,7 +487,8 @@ impl ClusterStatus for Server {
     }
 
     fn status(&self) -> Status {
-        let (role, view) = (self.shared.role(), self.shared.view());
+        let role = self.shared.role();
+        let view = self.shared.view();
         let own_address = &self.profile.rpc_address;
         let address = |id| view.server(id).map(|row| row.address.clone());
         let peers: Vec<String> = view
@@ -577,7 +577,8 @@ mod tests {
         // This handle has no replica, so it gets neither a report of a missing leader nor an answer
         // to a read. A server that hears a leader but cannot reach it is in the same position.
         let (jobs, _unanswered) = queue();
-        let (view, leader_wait) = (Store::default().view(), Duration::from_secs(7));
+        let view = Store::default().view();
+        let leader_wait = Duration::from_secs(7);
         let profile = Profile {
             datacenter: "dc1".to_owned(),
             rpc_address: "127.0.0.1:8300".to_owned(),

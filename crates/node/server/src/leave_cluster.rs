@@ -43,7 +43,8 @@ pub fn leave_log(path: &Path, successor: ClusterId) -> Result<(), DataDirError> 
     identity.save(&mut root)?;
     let former = format!("{FORMER_LOG}{}", identity.incarnation);
     fs::rename(path.join(LOG_DIR), path.join(former)).map_err(|error| {
-        let (call, name) = ("rename", path.join(LOG_DIR).display().to_string());
+        let call = "rename";
+        let name = path.join(LOG_DIR).display().to_string();
         DiskError::Io {
             call,
             name,

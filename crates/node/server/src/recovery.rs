@@ -82,7 +82,8 @@ impl SurvivingServer {
             });
         }
         let lock = DirLock::acquire(path)?;
-        let (mut root, disk) = (FileDisk::open(path)?, FileDisk::open(&path.join(LOG_DIR))?);
+        let mut root = FileDisk::open(path)?;
+        let disk = FileDisk::open(&path.join(LOG_DIR))?;
         let identity = Identity::read(&root)?.ok_or_else(no_server)?;
         let identity = finish(identity, &mut root, &disk)?;
         let log = read_log(&disk, &WalOptions::default())?.ok_or(RecoveryError::NoCluster)?;

@@ -30,11 +30,12 @@ pub(super) fn write(
     origin: Option<Origin>,
     sender: WriteSender,
 ) -> impl Future<Output = Result<Outcome, ClusterError>> {
-    match writes::needs_route(server, &command, &write.caller) {
-        true => Either::Left(Box::pin(writes::write(
+    if writes::needs_route(server, &command, &write.caller) {
+        Either::Left(Box::pin(writes::write(
             server, command, write, origin, sender,
-        ))),
-        false => Either::Right(server.write_here(command, write, origin)),
+        )))
+    } else {
+        Either::Right(server.write_here(command, write, origin))
     }
 }
 

@@ -224,7 +224,8 @@ pub fn start(
     let files = disk
         .as_ref()
         .map(|(disk, _)| Box::new(disk.clone()) as Box<dyn Disk>);
-    let (datacenter, state) = (config.rpc.datacenter.clone(), shared.clone());
+    let datacenter = config.rpc.datacenter.clone();
+    let state = shared.clone();
     config
         .rpc
         .access
@@ -244,7 +245,8 @@ pub fn start(
         runtime: config.runtime,
         meter: Meter::new(metrics.clone(), clock.now()),
     };
-    let ((end, ended), turns) = (oneshot::channel(), sender.turns.clone());
+    let (end, ended) = oneshot::channel();
+    let turns = sender.turns.clone();
     spawn_thread(REPLICA_THREAD, move || {
         let mut result = turns.run(Box::new(driver));
         if disk_thread.is_some_and(|thread| thread.join().is_err()) && result.is_ok() {

@@ -73,11 +73,13 @@ mod portable {
     fn find<Entry>(lookup: Lookup<Entry>, name: &str, id_of: fn(&Entry) -> u32) -> Option<u32> {
         let name = CString::new(name).ok()?;
         let mut strings: Vec<c_char> = vec![0; ENTRY_BYTES_MAX];
-        let (mut entry, mut found) = (MaybeUninit::uninit(), std::ptr::null_mut());
+        let mut entry = MaybeUninit::uninit();
+        let mut found = std::ptr::null_mut();
         // SAFETY: Each pointer is valid for its length. Afterwards `found` is null, or points to
         // `entry`, which is then filled in.
         unsafe {
-            let (start, len) = (strings.as_mut_ptr(), strings.len());
+            let start = strings.as_mut_ptr();
+            let len = strings.len();
             lookup(
                 name.as_ptr(),
                 entry.as_mut_ptr(),

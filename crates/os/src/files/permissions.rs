@@ -86,7 +86,8 @@ pub fn copy_access_list(from: &File, to: &File) -> io::Result<()> {
 pub fn copy_access_list(from: &File, to: &File) -> io::Result<()> {
     use std::os::fd::AsRawFd as _;
 
-    let (from, to) = (from.as_raw_fd(), to.as_raw_fd());
+    let from = from.as_raw_fd();
+    let to = to.as_raw_fd();
     // SAFETY: Both files are open, and the state may be null.
     if unsafe { libc::fcopyfile(from, to, std::ptr::null_mut(), libc::COPYFILE_ACL) } == 0 {
         return Ok(());

@@ -81,7 +81,8 @@ pub fn uptime_s() -> u64 {
 pub fn disk(path: &Path) -> io::Result<HostDisk> {
     let found = rustix::fs::statvfs(path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-    let (total, free) = (bytes(found.f_blocks), bytes(found.f_bavail));
+    let total = bytes(found.f_blocks);
+    let free = bytes(found.f_bavail);
     let used = bytes(found.f_blocks.saturating_sub(found.f_bfree));
     let inodes_used = found.f_files.saturating_sub(found.f_ffree);
     Ok(HostDisk {

@@ -65,7 +65,8 @@ impl Release {
                 .trim_matches(['"', '\''])
                 .to_owned()
         };
-        let (id, like) = (value("ID"), value("ID_LIKE"));
+        let id = value("ID");
+        let like = value("ID_LIKE");
         let family = like
             .split(' ')
             .next()

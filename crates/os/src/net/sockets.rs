@@ -281,9 +281,12 @@ mod tests {
                 io::ErrorKind::AddrInUse
             );
 
-            let as_on_macos = |may_reuse| match may_reuse {
-                true => Socket::new(Domain::IPV4, Type::STREAM, None),
-                false => Err(io::ErrorKind::AddrInUse.into()),
+            let as_on_macos = |may_reuse| {
+                if may_reuse {
+                    Socket::new(Domain::IPV4, Type::STREAM, None)
+                } else {
+                    Err(io::ErrorKind::AddrInUse.into())
+                }
             };
             let refused = bind_alone(as_on_macos, || is_served(address, Families::Both));
             assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::AddrInUse);

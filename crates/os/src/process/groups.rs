@@ -253,7 +253,8 @@ mod tests {
 
     #[test]
     fn a_group_is_asked_to_end_once_and_only_after_its_parent_has_ended() {
-        let (before, after) = (table(&[PROGRAM, WORKER]), table(&[ORPHANED_WORKER]));
+        let before = table(&[PROGRAM, WORKER]);
+        let after = table(&[ORPHANED_WORKER]);
         let mut groups = noted(&[PROGRAM, WORKER]);
         assert_eq!(groups.recipients(&before, Signal::TERM), [20]);
         assert_eq!(groups.recipients(&before, Signal::USR1), [20]);

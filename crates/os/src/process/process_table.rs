@@ -44,7 +44,8 @@ pub(super) fn ancestors(table: &Table, entry: Entry) -> impl Iterator<Item = i32
 /// All processes below this one, in the order of their ids.
 #[cfg(linux_forms)]
 pub(super) fn descendants() -> Vec<Pid> {
-    let (all, own_id) = (all(), getpid().as_raw_pid());
+    let all = all();
+    let own_id = getpid().as_raw_pid();
     let below = all
         .iter()
         .filter(|(_, entry)| ancestors(&all, **entry).any(|id| id == own_id));

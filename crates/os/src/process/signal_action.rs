@@ -28,7 +28,8 @@ pub(super) fn stop_with_own_group(stop: Signal) {
     let _default = TemporaryAction::set(stop, libc::SIG_DFL);
     // SAFETY: the sets are valid, and no handler runs. The thread gets its earlier mask back.
     unsafe {
-        let (mut blocked, mut earlier) = (mem::zeroed(), mem::zeroed());
+        let mut blocked = mem::zeroed();
+        let mut earlier = mem::zeroed();
         libc::sigemptyset(&raw mut blocked);
         libc::sigaddset(&raw mut blocked, stop.as_raw());
         libc::pthread_sigmask(libc::SIG_BLOCK, &raw const blocked, &raw mut earlier);

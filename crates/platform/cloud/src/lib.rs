@@ -66,7 +66,9 @@ async fn search(
     log: &mut SearchLog,
 ) -> Result<Addresses, CloudError> {
     let names = shared_variables(join.provider).iter().copied();
-    let names = Vec::from_iter(names.filter(|name| environment.value(name).is_some()));
+    let names: Vec<_> = names
+        .filter(|name| environment.value(name).is_some())
+        .collect();
     let error = match search_once(join, environment, log).await {
         Err(error) if !names.is_empty() && !error.is_outage() => error,
         result => return result,

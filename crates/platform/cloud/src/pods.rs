@@ -170,7 +170,8 @@ mod tests {
         for (keys, namespace_warnings) in [("namespace=default", 0), ("", 1)] {
             let (lines, _guard) = TestLog::start();
             let entry = format!("provider=k8s kubeconfig={} {keys}", file.path().display());
-            let (join, mut log) = (CloudJoin::parse(&entry).unwrap(), log());
+            let join = CloudJoin::parse(&entry).unwrap();
+            let mut log = log();
             for _ in 0..2 {
                 let serving = cloud.respond(200, r#"{"kind": "PodList"}"#);
                 tokio::join!(discover(&join, &mut log), serving).0.unwrap();

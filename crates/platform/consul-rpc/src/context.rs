@@ -104,7 +104,8 @@ impl Context {
         variant: &str,
         encode: impl FnOnce(&T) -> Result<Bytes, RpcError> + Send + 'static,
     ) -> Result<Bytes, RpcError> {
-        let (name, handle) = (format!("{} {variant}", self.method), rows.share());
+        let name = format!("{} {variant}", self.method);
+        let handle = rows.share();
         self.encoding(rows.shared(), &name, Box::new(move || encode(&handle)))
             .await
     }
@@ -147,8 +148,10 @@ impl Context {
         if let Some(bytes) = answer.named_encoding(name) {
             return Ok(bytes);
         }
-        let (api, address) = (self.api.clone(), self.peer.address);
-        let (handle, name) = (answer.clone(), name.to_owned());
+        let api = self.api.clone();
+        let address = self.peer.address;
+        let handle = answer.clone();
+        let name = name.to_owned();
         let work = move || handle.encode_as(&name, || count_shared(&api, address, encode()?));
         self.work_on(answer, Box::new(work)).await
     }

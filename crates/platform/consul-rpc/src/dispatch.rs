@@ -77,14 +77,12 @@ impl Request {
     /// If the arguments cannot be decoded, or the method fails.
     pub async fn answer(self, home: Arc<Api>, peer: &Arc<Peer>) -> Result<Reply, RpcError> {
         await_duty(&home).await?;
-        let (
-            is_blocking,
-            Request {
-                method,
-                options,
-                arguments,
-            },
-        ) = (self.is_blocking(), self);
+        let is_blocking = self.is_blocking();
+        let Request {
+            method,
+            options,
+            arguments,
+        } = self;
         let mut context = context(home, peer.clone(), method.name, options).await?;
         if arguments.len() > BODY_BYTES_FREE {
             Box::pin(check_token(&context)).await?;
@@ -146,7 +144,8 @@ async fn run(
         || arguments.len() > BODY_BYTES_FREE
         || !context.options.filter.is_empty();
     if is_long {
-        let (handle, arguments) = (context.clone(), arguments.clone());
+        let handle = context.clone();
+        let arguments = arguments.clone();
         let work = async move { decode_and_run(method, &handle, &arguments).await };
         return context.api.long_work.run(work).await?;
     }

@@ -33,7 +33,8 @@ pub struct RouteRequest<'a> {
 impl<'a> RouteRequest<'a> {
     /// A read with the datacenter, the consistency, the wait and the filter of the call.
     pub fn get(context: &'a Context, path: &'static str) -> RouteRequest<'a> {
-        let (options, mut request) = (&context.options, Self::new(context, Method::GET, path));
+        let options = &context.options;
+        let mut request = Self::new(context, Method::GET, path);
         request = match options.consistency() {
             Consistency::Default => request,
             Consistency::Stale => request.param("stale", ""),
@@ -55,11 +56,9 @@ impl<'a> RouteRequest<'a> {
 
     /// A request with only the datacenter of the call.
     pub fn new(context: &'a Context, method: Method, path: &'static str) -> RouteRequest<'a> {
-        let (path, query, body) = (
-            path.to_owned(),
-            String::new(),
-            RequestBody::Whole(Bytes::new()),
-        );
+        let path = path.to_owned();
+        let query = String::new();
+        let body = RequestBody::Whole(Bytes::new());
         let request = RouteRequest {
             context,
             method,
@@ -67,9 +66,10 @@ impl<'a> RouteRequest<'a> {
             query,
             body,
         };
-        match context.api.membership.is_remote {
-            true => request.param("dc", &context.options.datacenter),
-            false => request,
+        if context.api.membership.is_remote {
+            request.param("dc", &context.options.datacenter)
+        } else {
+            request
         }
     }
 
@@ -87,10 +87,8 @@ impl<'a> RouteRequest<'a> {
 
     #[must_use]
     pub fn param(mut self, name: &'static str, value: impl Display) -> Self {
-        let (separator, value) = (
-            if self.query.is_empty() { "" } else { "&" },
-            value.to_string(),
-        );
+        let separator = if self.query.is_empty() { "" } else { "&" };
+        let value = value.to_string();
         let value = utf8_percent_encode(&value, NON_ALPHANUMERIC);
         let _ = write!(self.query, "{separator}{name}={value}");
         self

@@ -127,9 +127,10 @@ impl<'a> Verdicts<'a> {
         prefixes.order();
         prefixes.dedup();
         let rule = |prefix: Vec<u8>| {
-            let judge = match exact.contains(prefix.as_slice()) {
-                true => &self.by_all_rules,
-                false => &self.by_prefixes,
+            let judge = if exact.contains(prefix.as_slice()) {
+                &self.by_all_rules
+            } else {
+                &self.by_prefixes
             };
             let is_service = resource == Resource::Service;
             PrefixRule {

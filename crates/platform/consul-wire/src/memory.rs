@@ -91,7 +91,8 @@ mod tests {
 
     #[test]
     fn a_full_budget_refuses_only_the_reply_to_a_read() {
-        let (budget, address) = (MemoryBudget::new(10), ([127, 0, 0, 1], 1).into());
+        let budget = MemoryBudget::new(10);
+        let address = ([127, 0, 0, 1], 1).into();
         let _all = count_arguments(&budget, address, 10).unwrap();
         let long = |is_of_write| Reply {
             is_of_write,

@@ -65,7 +65,8 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
     /// # Errors
     /// If the stream fails, ends or pauses within the value, or does not contain MessagePack.
     pub async fn value(&mut self, bytes_max: usize) -> io::Result<Result<Bytes, RpcError>> {
-        let (mut scanner, mut memory) = (Scanner::default(), None::<Memory>);
+        let mut scanner = Scanner::default();
+        let mut memory = None::<Memory>;
         let mut refusal = None;
         loop {
             let end = scanner.advance(&self.buffer).map_err(invalid)?;

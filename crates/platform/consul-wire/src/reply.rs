@@ -58,7 +58,8 @@ impl Reply {
     pub fn with_encoded(meta: QueryMeta, fields: &Bytes) -> Result<Reply, RpcError> {
         let mut start = Vec::with_capacity(META_BYTES_MAX);
         msgpack::append(&mut start, &meta)?;
-        let ((meta_count, meta_at), (count, rest_at)) = (map_head(&start)?, map_head(fields)?);
+        let (meta_count, meta_at) = map_head(&start)?;
+        let (count, rest_at) = map_head(fields)?;
         let head = [Marker::Map32.to_u8()]
             .into_iter()
             .chain((meta_count + count).to_be_bytes());

@@ -104,13 +104,14 @@ mod tests {
         let fill = |streams: &ConnectionStreams| -> Vec<_> {
             std::iter::from_fn(|| streams.admit().ok()).collect()
         };
-        let (first, second) = (fill(&connect(1)), connect(1));
+        let first = fill(&connect(1));
+        let second = connect(1);
         assert_eq!(first.len(), ADDRESS_STREAMS_MAX + SPARE_STREAMS_MAX);
         let spare = fill(&second);
         assert_eq!(spare.len(), SPARE_STREAMS_MAX);
         assert_eq!(second.admit().err(), Some(TooManyStreams::OfAddress));
 
-        let others = Vec::from_iter((2..=8).map(|last| fill(&connect(last))));
+        let others: Vec<_> = (2..=8).map(|last| fill(&connect(last))).collect();
         assert!(others.iter().all(|streams| streams.len() == first.len()));
         let late = connect(9);
         let spare = fill(&late);

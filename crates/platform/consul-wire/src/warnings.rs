@@ -32,7 +32,8 @@ mod tests {
 
     #[test]
     fn many_warnings_of_one_kind_hide_no_other() {
-        let (mut warnings, address) = (Warnings::default(), |last| [10, 0, 0, last].into());
+        let mut warnings = Warnings::default();
+        let address = |last| [10, 0, 0, last].into();
         assert!((0..=255).all(|last| warnings.claim_report(Warning::UnknownMethod, address(last))));
         assert!(!warnings.claim_report(Warning::UnknownMethod, address(0)));
         assert!(warnings.claim_report(Warning::Streaming, address(0)));

@@ -42,7 +42,8 @@ impl Authenticator {
     }
 
     pub async fn login(&self, cluster: &Cluster) -> Result<Login, ConfigError> {
-        let (authorization, identity_pem) = (self.read_authorization(), self.read_identity());
+        let authorization = self.read_authorization();
+        let identity_pem = self.read_identity();
         let Some(plugin) = &self.user.plugin else {
             return Ok(Login {
                 authorization: authorization?,

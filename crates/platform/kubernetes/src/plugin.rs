@@ -107,7 +107,11 @@ impl Plugin {
         if error.kind() != io::ErrorKind::NotFound || self.install_hint.is_empty() {
             return PluginError::Io(error);
         }
-        let hint = Vec::from_iter(self.install_hint.split_whitespace()).join(" ");
+        let hint = self
+            .install_hint
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ");
         PluginError::NotInstalled { hint }
     }
 

@@ -23,7 +23,8 @@ impl Beats {
         for (path, at) in seen.iter().filter(|(path, _)| path.starts_with("/good/")) {
             of_check.entry(path).or_default().push(*at);
         }
-        let (mut late, mut drifts) = (Vec::new(), Vec::new());
+        let mut late = Vec::new();
+        let mut drifts = Vec::new();
         for times in of_check.values() {
             let (Some(first), Some(last)) = (times.first(), times.last()) else {
                 continue;

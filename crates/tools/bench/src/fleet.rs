@@ -22,13 +22,12 @@ impl Fleet {
     pub fn start(count: usize, servers: &[SocketAddr], tls: Arc<PortTls>) -> Fleet {
         let mut cluster = OwnCluster::default();
         cluster.servers.extend(servers);
-        let (tls, cluster, mut tasks) = (
-            watch::Sender::new(tls),
-            watch::Sender::new(cluster),
-            JoinSet::new(),
-        );
+        let tls = watch::Sender::new(tls);
+        let cluster = watch::Sender::new(cluster);
+        let mut tasks = JoinSet::new();
         let agent = |number| {
-            let (keyring, members) = (watch::Sender::default(), watch::Sender::default());
+            let keyring = watch::Sender::default();
+            let members = watch::Sender::default();
             let config = ClientAgentConfig {
                 datacenter: "dc1".to_owned(),
                 node: format!("client{number}"),

@@ -95,7 +95,8 @@ pub async fn run_on(
     until: Until,
     request: impl Fn(usize) -> Request + Send + Sync + 'static,
 ) -> Result<Load> {
-    let (request, next) = (Arc::new(request), Arc::new(AtomicUsize::new(0)));
+    let request = Arc::new(request);
+    let next = Arc::new(AtomicUsize::new(0));
     let started = Instant::now();
     let mut clients = JoinSet::new();
     for connection in open {
@@ -128,7 +129,8 @@ async fn one_client(
     next: Arc<AtomicUsize>,
     request: Arc<impl Fn(usize) -> Request>,
 ) -> Result<(Vec<Duration>, usize)> {
-    let (mut latencies, mut body_bytes) = (Vec::new(), 0);
+    let mut latencies = Vec::new();
+    let mut body_bytes = 0;
     loop {
         let number = next.fetch_add(1, Ordering::Relaxed);
         let is_over = match until {

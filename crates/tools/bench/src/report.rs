@@ -42,7 +42,8 @@ impl Report {
             let mut sorted = figures.clone();
             sorted.sort_by(f64::total_cmp);
             let at = |index: usize| sorted.get(index).copied().unwrap_or_default();
-            let (low, high) = (at(0), at(sorted.len().saturating_sub(1)));
+            let low = at(0);
+            let high = at(sorted.len().saturating_sub(1));
             let median =
                 f64::midpoint(at(sorted.len().saturating_sub(1) / 2), at(sorted.len() / 2));
             // Writing into a String cannot fail.

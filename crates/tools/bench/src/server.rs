@@ -72,7 +72,8 @@ impl Server {
     fn start_agent(command: AgentCommand, folder: TempDir) -> Result<Self> {
         let mut agent = command.spawn()?;
         let ready = agent.first_write()?;
-        let (process, http) = (agent.process, agent.http);
+        let process = agent.process;
+        let http = agent.http;
         Ok(Self {
             process,
             http,
@@ -93,7 +94,7 @@ impl Server {
         let mut servers = (1..count).map(follower).collect::<Result<Vec<_>>>()?;
         let mut arguments = vec![file(0)];
         arguments.extend(servers.iter().map(|follower| follower.http.to_string()));
-        let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
+        let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
         servers.insert(0, Self::own("floor", "127.0.0.1", &arguments)?);
         Ok(servers)
     }

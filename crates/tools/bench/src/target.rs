@@ -24,7 +24,8 @@ pub fn serve(address: SocketAddr) -> Result<()> {
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;
         let listener = socket.listen(BACKLOG)?;
-        let (seen, started) = (Arc::new(Seen::default()), Instant::now());
+        let seen = Arc::new(Seen::default());
+        let started = Instant::now();
         loop {
             let (stream, _) = listener.accept().await?;
             let at = started.elapsed();

@@ -142,7 +142,8 @@ impl Connection {
             })
         };
         let status = text.get(9..12).and_then(|status| status.parse().ok());
-        let (status, index) = (status.context("no status")?, header("x-consul-index"));
+        let status = status.context("no status")?;
+        let index = header("x-consul-index");
         let closes = text
             .lines()
             .any(|line| line.eq_ignore_ascii_case("connection: close"));

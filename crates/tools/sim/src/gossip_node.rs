@@ -75,12 +75,11 @@ impl Node {
             address,
             tags,
         } = description;
-        let (label, timing) = (DEFAULT_LABEL.to_owned(), Timing::default());
-        let (tag_rules, keyring, allowed_networks) = (
-            agents::TAG_RULES,
-            Default::default(),
-            AllowedNetworks::default(),
-        );
+        let label = DEFAULT_LABEL.to_owned();
+        let timing = Timing::default();
+        let tag_rules = agents::TAG_RULES;
+        let keyring = Default::default();
+        let allowed_networks = AllowedNetworks::default();
         let config = PoolConfig {
             name,
             address,

@@ -48,9 +48,12 @@ pub fn parse(line: &str) -> Option<FailedSeed> {
     let mut words = line.splitn(5, char::is_whitespace);
     let kind = words.next()?;
     let (name, servers) = kind.split_once(':').unwrap_or((kind, ""));
-    let (world, servers) = (WorldName::named(name)?, servers.parse().ok());
+    let world = WorldName::named(name)?;
+    let servers = servers.parse().ok();
     let mut number = || words.next()?.parse().ok();
-    let (seed, minutes, operations) = (number()?, number()?, number()?);
+    let seed = number()?;
+    let minutes = number()?;
+    let operations = number()?;
     let story = words.next().unwrap_or_default().to_owned();
     Some(FailedSeed {
         world,

@@ -162,7 +162,8 @@ impl<S: Read + Write> ConsulAgent<S> {
         length: u32,
         body: &[u8],
     ) -> Result<()> {
-        let (id, length) = (id.0.to_be_bytes(), length.to_be_bytes());
+        let id = id.0.to_be_bytes();
+        let length = length.to_be_bytes();
         self.socket
             .write_all(&[&[0, kind], &flags.to_be_bytes()[..], &id, &length, body].concat())?;
         Ok(self.socket.flush()?)
@@ -201,7 +202,8 @@ pub fn pack_call(method: &str, arguments: &Value) -> Result<Vec<u8>> {
 }
 
 pub fn unpack_reply(input: &mut &[u8]) -> Result<CallResult> {
-    let (header, reply) = (unpack(input)?, unpack(input)?);
+    let header = unpack(input)?;
+    let reply = unpack(input)?;
     Ok(
         match header["Error"].as_str().context("a header without Error")? {
             "" => Ok(reply),

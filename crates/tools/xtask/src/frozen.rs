@@ -20,10 +20,8 @@ pub struct Options {
 pub fn run(options: &Options) -> Result<()> {
     check_unchanged()?;
     check_default_features()?;
-    let (rust, rust_ef922e8e) = (
-        workspace::program("tribune-frozen")?,
-        workspace::program("tribune-frozen-ef922e8e")?,
-    );
+    let rust = workspace::program("tribune-frozen")?;
+    let rust_ef922e8e = workspace::program("tribune-frozen-ef922e8e")?;
     let rust_6c502830 = workspace::program("tribune-frozen-6c502830")?;
     let go = build_go()?;
     let tribune = workspace::program_or(options.program.as_deref())?;
@@ -76,7 +74,8 @@ fn check_default_features() -> Result<()> {
 }
 
 fn build_go() -> Result<PathBuf> {
-    let (module, program) = (folder().join("go"), workspace::target().join("frozen-go"));
+    let module = folder().join("go");
+    let program = workspace::target().join("frozen-go");
     // Only the types matter. `go vet` would also analyse every library, which takes twice as long.
     let newer_client = [
         "build",

@@ -163,7 +163,9 @@ fn listed(arguments: &[&str]) -> Result<BTreeSet<Test>> {
 }
 
 fn parse_list(printed: &str, root: &Path) -> BTreeSet<Test> {
-    let (mut package, mut program, mut tests) = (Path::new(""), "", BTreeSet::new());
+    let mut package = Path::new("");
+    let mut program = "";
+    let mut tests = BTreeSet::new();
     for line in printed.lines() {
         if let Some(path) = line.strip_prefix("package: ") {
             package = Path::new(path)
@@ -172,7 +174,8 @@ fn parse_list(printed: &str, root: &Path) -> BTreeSet<Test> {
         } else if let Some(path) = line.strip_prefix("program: ") {
             program = path.rsplit('/').next().unwrap_or(path);
         } else if let Some(name) = line.strip_suffix(": test") {
-            let (program, name) = (program.to_owned(), name.to_owned());
+            let program = program.to_owned();
+            let name = name.to_owned();
             tests.insert(Test {
                 package: package.to_owned(),
                 program,
@@ -186,7 +189,8 @@ fn parse_list(printed: &str, root: &Path) -> BTreeSet<Test> {
 /// The names of the test functions in a file. Cargo misses them if no `mod` declares the file, or
 /// if its target has `test = false`.
 fn tests_in(source: &str) -> Vec<&str> {
-    let (mut lines, mut names) = (source.lines().map(str::trim_start), Vec::new());
+    let mut lines = source.lines().map(str::trim_start);
+    let mut names = Vec::new();
     while lines.any(|line| line == "#[test]" || line.starts_with("#[tokio::test")) {
         let signature = lines.find_map(|line| line.split_once("fn ")?.1.split_once('('));
         names.extend(

@@ -69,10 +69,8 @@ pub(crate) fn words(console: &Console, given: &[String]) -> Result<Vec<String>, 
 }
 
 fn write_config(folder: &Path, json: &str) -> std::io::Result<PathBuf> {
-    let (mut file, path) = (
-        tempfile::NamedTempFile::new_in(folder)?,
-        folder.join("CONSUL_LOCAL_CONFIG.json"),
-    );
+    let mut file = tempfile::NamedTempFile::new_in(folder)?;
+    let path = folder.join("CONSUL_LOCAL_CONFIG.json");
     file.write_all(json.as_bytes())?;
     file.persist(&path)?;
     Ok(path)

@@ -20,9 +20,10 @@ use tribune_os::process::program;
 pub(crate) fn supervise() -> Option<ExitCode> {
     let program = getpid().is_init().then(program::path)?.ok()?;
     runtime().ok()?.block_on(async {
-        let (mut signals, mut children) =
-            (Signals::listen().ok()?, signal(SignalKind::child()).ok()?);
-        let (mut command, mut arguments) = (Command::new(program), env::args_os());
+        let mut signals = Signals::listen().ok()?;
+        let mut children = signal(SignalKind::child()).ok()?;
+        let mut command = Command::new(program);
+        let mut arguments = env::args_os();
         // In its own group, it gets a Ctrl-C once, and not again through this process.
         command
             .arg0(arguments.next()?)

@@ -49,10 +49,8 @@ fn page_name(command: &Command) -> String {
 }
 
 fn page(command: &Command) -> String {
-    let (name, date) = (
-        page_name(command),
-        BUILD.date.split('T').next().unwrap_or_default(),
-    );
+    let name = page_name(command);
+    let date = BUILD.date.split('T').next().unwrap_or_default();
     let usage = format!("tribune {} {}", command.name, command.arguments).replace("  ", " ");
     let mut parts = vec![
         format!(
@@ -63,9 +61,12 @@ fn page(command: &Command) -> String {
         format!(".SH SYNOPSIS\n{}\n.SH DESCRIPTION", escaped(&usage)),
     ];
     let text = escaped(&command.description("tribune"));
-    let paragraphs = text.split("\n\n").map(|text| match text.starts_with(' ') {
-        true => format!(".nf\n{text}\n.fi"),
-        false => text.to_owned(),
+    let paragraphs = text.split("\n\n").map(|text| {
+        if text.starts_with(' ') {
+            format!(".nf\n{text}\n.fi")
+        } else {
+            text.to_owned()
+        }
     });
     parts.push(paragraphs.collect::<Vec<_>>().join("\n.PP\n"));
     let item =

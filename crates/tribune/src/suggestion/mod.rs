@@ -47,7 +47,11 @@ pub(crate) fn instead_of_arguments(name: &str, arguments: &[String]) -> Option<S
 /// The flag of a command that an unknown one probably stands for.
 pub fn flag(command: &Command, unknown: &str) -> Option<&'static str> {
     let own = command.own_flags();
-    let known = Vec::from_iter(own.iter().chain(command.api_flags()).map(|flag| flag.name));
+    let known: Vec<_> = own
+        .iter()
+        .chain(command.api_flags())
+        .map(|flag| flag.name)
+        .collect();
     let habits = FLAG_HABITS.iter().filter(|(typed, _)| *typed == unknown);
     let by_habit = habits
         .map(|(_, meant)| *meant)
@@ -69,7 +73,11 @@ pub fn meant(parent: &str, words: &[String]) -> Vec<&'static str> {
 }
 
 fn alternatives(lines: &[&str]) -> String {
-    Vec::from_iter(lines.iter().map(|line| format!("{line:?}"))).join(" or ")
+    lines
+        .iter()
+        .map(|line| format!("{line:?}"))
+        .collect::<Vec<_>>()
+        .join(" or ")
 }
 
 /// Words that stand for a command line.
@@ -137,7 +145,7 @@ fn best_match(
     words: &[String],
 ) -> Option<Match> {
     let words = words.iter().take_while(|word| !word.starts_with('-'));
-    let words = Vec::from_iter(words.map(|word| word.to_lowercase()));
+    let words: Vec<_> = words.map(|word| word.to_lowercase()).collect();
     let ranked = phrases.filter_map(|phrase| Some((rank(&phrase, parent, &words)?, phrase.line)));
     let ranked = Vec::from_iter(ranked);
     let best = ranked.iter().map(|(rank, _)| *rank).min()?;
@@ -152,7 +160,7 @@ fn best_match(
 
 /// None unless the phrase is `parent` followed by one or more of the first `words`.
 fn rank(phrase: &Phrase, parent: &str, words: &[String]) -> Option<Rank> {
-    let parent = Vec::from_iter(parent.split_whitespace());
+    let parent: Vec<_> = parent.split_whitespace().collect();
     let rest = phrase
         .words
         .strip_prefix(parent.as_slice())

@@ -112,10 +112,8 @@ fn a_debug_archive_has_profiles_and_no_secrets() {
     let agent = server(&dir.path().join("data"))
         .config(&config)
         .arg(format!("-encrypt={KEY}"));
-    let (agent, name) = (
-        start(&agent),
-        dir.path().join("debug").display().to_string(),
-    );
+    let agent = start(&agent);
+    let name = dir.path().join("debug").display().to_string();
     let mut client = agent.connect().unwrap();
     let mut write_secret = || client.send("PUT", "/v1/kv/a", KEY.as_bytes()).unwrap();
     let profile = std::thread::scope(|scope| {

@@ -49,7 +49,9 @@ fn await_response(address: SocketAddr, path: &str, texts: &[&str]) {
 
 #[test]
 fn the_demo_greets_first_and_has_something_for_every_page() {
-    let (http, dns, temporary) = (free_port(), free_port(), temp_dir());
+    let http = free_port();
+    let dns = free_port();
+    let temporary = temp_dir();
     let mut demo = spawn_demo(http, dns, temporary.path(), &[]);
     demo.wait_for_log("\nCtrl-C").expect("it says how it ends");
     let welcome = demo.log();
@@ -117,7 +119,7 @@ fn assert_both_versions_answer(welcome: &str) {
 
 fn assert_commands_explain(welcome: &str) {
     let (_, rest) = welcome.split_once("another shell:\n\n").expect("commands");
-    let lines = Vec::from_iter(rest.lines().take_while(|line| !line.is_empty()));
+    let lines: Vec<_> = rest.lines().take_while(|line| !line.is_empty()).collect();
     let [export, status, why, history] = lines[..] else {
         panic!("{welcome}")
     };
@@ -167,7 +169,8 @@ fn the_demo_shows_its_log_on_request_and_needs_no_temporary_directory() {
 #[test]
 fn a_demo_that_cannot_start_says_why_and_does_not_greet() {
     // The agent opens this port after the one for HTTP.
-    let (dns, temporary) = (free_port(), temp_dir());
+    let dns = free_port();
+    let temporary = temp_dir();
     let _taken = UdpSocket::bind((Ipv4Addr::LOCALHOST, dns)).expect("a free port");
     let mut demo = spawn_demo(free_port(), dns, temporary.path(), &[]);
     assert_eq!(demo.wait().expect("its end").code(), Some(1));

@@ -137,7 +137,8 @@ fn registrations(log: &str) -> Result<usize> {
 
 /// Starts an API server whose watches stay open and silent.
 fn serve(shapes: &[Shape]) -> Result<SocketAddr> {
-    let (mut services, mut slices) = (Vec::new(), Vec::new());
+    let mut services = Vec::new();
+    let mut slices = Vec::new();
     for (
         number,
         Shape {

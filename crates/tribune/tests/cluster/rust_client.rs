@@ -105,7 +105,8 @@ async fn a_token_has_the_permissions_of_its_policy_until_it_is_deleted() -> Resu
 #[tokio::test]
 async fn a_push_and_an_undo_never_overwrite_an_unseen_change() -> Result<()> {
     let (_agent, client) = start("")?;
-    let (history, pushes) = (client.history(), client.pushes());
+    let history = client.history();
+    let pushes = client.pushes();
     assert_eq!(history.versions("web/").await?, []);
     client.kv().put("web/port", "80").await?;
     let old = client.kv().list("web/").answer().await?.meta.index;

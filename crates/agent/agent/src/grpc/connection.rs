@@ -119,8 +119,10 @@ impl Connections {
             .handshake(PacedFrames::of_client(socket, PREFACE));
         let mut connection = timeout(IDLE_TIME_MAX, handshake).await.ok()?.ok()?;
         let mut lost = Box::pin(self.ping(connection.ping_pong()?));
-        let (mut streams, mut idle_since) = (JoinSet::new(), Instant::now());
-        let (mut slots, mut slot_memory) = (0, memory::reserve(Holder::Proxy, 0).ok()?);
+        let mut streams = JoinSet::new();
+        let mut idle_since = Instant::now();
+        let mut slots = 0;
+        let mut slot_memory = memory::reserve(Holder::Proxy, 0).ok()?;
         loop {
             tokio::select! {
                 accepted = connection.accept() => {

@@ -77,7 +77,8 @@ impl Streams {
         let protocol = Protocol::of_path(head.uri.path());
         let caller = access::caller(&Params::parse(""), &head.headers);
         boxed(async move {
-            let (mut id, mut sender) = (String::new(), None);
+            let mut id = String::new();
+            let mut sender = None;
             let Err(status) = async {
                 let why = "this port serves only the aggregated discovery service of xDS v3";
                 let protocol = protocol.ok_or_else(|| Status::new(Code::Unimplemented, why))?;
@@ -133,7 +134,8 @@ impl Streams {
     ) -> Result<Stream<'_>, Status> {
         let late = |_| Status::new(Code::DeadlineExceeded, "the client has sent no request");
         let mut first = timeout(WAIT_MAX, requests.next()).await.map_err(late)??;
-        let (api, node) = (self.handle.api(), first.node.take().unwrap_or_default());
+        let api = self.handle.api();
+        let node = first.node.take().unwrap_or_default();
         id.clone_from(&node.id);
         let given = [caller, Caller::from(&*node.token)]
             .into_iter()
@@ -173,7 +175,9 @@ impl Streams {
         let mut subject = started?;
         subject.follow(&session)?;
         tracing::debug!(client = id, %address, program, "an xDS client has connected");
-        let (id, address, is_proxy) = (id.clone(), address.to_string(), subject.is_proxy());
+        let id = id.clone();
+        let address = address.to_string();
+        let is_proxy = subject.is_proxy();
         let presence = api.monitoring.xds.add(XdsClient {
             id,
             address,

@@ -162,7 +162,10 @@ impl Subject {
         let kinds = ResourceType::ALL
             .into_iter()
             .filter(|kind| *kind != ResourceType::Secrets);
-        let mut wanted = BTreeSet::from_iter(kinds.flat_map(|kind| session.names(kind)).cloned());
+        let mut wanted: BTreeSet<_> = kinds
+            .flat_map(|kind| session.names(kind))
+            .cloned()
+            .collect();
         let mut clusters = BTreeSet::new();
         if session.wants_all(ResourceType::Clusters) {
             if direct.chosen.is_empty() && !std::mem::replace(&mut direct.lists_services, true) {

@@ -136,7 +136,8 @@ impl LoadBalancers {
         time_max: Duration,
         others: &[Next],
     ) -> Result<Next, Failure> {
-        let (place, addresses) = (owner.place(), config.addresses());
+        let place = owner.place();
+        let addresses = config.addresses();
         let earlier = self.running.iter().enumerate().find(|(position, running)| {
             running.is_continued_by(&config)
                 && others.iter().all(|other| other.earlier != Some(*position))
@@ -160,7 +161,9 @@ impl LoadBalancers {
                 .iter()
                 .flat_map(|other| &other.setup.sockets)
                 .chain(&sockets);
-            let taken = Vec::from_iter(taken.filter_map(|socket| socket.local_addr().ok()));
+            let taken: Vec<_> = taken
+                .filter_map(|socket| socket.local_addr().ok())
+                .collect();
             let open = self
                 .running
                 .iter()
@@ -227,7 +230,7 @@ impl LoadBalancers {
     /// Names each balancer that does not run as configured, for example because the system has no
     /// thread left. The others run.
     pub fn replace(&mut self, prepared: Prepared) -> Result<(), Failure> {
-        let mut earlier_ones = Vec::from_iter(self.running.drain(..).map(Some));
+        let mut earlier_ones: Vec<_> = self.running.drain(..).map(Some).collect();
         let mut failures = Vec::new();
         for Next {
             setup,
@@ -371,7 +374,8 @@ impl Owner<'_> {
             Owner::Agent(config) => config,
             Owner::Command { place, .. } => return place.clone(),
         };
-        let (region, zone) = (node.region.clone(), node.zone.clone());
+        let region = node.region.clone();
+        let zone = node.zone.clone();
         let instance = Instance {
             node: node.name.clone(),
             region,
@@ -390,7 +394,8 @@ impl Owner<'_> {
 impl Running {
     /// True if it is of the same kind, and has one of the addresses.
     fn is_continued_by(&self, config: &BalancerConfig) -> bool {
-        let (own, addresses) = (&self.setup.config, config.addresses());
+        let own = &self.setup.config;
+        let addresses = config.addresses();
         std::mem::discriminant(own) == std::mem::discriminant(config)
             && own
                 .addresses()
@@ -411,7 +416,12 @@ impl Running {
 impl Setup {
     /// What an error calls the balancer.
     fn name(&self) -> String {
-        let addresses = Vec::from_iter(self.config.addresses().iter().map(ToString::to_string));
+        let addresses: Vec<_> = self
+            .config
+            .addresses()
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         format!("the load balancer at {}", addresses.join(" and "))
     }
 

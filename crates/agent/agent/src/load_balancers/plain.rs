@@ -152,10 +152,8 @@ async fn follow_all(
     let mut followers = JoinSet::new();
     while let Some(service) = services.recv().await {
         while followers.try_join_next().is_some() {}
-        let (source, api) = (
-            Source::of_service(service.service(), &settings),
-            api.clone(),
-        );
+        let source = Source::of_service(service.service(), &settings);
+        let api = api.clone();
         followers.spawn(boxed(async move {
             tokio::select! {
                 () = service.unused() => {}

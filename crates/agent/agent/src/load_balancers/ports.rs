@@ -29,9 +29,12 @@ pub(super) async fn listen_in_agent(
     config: &RuntimeConfig,
     time_max: Duration,
 ) -> io::Result<TcpListener> {
-    let bind = async || match serves_both_families(address, config) {
-        true => sockets::listen(address),
-        false => sockets::listen_in_one_family(address),
+    let bind = async || {
+        if serves_both_families(address, config) {
+            sockets::listen(address)
+        } else {
+            sockets::listen_in_one_family(address)
+        }
     };
     open_at_start(&address, PURPOSE, time_max, bind).await
 }

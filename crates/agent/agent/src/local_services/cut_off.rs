@@ -24,12 +24,15 @@ const JITTER_MAX: Duration = Duration::from_secs(120);
 const TAGGED_MEMBERS_MAX: usize = 20;
 
 pub async fn announce(api: Arc<Api>) {
-    let (pool, node) = (&api.membership.lan, &api.config.node);
+    let pool = &api.membership.lan;
+    let node = &api.config.node;
     if api.config.role.server {
         return;
     }
-    let (members, mut reached_at) = (pool.watch(), Instant::now());
-    let (turn_percent, mut is_tagged) = (u32::try_from(random_u64() % 100).unwrap_or(0), false);
+    let members = pool.watch();
+    let mut reached_at = Instant::now();
+    let turn_percent = u32::try_from(random_u64() % 100).unwrap_or(0);
+    let mut is_tagged = false;
     loop {
         sleep(LOOK_INTERVAL).await;
         if api.cluster.current_server().is_some()

@@ -86,9 +86,10 @@ impl ReloadableProber {
             .as_ref()
             .map(SocketProber::with_files)
             .transpose()?;
-        Ok(match config.security.is_hardened {
-            true => Some(prober.unwrap_or_default().hardened()),
-            false => prober,
+        Ok(if config.security.is_hardened {
+            Some(prober.unwrap_or_default().hardened())
+        } else {
+            prober
         })
     }
 

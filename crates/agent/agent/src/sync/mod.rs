@@ -26,7 +26,8 @@ pub struct Syncs {
 impl Syncs {
     pub fn new(handle: Arc<ApiHandle>) -> Syncs {
         let api = handle.api();
-        let (ending, reports) = (api.lifecycle.ending.clone(), api.reports.clone());
+        let ending = api.lifecycle.ending.clone();
+        let reports = api.reports.clone();
         api.monitoring.telemetry.registry().compute(move |gauges| {
             let syncs = reports.report("").syncs;
             let value = count_as_f64(syncs.iter().filter(|it| it.failed.is_some()).count() as u64);
@@ -57,9 +58,11 @@ impl Syncs {
             }
         }
         for settings in blocks {
-            let (handle, token) = (self.handle.clone(), settings.token.expose().clone());
+            let handle = self.handle.clone();
+            let token = settings.token.expose().clone();
             let fetch = move |target| {
-                let (handle, caller) = (handle.clone(), token.as_str().into());
+                let handle = handle.clone();
+                let caller = token.as_str().into();
                 async move { watches::fetch(&handle, caller, target).await }.boxed()
             };
             let mut block = Block::new(settings.clone(), Arc::new(fetch));

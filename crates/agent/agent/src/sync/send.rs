@@ -19,7 +19,9 @@ pub async fn run(
     access: Arc<AgentAccess>,
     cluster: Arc<dyn Cluster>,
 ) {
-    let (mut sent, mut due, mut has_warned) = (None, Instant::now(), false);
+    let mut sent = None;
+    let mut due = Instant::now();
+    let mut has_warned = false;
     loop {
         let state = (reports.report(&node), cluster.status().term);
         let is_empty = state.0.syncs.is_empty() && state.0.listeners.is_empty();
@@ -47,7 +49,8 @@ pub async fn run(
                 // The servers have an earlier version, or have just started.
                 Err(error) => error == ClusterError::UnknownRequest && !has_syncs,
             };
-            (sent, due) = (is_final.then_some(state), Instant::now() + REPORT_INTERVAL);
+            sent = is_final.then_some(state);
+            due = Instant::now() + REPORT_INTERVAL;
         }
 
         let _ = timeout(LOOK_INTERVAL, reports.changed.notified()).await;

@@ -18,7 +18,8 @@ pub(super) async fn call(handler: &Handler, change: &Change, prober: &dyn Prober
                 if ran.status.success() {
                     tracing::debug!(program = exec.args.first(), %output, "watch handler ran");
                 } else {
-                    let (program, status) = (exec.args.first(), ran.status);
+                    let program = exec.args.first();
+                    let status = ran.status;
                     tracing::warn!(program, %status, %output, "watch handler failed");
                 }
             }

@@ -43,7 +43,8 @@ impl Watches {
     pub async fn replace(&mut self, watchings: Vec<Watching>) {
         self.running.shutdown().await;
         for watching in watchings {
-            let (handle, prober) = (self.handle.clone(), self.prober.clone());
+            let handle = self.handle.clone();
+            let prober = self.prober.clone();
             self.running.spawn(boxed(run(watching, handle, prober)));
         }
     }

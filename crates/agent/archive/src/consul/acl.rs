@@ -36,9 +36,10 @@ pub(super) fn read(kind: AclKind, decoder: &mut Decoder<'_>) -> io::Result<Optio
     let mut fields = Map::new();
     for _ in 0..decoder.map()? {
         let name = String::from_utf8_lossy(&decoder.bytes()?).into_owned();
-        let value = match TIMES.contains(&name.as_str()) {
-            true => time(&decoder.bytes()?)?.to_string().into(),
-            false => decoder.value()?,
+        let value = if TIMES.contains(&name.as_str()) {
+            time(&decoder.bytes()?)?.to_string().into()
+        } else {
+            decoder.value()?
         };
         fields.insert(name, value);
     }

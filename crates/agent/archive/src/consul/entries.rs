@@ -43,7 +43,8 @@ impl EntryRequest {
         let kind = read_kind(&mut bytes)?;
         let mut decoder = Decoder::new(&mut bytes);
         decoder.times = TIMES;
-        let (mut fields, mut is_conditional) = (Value::Null, false);
+        let mut fields = Value::Null;
+        let mut is_conditional = false;
         for _ in 0..decoder.map()? {
             match &*decoder.bytes()? {
                 b"Entry" => fields = decoder.embedded()?,
@@ -60,7 +61,8 @@ impl EntryRequest {
             return Err(invalid(key.to_string()));
         }
         let index = |name| fields.get(name).and_then(Value::as_u64).unwrap_or_default();
-        let (create_index, modify_index) = (index("CreateIndex"), index("ModifyIndex"));
+        let create_index = index("CreateIndex");
+        let modify_index = index("ModifyIndex");
         let condition = is_conditional.then_some(modify_index);
         Ok(EntryRequest {
             entry,

@@ -183,14 +183,14 @@ impl MeshRecords {
         if self.config.provider != "consul" || !is_p256 || cluster_id(&active.root_cert).is_none() {
             return None;
         }
-        let mut earlier = Vec::from_iter(self.roots.iter().filter(|root| !root.active));
+        let mut earlier: Vec<_> = self.roots.iter().filter(|root| !root.active).collect();
         earlier.order_by_key(|root| root.create_index);
         let rotated_s = earlier
             .iter()
             .map(|root| seconds(root.rotated_out_at))
             .max();
         let earlier = earlier.into_iter().map(|root| root_row(root, ""));
-        let mut rows = Vec::from_iter(earlier.chain([root_row(active, key)]));
+        let mut rows: Vec<_> = earlier.chain([root_row(active, key)]).collect();
         let mut config = self.config.config.clone();
         config.retain(|name, _| !self.config.added_by_tribune.contains(name));
         if config

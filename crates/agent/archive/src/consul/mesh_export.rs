@@ -26,7 +26,8 @@ pub(super) fn write(
     rows: &[Arc<EntryRow>],
     version: ConsulVersion,
 ) -> io::Result<Vec<String>> {
-    let (mut losses, mut intentions) = (Vec::new(), Vec::new());
+    let mut losses = Vec::new();
+    let mut intentions = Vec::new();
     for row in rows.iter().filter(|row| !kind::OWN.contains(&&*row.kind)) {
         let EntryRow { kind, name, .. } = &**row;
         if kind == kind::INTENTIONS {
@@ -77,7 +78,8 @@ fn restricted(
             losses.push(format!(
                 "{label} denies all calls: Consul {version} has no {feature}"
             ));
-            let (action, permissions) = (Action::Deny.into(), Vec::new());
+            let action = Action::Deny.into();
+            let permissions = Vec::new();
             sources.push(IntentionSource {
                 action,
                 permissions,
@@ -94,7 +96,8 @@ fn restricted(
         sources: sources.into(),
         ..entry
     });
-    let (create_index, modify_index) = (row.create_index, row.modify_index);
+    let create_index = row.create_index;
+    let modify_index = row.modify_index;
     Some(Arc::new(EntryRow {
         create_index,
         modify_index,
@@ -197,7 +200,8 @@ mod tests {
 
     /// The entries that an import of the export has, and the losses.
     fn exported(version: &str) -> (Vec<Arc<EntryRow>>, Vec<String>) {
-        let (mut state, mut rows) = (vec![0x80], Vec::new());
+        let mut state = vec![0x80];
+        let mut rows = Vec::new();
         let losses = write(&mut state, &entries(), version.parse().unwrap()).unwrap();
         crate::consul::read::read(&mut &*state, &mut Contents::default(), &mut |row| {
             rows.extend(if let Row::Entry(row) = row {
@@ -221,8 +225,8 @@ mod tests {
     #[test]
     fn version_1_8_gets_ids_and_denies_what_it_cannot_check() {
         let (rows, losses) = exported("1.8.7");
-        let intentions = Vec::from_iter(Intention::all(&rows).iter().map(Intention::shown));
-        let labels = Vec::from_iter(intentions.iter().map(ApiIntention::label));
+        let intentions: Vec<_> = Intention::all(&rows).iter().map(Intention::shown).collect();
+        let labels: Vec<_> = intentions.iter().map(ApiIntention::label).collect();
         assert_eq!(labels, ["api => db (deny)", "web => db (allow)"]);
         assert!(
             intentions

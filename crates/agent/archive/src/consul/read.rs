@@ -27,7 +27,8 @@ pub(crate) fn read(
 ) -> io::Result<()> {
     let header = Decoder::new(state).value().and_then(expect_map);
     header.map_err(|why| invalid(format!("the header of state.bin: {why}")))?;
-    let (mut number, mut mesh) = (0_u64, super::mesh::MeshRecords::default());
+    let mut number = 0_u64;
+    let mut mesh = super::mesh::MeshRecords::default();
     let mut spellings = Spellings::default();
     while let &[code, ..] = state.fill_buf()? {
         state.consume(1);
@@ -88,11 +89,11 @@ fn record(code: u8, decoder: &mut Decoder<'_>, contents: &mut Contents) -> io::R
                 .get("Key")
                 .filter(|key| *key == acl::BOOTSTRAP)
                 .and(record.get("Value"));
-            Vec::from_iter(
-                index
-                    .and_then(Value::as_u64)
-                    .map(|index| Row::AclBootstrap(Index(index))),
-            )
+            index
+                .and_then(Value::as_u64)
+                .map(|index| Row::AclBootstrap(Index(index)))
+                .into_iter()
+                .collect::<Vec<_>>()
         }
         REGISTER => {
             let record = expect_map(decoder.value()?)?;

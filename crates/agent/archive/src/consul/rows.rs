@@ -171,7 +171,8 @@ pub(super) fn key(decoder: &mut Decoder<'_>) -> io::Result<Row> {
             .as_u64()
             .ok_or_else(|| invalid(format!("the field {name} is not a number"))),
     };
-    let (mut record, mut others) = (KeyRecord::default(), Map::new());
+    let mut record = KeyRecord::default();
+    let mut others = Map::new();
     for _ in 0..decoder.map()? {
         match decoder.bytes()?.as_slice() {
             b"Key" => record.key = decoder.bytes()?,
@@ -242,7 +243,9 @@ pub(super) fn session(record: Value) -> io::Result<Row> {
 pub(super) fn coordinates(record: Value) -> io::Result<Vec<Row>> {
     let row = |entry: CoordinateEntry| {
         let point = entry.coord?;
-        let (error, adjustment, height) = (point.error, point.adjustment, point.height);
+        let error = point.error;
+        let adjustment = point.adjustment;
+        let height = point.height;
         let coordinate = Coordinate {
             vec: point.vec.try_into().ok()?,
             error,
@@ -264,7 +267,8 @@ pub(super) fn coordinates(record: Value) -> io::Result<Vec<Row>> {
 
 pub(super) fn autopilot(record: Value) -> io::Result<Row> {
     let record: AutopilotConfiguration = decode(record)?;
-    let (create_index, modify_index) = (Index(record.create_index), Index(record.modify_index));
+    let create_index = Index(record.create_index);
+    let modify_index = Index(record.modify_index);
     Ok(Row::Autopilot(AutopilotRow {
         settings: record.into(),
         create_index,

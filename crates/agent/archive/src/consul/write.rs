@@ -123,9 +123,13 @@ fn records(
     version: ConsulVersion,
     out: &mut dyn Write,
 ) -> io::Result<Written> {
-    let (mut size, mut bytes, mut nodes) = (0, Vec::new(), HashMap::new());
+    let mut size = 0;
+    let mut bytes = Vec::new();
+    let mut nodes = HashMap::new();
     let mut tombstones = Tombstones::default();
-    let (mut entries, mut authority, mut losses) = (Vec::new(), Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut authority = Vec::new();
+    let mut losses = Vec::new();
     let contents = crate::read(input, &mut |row| {
         put_row(&mut bytes, &row, &mut nodes)?;
         match row {

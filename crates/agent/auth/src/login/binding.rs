@@ -157,7 +157,8 @@ impl Claims {
         form: fn(&str) -> String,
     ) -> Result<String, TemplateError> {
         let values = self.completed(method).value;
-        let (mut text, mut rest) = (String::new(), template);
+        let mut text = String::new();
+        let mut rest = template;
         while let Some((before, after)) = rest.split_once("${") {
             let column = template.len() - after.len() + 1;
             let (name, after) = after
@@ -179,7 +180,8 @@ impl Claims {
                 column,
                 name: name.to_owned(),
             })?;
-            (text, rest) = (text + before + &form(value), after);
+            text = text + before + &form(value);
+            rest = after;
         }
         Ok(text + rest)
     }
@@ -274,7 +276,8 @@ fn grant(
             name,
         })
     };
-    let (datacenter, datacenters) = (datacenter.to_owned(), Vec::new());
+    let datacenter = datacenter.to_owned();
+    let datacenters = Vec::new();
     Ok(match kind {
         "templated-policy" => {
             let template = name(&rule.bind_name, &|name| Template::named(name).is_some())?;

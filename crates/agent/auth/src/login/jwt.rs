@@ -37,17 +37,16 @@ pub(super) async fn verify(
             .filter(Value::is_object)
             .ok_or(LoginError::MalformedPart)
     };
-    let (fields, allowed) = (json(header)?, &method.config.algorithms);
+    let fields = json(header)?;
+    let allowed = &method.config.algorithms;
     let algorithm = text(&fields, "/alg");
     let is_allowed = ALGORITHMS.contains(&algorithm)
         && (allowed.is_empty() || allowed.iter().any(|name| name == algorithm));
     if !is_allowed || fields.get("crit").is_some() {
         return Err(LoginError::AlgorithmNotAllowed);
     }
-    let (message, signature) = (
-        format!("{header}.{payload}"),
-        decode(signature).unwrap_or_default(),
-    );
+    let message = format!("{header}.{payload}");
+    let signature = decode(signature).unwrap_or_default();
     for age_max in [RENEW_AFTER, FETCH_PAUSE] {
         let provider = providers.of(method, age_max).await?;
         if provider.keys.is_empty() && age_max == FETCH_PAUSE {

@@ -52,10 +52,8 @@ pub(super) async fn begin(
         redirect_uri,
         meta,
     };
-    let (key, content) = (
-        key(method, client_nonce),
-        encode(serde_json::json!(state).to_string()),
-    );
+    let key = key(method, client_nonce);
+    let content = encode(serde_json::json!(state).to_string());
     let verifier = verifier(method, &key, &state);
     let challenge = verifier.map(|text| encode(digest::digest(&digest::SHA256, text.as_bytes())));
     let fields = [
@@ -94,7 +92,8 @@ pub(super) async fn finish(
     (state, client_nonce): (&str, &Credential),
     code: &Credential,
 ) -> Result<Identity, LoginError> {
-    let (config, key) = (&method.config, key(method, client_nonce));
+    let config = &method.config;
+    let key = key(method, client_nonce);
     let state = open(&key, state).ok_or(LoginError::InvalidState)?;
     let provider = providers.of(method, RENEW_AFTER).await?;
     let at = |name| Endpoint::new(text(&provider.discovery, name), &config.discovery_ca);

@@ -52,7 +52,8 @@ fn check(case: &str, config: &RuntimeConfig, kinds: &[&str], expected: [&str; 3]
 
 #[test]
 fn only_the_default_token_stands_in_for_others() {
-    let (client, server) = (client_config(), server_config());
+    let client = client_config();
+    let server = server_config();
     let others = [
         "agent_recovery",
         "config_file_service_registration",

@@ -45,7 +45,8 @@ fn an_initial_file_counts_only_if_all_of_it_is_valid() {
         let token = json!({ "AccessorID": accessor, "SecretID": secret });
         json!({ "Policies": [policy], "Tokens": [token] }).to_string()
     };
-    let (rules, damaged) = (r#"acl = "write""#, Err("it is damaged"));
+    let rules = r#"acl = "write""#;
+    let damaged = Err("it is damaged");
     check_initial_file(
         "a policy and a token",
         &file(ID, rules, ID, SECRET),
@@ -89,10 +90,8 @@ fn an_initial_file_counts_only_if_all_of_it_is_valid() {
 #[test]
 fn only_a_server_reads_an_initial_file_and_only_a_regular_one() {
     let directory = TempDir::new().unwrap();
-    let (present, deleted) = (
-        directory.path().to_owned(),
-        directory.path().join("deleted"),
-    );
+    let present = directory.path().to_owned();
+    let deleted = directory.path().join("deleted");
     for (case, mut config, path, expected) in [
         ("a deleted file", server_config(), deleted, Ok("0 rows")),
         (

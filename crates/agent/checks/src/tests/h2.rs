@@ -44,7 +44,8 @@ impl Grpc {
     }
 
     async fn ask(&self, service: &str, tls: Option<TlsProbe>) -> (String, String) {
-        let (address, service) = (self.address.clone(), service.to_owned());
+        let address = self.address.clone();
+        let service = service.to_owned();
         run(
             ProbeSpec::Grpc(GrpcProbe {
                 address,
@@ -182,7 +183,8 @@ async fn a_server_without_http2_fails_in_time_with_a_reason() {
         })
     };
     let ask = |address: &str| {
-        let (address, service) = (address.to_owned(), String::new());
+        let address = address.to_owned();
+        let service = String::new();
         ProbeSpec::Grpc(GrpcProbe {
             address,
             service,

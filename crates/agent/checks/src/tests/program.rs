@@ -258,7 +258,8 @@ async fn serve(
     let id = || head.split('/').nth(2).unwrap().parse::<usize>().unwrap();
     let said = if head.starts_with("POST /containers/") {
         let body: serde_json::Value = serde_json::from_slice(body.as_bytes()).unwrap();
-        let (args, variables) = (body["Cmd"].clone(), body["Env"].clone());
+        let args = body["Cmd"].clone();
+        let variables = body["Env"].clone();
         let read = |list| serde_json::from_value(list).unwrap();
         let new = Started {
             args: read(args),

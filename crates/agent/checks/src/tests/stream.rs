@@ -217,7 +217,8 @@ async fn the_agents_certificate_is_sent_to_servers_that_request_one() {
         }
     }));
     let dir = folder("identity");
-    let (cert_file, key_file) = (dir.join("cert.pem"), dir.join("key.pem"));
+    let cert_file = dir.join("cert.pem");
+    let key_file = dir.join("key.pem");
     std::fs::write(&cert_file, client.cert.pem()).unwrap();
     std::fs::write(&key_file, client.signing_key.serialize_pem()).unwrap();
     let files = TlsFiles {

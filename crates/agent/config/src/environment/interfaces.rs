@@ -12,9 +12,10 @@ pub mod testing {
     pub fn on(name: &str, address: &str) -> InterfaceAddress {
         let (ip, prefix_bits) = address.split_once('/').unwrap_or((address, ""));
         let address: IpAddr = ip.parse().unwrap();
-        let flags = match address.is_loopback() {
-            true => InterfaceFlags::IFF_LOOPBACK,
-            false => InterfaceFlags::IFF_BROADCAST | InterfaceFlags::IFF_MULTICAST,
+        let flags = if address.is_loopback() {
+            InterfaceFlags::IFF_LOOPBACK
+        } else {
+            InterfaceFlags::IFF_BROADCAST | InterfaceFlags::IFF_MULTICAST
         };
         let interface = Interface {
             name: name.to_owned(),

@@ -104,7 +104,8 @@ impl Environment for Machine {
     }
 
     fn resolve(&self, host: &str) -> Vec<IpAddr> {
-        let (host, (sender, found)) = (host.to_owned(), channel());
+        let host = host.to_owned();
+        let (sender, found) = channel();
         // The system's resolver waits for a silent DNS server, for ten seconds or more.
         std::thread::spawn(move || {
             let found = (host.as_str(), 0).to_socket_addrs();

@@ -36,9 +36,10 @@ fn without_secret(keys: &[(String, Position)], error: SyntaxError) -> SyntaxErro
             .iter()
             .any(|end| key.to_lowercase().ends_with(end))
     };
-    match error.shows_value && keys.iter().any(is_secret) {
-        true => error.position.error("a secret needs double quotes"),
-        false => error,
+    if error.shows_value && keys.iter().any(is_secret) {
+        error.position.error("a secret needs double quotes")
+    } else {
+        error
     }
 }
 

@@ -50,7 +50,10 @@ pub(super) fn closed(
     is_server: bool,
     interfaces: &[InterfaceAddress],
 ) -> Vec<String> {
-    let own = Vec::from_iter(interfaces.iter().map(|interface| interface.address));
+    let own: Vec<_> = interfaces
+        .iter()
+        .map(|interface| interface.address)
+        .collect();
     let server = Some(network.server).filter(|_| is_server);
     let mut advertised = vec![(
         "advertise_addr",
@@ -67,9 +70,10 @@ pub(super) fn closed(
     let warning = |(key, address, listeners): (&str, IpAddr, [Option<SocketAddr>; 2])| {
         let mut listeners = listeners.into_iter().flatten();
         let listener = listeners.find(|listener| !is_open(address, listener.ip(), &own))?;
-        let remedy = match listener.ip().is_unspecified() {
-            true => "this machine has no IPv6 address".to_owned(),
-            false => format!("the agent listens at {listener} only. Set bind_addr to 0.0.0.0"),
+        let remedy = if listener.ip().is_unspecified() {
+            "this machine has no IPv6 address".to_owned()
+        } else {
+            format!("the agent listens at {listener} only. Set bind_addr to 0.0.0.0")
         };
         Some(format!(
             "{key} is {address}, where other agents will find no open port: {remedy}"

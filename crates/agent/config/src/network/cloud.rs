@@ -284,7 +284,8 @@ impl fmt::Display for CloudJoin {
 }
 
 fn pairs(entry: &str) -> Result<BTreeMap<String, String>, CloudJoinError> {
-    let (mut all, mut rest) = (BTreeMap::new(), entry.trim());
+    let mut all = BTreeMap::new();
+    let mut rest = entry.trim();
     while !rest.is_empty() {
         let number = all.len() + 1;
         let (key, after) = word(rest, true).ok_or(CloudJoinError::OpenQuote(number))?;
@@ -325,7 +326,8 @@ fn word(text: &str, is_key: bool) -> Option<(String, &str)> {
         return Some(parts);
     }
     // A regular expression such as `"us-\w+"` is not a Go string, and keeps its backslashes.
-    let (mut word, mut rest) = (String::new(), quoted.chars());
+    let mut word = String::new();
+    let mut rest = quoted.chars();
     loop {
         match rest.next()? {
             '"' => return Some((word, rest.as_str())),

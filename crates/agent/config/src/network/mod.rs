@@ -230,7 +230,8 @@ impl<'a> Reader<'a> {
     /// The addresses of a list, each of whose texts may find none or several.
     fn list(&mut self, key: &str) -> Vec<String> {
         let texts: Vec<String> = self.settings.get(key);
-        let (mut words, mut empty) = (Vec::new(), Vec::new());
+        let mut words = Vec::new();
+        let mut empty = Vec::new();
         for text in &texts {
             if !templates::is_template(text) {
                 words.push(text.trim().to_owned());
@@ -254,9 +255,10 @@ impl<'a> Reader<'a> {
             }
             words.extend(found);
         }
-        match words.is_empty() {
-            true => empty.into_iter().for_each(|reason| self.missing(reason)),
-            false => self.findings.warnings.extend(empty),
+        if words.is_empty() {
+            empty.into_iter().for_each(|reason| self.missing(reason))
+        } else {
+            self.findings.warnings.extend(empty)
         }
         words
     }

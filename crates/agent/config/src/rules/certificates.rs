@@ -71,12 +71,12 @@ pub(super) fn between_agents(
     needs_others: bool,
     findings: &mut Findings,
 ) {
-    let (rpc, security, is_server) = (&config.rpc_tls, &config.security, config.role.server);
+    let rpc = &config.rpc_tls;
+    let security = &config.security;
+    let is_server = config.role.server;
     let files = &rpc.files;
-    let (has_ca, has_own) = (
-        files.ca_file.is_some() || files.ca_path.is_some(),
-        files.cert_file.is_some(),
-    );
+    let has_ca = files.ca_file.is_some() || files.ca_path.is_some();
+    let has_own = files.cert_file.is_some();
     let [incoming, outgoing, name] = [
         "verify_incoming",
         "verify_outgoing",
@@ -103,9 +103,10 @@ pub(super) fn between_agents(
             "{} needs {what}, in tls.internal_rpc or in tls.defaults",
             settings.origin(key)
         );
-        match needs_others {
-            true => findings.rule(text),
-            false => findings.warn(format!("{text}: until then, this agent works alone")),
+        if needs_others {
+            findings.rule(text)
+        } else {
+            findings.warn(format!("{text}: until then, this agent works alone"))
         }
     }
     if rpc.is_required(is_server)

@@ -52,7 +52,8 @@ pub fn role(role: &mut RoleConfig, settings: &Settings, host: Host, findings: &m
 }
 
 fn bootstrap(role: &RoleConfig, settings: &Settings, findings: &mut Findings) {
-    let (expect, dev) = (role.bootstrap_expect, settings.is_dev());
+    let expect = role.bootstrap_expect;
+    let dev = settings.is_dev();
     let is_client = !role.server && !settings.has_wrong_type("server");
     // One expected server means the same as `bootstrap`, and a server of -dev is one.
     if expect > 1 && dev {
@@ -117,7 +118,8 @@ pub fn gossip(join: &JoinConfig, findings: &mut Findings) {
 
 /// Warns if the agent is outside of its own networks: others with the same list ignore it.
 pub fn own_networks(config: &RuntimeConfig, host: Host, findings: &mut Findings) {
-    let (join, network) = (&config.join, &config.network);
+    let join = &config.join;
+    let network = &config.network;
     for (key, networks, address, is_used) in [
         (
             "serf_lan_allowed_cidrs",
@@ -207,7 +209,8 @@ struct Other {
 
 /// The first address to join that is not one of this server.
 fn other_server(config: &RuntimeConfig, settings: &Settings, host: Host) -> Option<Other> {
-    let (network, environment) = (&config.network, host.environment);
+    let network = &config.network;
+    let environment = host.environment;
     let addresses = LazyCell::new(|| environment.addresses());
     let is_own_address = |address: IpAddr| {
         address.is_loopback()

@@ -48,10 +48,8 @@ mod tests {
     #[test]
     fn serving_consul_agents_empties_the_label_and_warns_of_the_open_port() {
         let warns = |loaded: &Loaded| loaded.warnings.iter().any(|text| text.contains("anyone"));
-        let (off, on) = (
-            loaded("").unwrap(),
-            loaded("serve_consul_agents = true").unwrap(),
-        );
+        let off = loaded("").unwrap();
+        let on = loaded("serve_consul_agents = true").unwrap();
         assert_eq!(
             (off.config.join.label.as_str(), warns(&off)),
             ("tribune", false)

@@ -86,7 +86,9 @@ fn is_public(address: &ListenAddress) -> bool {
 
 /// What `hardened` would close, in a few words each. `has_gossip_key` includes saved keys.
 pub fn open_parts(config: &RuntimeConfig, has_gossip_key: bool) -> Vec<&'static str> {
-    let (security, rpc, join) = (&config.security, &config.rpc_tls, &config.join);
+    let security = &config.security;
+    let rpc = &config.rpc_tls;
+    let join = &config.join;
     let denies = security.acl_enabled && security.acl_default_policy == "deny";
     let is_encrypted = has_gossip_key && join.verifies_incoming && join.verifies_outgoing;
     let parts = [

@@ -114,7 +114,9 @@ pub(crate) fn read(
     findings: &mut Findings,
 ) -> (Vec<LoadBalancer>, Vec<FrontDoorConfig>) {
     let is_server = settings.get("server") && !settings.is_dev();
-    let (mut plain, mut front_doors, mut addresses) = (Vec::new(), Vec::new(), HashSet::new());
+    let mut plain = Vec::new();
+    let mut front_doors = Vec::new();
+    let mut addresses = HashSet::new();
     for (at, block) in settings
         .get::<Vec<Json>>("load_balancer")
         .iter()

@@ -84,7 +84,8 @@ fn duration(key: &str, value: &Json, findings: &mut Findings) {
 }
 
 fn count(row: &Row, value: &Json, findings: &mut Findings) {
-    let (key, number) = (row.key, value.as_i64().unwrap_or_default());
+    let key = row.key;
+    let number = value.as_i64().unwrap_or_default();
     if number < 0 {
         findings.rule(format!(
             "{key} cannot be {number}. Must be greater than or equal to zero"
@@ -98,7 +99,8 @@ fn count(row: &Row, value: &Json, findings: &mut Findings) {
 }
 
 fn choice(row: &Row, value: &Json, findings: &mut Findings) {
-    let (key, choices) = (row.key, row.choices);
+    let key = row.key;
+    let choices = row.choices;
     let Some(text) = value
         .as_str()
         .filter(|text| !choices.is_empty() && *text != row.default)

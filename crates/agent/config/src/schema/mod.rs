@@ -194,7 +194,8 @@ impl Complaints {
             _ if key.chars().count() > KEY_CHARS_MAX => format!("; {}", advice::NONE),
             _ => format!("; {}", advice()),
         };
-        let (key, file) = (shortened(key, KEY_CHARS_MAX), &self.file);
+        let key = shortened(key, KEY_CHARS_MAX);
+        let file = &self.file;
         self.unknown.push(format!(
             "invalid config key {key}, at {file}:{position}{advice}"
         ));

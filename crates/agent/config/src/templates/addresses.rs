@@ -202,7 +202,8 @@ fn math(
     let number = number.ok_or_else(|| AddressError::InvalidMathOperand(value.to_owned()))?;
     // What overflows wraps round.
     let added = i128::from(number).cast_unsigned();
-    let (bits, hosts) = (to_bits(entry.address), entry.host_mask(entry.prefix_bits));
+    let bits = to_bits(entry.address);
+    let hosts = entry.host_mask(entry.prefix_bits);
     let within = (bits & !hosts) | (added & hosts);
     let sum = if lower == "network" {
         within

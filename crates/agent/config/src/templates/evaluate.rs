@@ -168,9 +168,10 @@ impl Run<'_> {
         }
         let result = result.unwrap_or(Value::Nil);
         for name in &pipeline.variables {
-            match pipeline.declares {
-                true => self.variables.push((name.clone(), result.clone())),
-                false => self.assign(name, result.clone())?,
+            if pipeline.declares {
+                self.variables.push((name.clone(), result.clone()))
+            } else {
+                self.assign(name, result.clone())?
             }
         }
         Ok(result)

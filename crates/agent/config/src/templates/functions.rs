@@ -236,7 +236,8 @@ fn slice(bounds: &[Value], length: usize) -> Result<std::ops::Range<usize>, Eval
         }
         Some(other) => Err(EvaluationError::SliceWithoutNumbers(other.to_string())),
     };
-    let (start, end) = (bound(bounds.first(), 0)?, bound(bounds.get(1), length)?);
+    let start = bound(bounds.first(), 0)?;
+    let end = bound(bounds.get(1), length)?;
     if start > end {
         return Err(EvaluationError::SliceReversed { start, end });
     }

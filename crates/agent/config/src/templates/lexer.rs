@@ -42,7 +42,8 @@ const SIGNS: [&str; 6] = ["(", ")", "|", ",", ":=", "="];
 /// An action that does not end, or has a character or a number that is not valid there.
 pub fn split(template: &str) -> Result<Vec<Piece>, SyntaxError> {
     let mut pieces = Vec::new();
-    let (mut rest, mut trims) = (template, false);
+    let mut rest = template;
+    let mut trims = false;
     loop {
         let (text, action) = match rest.split_once("{{") {
             Some((text, action)) => (text, Some(action)),
@@ -85,7 +86,8 @@ fn without_comment(action: &str) -> Result<(&str, bool), SyntaxError> {
 
 /// The tokens of an action, the text after it, and whether white space there is trimmed.
 fn tokens_of(action: &str) -> Result<(Vec<Token>, &str, bool), SyntaxError> {
-    let (mut tokens, mut rest) = (Vec::new(), action);
+    let mut tokens = Vec::new();
+    let mut rest = action;
     loop {
         let next = rest.trim_start();
         let is_apart = next.len() < rest.len();
@@ -179,7 +181,8 @@ fn quoted(text: &str) -> Result<(TokenKind, &str), SyntaxError> {
 
 /// The value of a Go string whose opening quote has been read, and what follows its closing one.
 pub(crate) fn go_string(text: &str) -> Result<(String, &str), SyntaxError> {
-    let (mut bytes, mut rest) = (Vec::new(), text.chars());
+    let mut bytes = Vec::new();
+    let mut rest = text.chars();
     loop {
         match rest.next() {
             None | Some('\n') => return Err(SyntaxError::UnclosedQuote),

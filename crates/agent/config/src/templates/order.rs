@@ -58,9 +58,12 @@ fn order(key: &str) -> Result<Order, AddressError> {
             }
         },
         // Larger networks first.
-        "size" => |a, b| match is_same_type(a, b) {
-            true => a.prefix_bits.cmp(&b.prefix_bits),
-            false => Ordering::Equal,
+        "size" => |a, b| {
+            if is_same_type(a, b) {
+                a.prefix_bits.cmp(&b.prefix_bits)
+            } else {
+                Ordering::Equal
+            }
         },
         "type" => |a, b| a.address.is_ipv6().cmp(&b.address.is_ipv6()),
         "name" => |a, b| a.interface.name.cmp(&b.interface.name),

@@ -146,7 +146,8 @@ impl Parser {
                     self.define(name)?;
                 }
                 Some("block") => {
-                    let (name, value) = (tokens.name()?, tokens.whole_pipeline()?);
+                    let name = tokens.name()?;
+                    let value = tokens.whole_pipeline()?;
                     self.define(name.clone())?;
                     nodes.push(Node::Template(name, Some(value)));
                 }

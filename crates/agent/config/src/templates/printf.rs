@@ -34,7 +34,9 @@ const WIDTH_MAX: usize = 1_000;
 /// # Errors
 /// A directive is wider than any that people write.
 pub fn printf(format: &str, values: &[Value]) -> Result<String, EvaluationError> {
-    let (mut text, mut rest, mut values) = (String::new(), format, values.iter());
+    let mut text = String::new();
+    let mut rest = format;
+    let mut values = values.iter();
     while let Some((before, directive)) = rest.split_once('%') {
         text.push_str(before);
         let parsed;

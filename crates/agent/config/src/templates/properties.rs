@@ -36,12 +36,13 @@ pub fn property(entry: &InterfaceAddress, name: &str) -> Result<String, AddressE
 }
 
 fn unknown(name: &str) -> AddressError {
-    match NAMES.split(", ").any(|known| known == name.to_lowercase()) {
-        true => AddressError::PropertyOfOtherFamily(name.to_owned()),
-        false => AddressError::UnknownProperty {
+    if NAMES.split(", ").any(|known| known == name.to_lowercase()) {
+        AddressError::PropertyOfOtherFamily(name.to_owned())
+    } else {
+        AddressError::UnknownProperty {
             name: name.to_owned(),
             known: NAMES,
-        },
+        }
     }
 }
 
@@ -53,11 +54,10 @@ fn octets(octets: &[u8]) -> String {
 /// A property of the network. In IPv4, its first and last address are not usable for hosts, except
 /// in networks of one or two.
 fn of_network(name: &str, entry: &InterfaceAddress) -> Option<String> {
-    let (hosts, is_ipv4) = (entry.host_mask(entry.prefix_bits), entry.address.is_ipv4());
-    let (first, last) = (
-        to_bits(entry.address) & !hosts,
-        to_bits(entry.address) | hosts,
-    );
+    let hosts = entry.host_mask(entry.prefix_bits);
+    let is_ipv4 = entry.address.is_ipv4();
+    let first = to_bits(entry.address) & !hosts;
+    let last = to_bits(entry.address) | hosts;
     let reserved = u128::from(is_ipv4 && entry.prefix_bits < 31);
     let bits = match name {
         // 2^128 is one more than fits.

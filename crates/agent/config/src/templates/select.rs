@@ -113,9 +113,12 @@ fn types(values: &str, includes: bool) -> Result<Test, AddressError> {
         .split('|')
         .map(parse)
         .collect::<Result<Vec<_>, _>>()?;
-    Ok(Box::new(move |entry| match includes {
-        true => types.iter().any(|has| has(&entry.address)),
-        false => types.iter().all(|has| has(&entry.address)),
+    Ok(Box::new(move |entry| {
+        if includes {
+            types.iter().any(|has| has(&entry.address))
+        } else {
+            types.iter().all(|has| has(&entry.address))
+        }
     }))
 }
 

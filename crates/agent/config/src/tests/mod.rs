@@ -61,7 +61,7 @@ fn a_node_has_an_address_in_each_family_that_is_set() {
             .by_family
             .iter()
             .map(|(tag, ip)| format!("{tag}={ip}"));
-        Vec::from_iter(tags.chain(loaded.warnings)).join(" ")
+        tags.chain(loaded.warnings).collect::<Vec<_>>().join(" ")
     };
     let both = "lan_ipv4=127.0.0.1 lan_ipv6=fd00::1 wan_ipv4=127.0.0.1 wan_ipv6=fd00::1";
     assert_eq!(tags(r#"advertise_addr_ipv6 = "fd00::1""#), both);

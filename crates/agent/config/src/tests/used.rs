@@ -259,7 +259,8 @@ fn every_used_key_has_a_reader_outside_of_this_crate() {
 
 #[test]
 fn a_key_without_effect_changes_nothing_that_the_agent_reads() {
-    let (sources, defaults) = (agent_sources(), fields(""));
+    let sources = agent_sources();
+    let defaults = fields("");
     let mut effective = BTreeMap::new();
     for row in rows().filter(|row| !row.used && row.alias_of.is_none()) {
         let accepts_few =

@@ -5,7 +5,8 @@ use crate::wire::{Data, Name, Record, Reply};
 
 /// None if the domain is too long for the names in the record.
 pub fn soa(source: &Source, domain: &str) -> Option<Record> {
-    let (dns, zone) = (&source.config.dns, domain.to_lowercase());
+    let dns = &source.config.dns;
+    let zone = domain.to_lowercase();
     Some(Record {
         owner: Name::parse(&zone)?,
         ttl_s: dns.soa_min_ttl_s,

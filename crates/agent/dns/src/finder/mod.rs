@@ -115,7 +115,8 @@ impl Finder<'_> {
     }
 
     fn reply(&mut self, request: &Request, lookup: &Lookup) -> Reply {
-        let (owner, qtype) = (&request.name, request.qtype);
+        let owner = &request.name;
+        let qtype = request.qtype;
         let ttl_s = self.source.node_ttl_s();
         match lookup {
             Lookup::Service { .. } | Lookup::Prepared(_) | Lookup::Ingress(_) => {
@@ -138,12 +139,13 @@ impl Finder<'_> {
             },
             Lookup::Address(ip) => {
                 let record = Record::new(owner, ttl_s, Data::Ip(*ip));
-                match qtype != TYPE_TXT && has_address(qtype, *ip) {
-                    true => Reply::of([record]),
-                    false => Reply {
+                if qtype != TYPE_TXT && has_address(qtype, *ip) {
+                    Reply::of([record])
+                } else {
+                    Reply {
                         additional: vec![record],
                         ..Reply::empty(Code::NoError)
-                    },
+                    }
                 }
             }
             Lookup::Virtual(_) => Reply::of(self.addresses_of(owner, lookup, qtype, 0)),
@@ -184,7 +186,8 @@ impl Finder<'_> {
         if live.is_empty() {
             return self.nothing(Code::NxDomain);
         }
-        let (owner, hosts) = (&request.name, live.iter().map(Host::of_instance));
+        let owner = &request.name;
+        let hosts = live.iter().map(Host::of_instance);
         let reply = match request.qtype {
             TYPE_SRV => self.srv_reply(owner, live, ttl_s),
             qtype => Reply::of(self.addresses(owner, hosts, qtype, ttl_s, 0)),
@@ -203,7 +206,8 @@ impl Finder<'_> {
 
     /// The rows of an answer; none if servers must be asked first, or have not answered.
     fn ask<T: Clone + Default>(&mut self, typed: TypedQuery<T, Catalog>) -> T {
-        let (query, source) = (typed.query.into(), self.source);
+        let query = typed.query.into();
+        let source = self.source;
         let body = match source.fetched.rows(&self.scope, &query) {
             Some(body) => body.clone(),
             None if self.scope == Scope::Home && source.outdated.is_some() => None,
@@ -288,7 +292,8 @@ impl Finder<'_> {
 
     /// The same for a prepared query. The scope becomes the datacenter of its instances.
     fn execute(&mut self, name: &str) -> Option<(Vec<InstanceStatus>, u32)> {
-        let (key, source) = ((self.scope.clone(), name.to_owned()), self.source);
+        let key = (self.scope.clone(), name.to_owned());
+        let source = self.source;
         let Some(result) = source.fetched.executions.get(&key) else {
             self.findings.needs.insert(Need::Execution(key.0, key.1));
             return None;
@@ -298,9 +303,10 @@ impl Finder<'_> {
             .as_ref()
             .filter(|found| !found.instances.is_empty())?;
         self.is_for_subnet = true;
-        self.scope = match self.is_home(&found.datacenter) {
-            true => Scope::Home,
-            false => Scope::Remote(found.datacenter.to_lowercase()),
+        self.scope = if self.is_home(&found.datacenter) {
+            Scope::Home
+        } else {
+            Scope::Remote(found.datacenter.to_lowercase())
         };
         let of_service = || source.service_ttl_s(&found.service.to_lowercase());
         let live = found.instances.iter().map(Instance::status).collect();
@@ -466,7 +472,9 @@ impl Finder<'_> {
             Lookup::Elsewhere(..) | Lookup::Reverse(_) | Lookup::Unknown => None,
         };
         let ip = ip.filter(|ip| has_address(qtype, *ip));
-        Vec::from_iter(ip.map(|ip| Record::new(name, ttl_s, Data::Ip(ip))))
+        ip.map(|ip| Record::new(name, ttl_s, Data::Ip(ip)))
+            .into_iter()
+            .collect::<Vec<_>>()
     }
 
     /// The name that means here what `name` means in the datacenter of a node.
@@ -518,8 +526,8 @@ impl Finder<'_> {
             Data::Cname(name) => {
                 let name = self.name_from(&one.node, name)?;
                 // The SRV record is of use without these records: the requester can ask for them.
-                let (needs, has_failed) =
-                    (take(&mut self.findings.needs), self.findings.has_failed);
+                let needs = take(&mut self.findings.needs);
+                let has_failed = self.findings.has_failed;
                 let followed = self.follow(&name, TYPE_ANY, 1);
                 self.findings
                     .optional_needs
@@ -528,7 +536,8 @@ impl Finder<'_> {
                 return Some((name, followed));
             }
             Data::Ip(ip) if !one.service.address.is_empty() || is_translated => {
-                let (label, datacenter) = (address_label(ip), self.datacenter(&one.node));
+                let label = address_label(ip);
+                let datacenter = self.datacenter(&one.node);
                 let name = format!("{label}.addr.{datacenter}.{}", self.domain);
                 (Name::parse(&name)?, Vec::new())
             }

@@ -46,7 +46,8 @@ const WEST: &[(&str, &str)] = &[
 fn catalog(services: &[(&str, &str)]) -> View {
     let mut store = Store::default();
     for (name, address) in services.iter().rev() {
-        let (id, service) = (format!("{name} {address}").into(), (*name).into());
+        let id = format!("{name} {address}").into();
+        let service = (*name).into();
         let row = ServiceRow {
             id,
             service,
@@ -153,11 +154,14 @@ fn lookup(question: &str, seed: u64) -> String {
             .replace(" 0 IN", "")
             .replace(".consul.", "")
     };
-    let mut additional = Vec::from_iter(message.additionals.iter().map(short));
+    let mut additional: Vec<_> = message.additionals.iter().map(short).collect();
     additional.sort();
     let code = format!("{:?}", message.metadata.response_code);
     let parts = [code].into_iter().chain(message.answers.iter().map(short));
-    Vec::from_iter(parts.chain(additional.iter().map(|line| format!("+{line}")))).join(", ")
+    parts
+        .chain(additional.iter().map(|line| format!("+{line}")))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 fn check(question: &str, expected: &str) {

@@ -152,8 +152,10 @@ struct Head {
 
 impl Head {
     fn read(message: &[u8]) -> Option<Head> {
-        let (mut rest, mut body) = (message, message.get(HEADER_BYTES..)?);
-        let (id, flags) = (read_u16(&mut rest)?, read_u16(&mut rest)?);
+        let mut rest = message;
+        let mut body = message.get(HEADER_BYTES..)?;
+        let id = read_u16(&mut rest)?;
+        let flags = read_u16(&mut rest)?;
         let has_question = read_u16(&mut rest)? > 0;
         let question = if has_question {
             Some(read_question(&mut body)?)

@@ -111,7 +111,9 @@ impl Forwarder {
         config: &RuntimeConfig,
     ) -> Vec<u8> {
         let Some((mut reply, target)) = alias else {
-            let (name, qtype, bytes_max) = (&request.name, request.qtype, limits.bytes_max);
+            let name = &request.name;
+            let qtype = request.qtype;
+            let bytes_max = limits.bytes_max;
             let question = Question {
                 request,
                 name,
@@ -157,7 +159,8 @@ impl Forwarder {
         if config.dns.recursor_strategy == "random" {
             Shuffler::new(random_u64()).shuffle(&mut servers);
         }
-        let (mut found, mut is_failing) = (None, true);
+        let mut found = None;
+        let mut is_failing = true;
         for server in &servers {
             match exchange::ask(*server, question, config.dns.recursor_timeout).await {
                 Ok(answer) => {

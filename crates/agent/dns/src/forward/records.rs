@@ -12,14 +12,17 @@ pub fn addresses(message: &[u8]) -> Vec<Record> {
 
 /// Adds records to `found`; nothing if it stopped at one that cannot be read.
 fn read(message: &[u8], found: &mut Vec<Record>) -> Option<()> {
-    let (mut counts, mut rest) = (message.get(4..)?, message.get(HEADER_BYTES..)?);
-    let (questions, answers) = (read_u16(&mut counts)?, read_u16(&mut counts)?);
+    let mut counts = message.get(4..)?;
+    let mut rest = message.get(HEADER_BYTES..)?;
+    let questions = read_u16(&mut counts)?;
+    let answers = read_u16(&mut counts)?;
     for _ in 0..questions {
         read_question(&mut rest)?;
     }
     for _ in 0..answers {
         let owner = Name::read(&mut rest, message)?;
-        let (record_type, _class) = (read_u16(&mut rest)?, read_u16(&mut rest)?);
+        let record_type = read_u16(&mut rest)?;
+        let _class = read_u16(&mut rest)?;
         let ttl_s = u32::from_be_bytes(rest.split_off(..4)?.try_into().ok()?);
         let length = read_u16(&mut rest)?;
         let mut data = rest.split_off(..usize::from(length))?;

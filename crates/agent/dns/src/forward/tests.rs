@@ -36,7 +36,8 @@ async fn recursor(script: Script) -> Recursor {
         }
     };
     let queries: Arc<Mutex<Vec<(Message, SocketAddr)>>> = Arc::default();
-    let (seen, mut tasks) = (queries.clone(), JoinSet::new());
+    let seen = queries.clone();
+    let mut tasks = JoinSet::new();
     tasks.spawn(async move {
         let mut packet = [0; 1_500];
         loop {
@@ -153,7 +154,9 @@ async fn names_outside_the_domain_are_forwarded_to_a_recursor() {
 async fn questions_have_random_ids_and_ports() {
     let recursor = recursor(|question, _| vec![found(question, 1)]).await;
     let config = config(&settings(&[recursor.address]));
-    let (forwarder, mut ids, mut ports) = (Forwarder::default(), BTreeSet::new(), BTreeSet::new());
+    let forwarder = Forwarder::default();
+    let mut ids = BTreeSet::new();
+    let mut ports = BTreeSet::new();
     for _ in 0..32 {
         let request = crate::request::parse(&request("example.com. A").0).unwrap();
         let limits = crate::limits(&request, crate::Transport::Udp, &config);
@@ -277,7 +280,8 @@ async fn an_answer_that_was_cut_is_fetched_by_tcp() {
 #[tokio::test]
 async fn a_cname_to_another_domain_includes_its_addresses() {
     let recursor = recursor(|question, _| {
-        let (mut answer, name) = (found(question, 0), question.queries[0].name().clone());
+        let mut answer = found(question, 0);
+        let name = question.queries[0].name().clone();
         let target = DnsName::from_ascii("real.example.com.").unwrap();
         let alias = RData::CNAME(rdata::CNAME(target.clone()));
         answer.add_answer(Record::from_rdata(name, 60, alias));

@@ -34,7 +34,8 @@ impl Ledger {
     /// # Errors
     /// If it cannot be read, or the directory has the files of another prefix.
     pub fn read(folder: &mut Folder, prefix: &str) -> Result<Ledger, FolderError> {
-        let (name, is_template) = (Ledger::name(folder), !folder.tag.is_empty());
+        let name = Ledger::name(folder);
+        let is_template = !folder.tag.is_empty();
         let text = folder.tree.text(&name)?.unwrap_or_default();
         let json = text
             .lines()
@@ -48,10 +49,8 @@ impl Ledger {
         };
         if let Some((first, names)) = text.split_once('\n').filter(|_| !is_template) {
             if first != format!("{prefix:?}") {
-                let (path, first) = (
-                    folder.tree.path.display(),
-                    first.get(..PREFIX_BYTES_SHOWN).unwrap_or(first),
-                );
+                let path = folder.tree.path.display();
+                let first = first.get(..PREFIX_BYTES_SHOWN).unwrap_or(first);
                 return Err(FolderError(format!(
                     "{path} holds the files of the prefix {first}: use another directory, or \
                      delete {name}"

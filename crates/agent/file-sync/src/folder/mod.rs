@@ -153,7 +153,8 @@ impl Folder {
     /// # Errors
     /// If the disk fails.
     pub fn lock(&mut self) -> Result<bool, FolderError> {
-        let (name, began) = (staging_name(&self.tag), Instant::now());
+        let name = staging_name(&self.tag);
+        let began = Instant::now();
         while self.lock.is_none() {
             let failed = |error| self.tree.failure("", &error);
             let staging = self.tree.hidden_directory(&name).map_err(failed)?;

@@ -90,13 +90,11 @@ impl<'a> Moves<'a> {
     /// Rolls back an update that has not reached its end, and removes its hidden files. False
     /// if there was nothing to roll back.
     pub fn recover(folder: &Folder) -> Result<bool, FolderError> {
-        let (tree, mut moves) = (
-            &folder.tree,
-            Moves {
-                folder,
-                all: Vec::new(),
-            },
-        );
+        let tree = &folder.tree;
+        let mut moves = Moves {
+            folder,
+            all: Vec::new(),
+        };
         let intent = tree.text(&moves.list("intent"))?;
         let text = intent
             .clone()
@@ -183,8 +181,8 @@ impl<'a> Moves<'a> {
         let tree = &self.folder.tree;
         match tree.link(name, old) {
             Err(error) if error.kind() != io::ErrorKind::CrossesDevices => {
-                let (mut file, mut copy) =
-                    (tree.file(name)?, tree.create(old, Permissions::default())?);
+                let mut file = tree.file(name)?;
+                let mut copy = tree.create(old, Permissions::default())?;
                 self.folder
                     .permissions
                     .set_on_file(&copy, Some(&file), None)?;
@@ -200,7 +198,8 @@ impl<'a> Moves<'a> {
         let Some((name, action)) = self.all.get(number) else {
             return Ok(());
         };
-        let (tree, [new, old]) = (&self.folder.tree, self.hidden_names(number, name));
+        let tree = &self.folder.tree;
+        let [new, old] = self.hidden_names(number, name);
         let exists = |name: &str| tree.type_of(name).map(|found| found.is_some());
         let rename = || match (action, is_back) {
             (Action::Delete, false) => tree.rename(name, &old),
@@ -227,7 +226,8 @@ impl<'a> Moves<'a> {
 
     /// Syncs the directories of the moves, or the whole disks that they are on.
     fn sync(&self, syncs_disks: bool) -> Result<(), FolderError> {
-        let (tree, mut disks) = (&self.folder.tree, BTreeSet::new());
+        let tree = &self.folder.tree;
+        let mut disks = BTreeSet::new();
         for (name, hidden) in self.directories() {
             // A tmpfs has lost its directories after a power cut.
             let mut both = [name, &hidden]

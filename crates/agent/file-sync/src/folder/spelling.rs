@@ -212,7 +212,8 @@ impl<'a, N: Names> Spellings<'a, N> {
         if !self.is_alias(path) {
             return Ok(Found::Own(path.to_owned()));
         }
-        let (names, (directory, part)) = (self.names, split(path));
+        let names = self.names;
+        let (directory, part) = split(path);
         let alone = self.create_alone(part)?;
         // Some file systems store another spelling than they were given: HFS+ decomposes accents.
         let stored = names.list(&alone)?;
@@ -359,9 +360,12 @@ fn may_clash<'n>(mut parts: impl Iterator<Item = &'n str>) -> bool {
 ///
 /// Source: `UnicodeData.txt`, in which three characters are canonically equivalent to ASCII.
 fn other_spellings(part: &str) -> impl Iterator<Item = String> {
-    let swap_case = |letter: char| match letter.is_ascii_lowercase() {
-        true => letter.to_ascii_uppercase(),
-        false => letter.to_ascii_lowercase(),
+    let swap_case = |letter: char| {
+        if letter.is_ascii_lowercase() {
+            letter.to_ascii_uppercase()
+        } else {
+            letter.to_ascii_lowercase()
+        }
     };
     let equivalent = |character| match character {
         'K' => '\u{212a}',

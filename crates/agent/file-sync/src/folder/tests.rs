@@ -17,7 +17,8 @@ fn update(path: &Path, old: &[&str], new: &[(&str, &str)]) -> Result<(), FolderE
         mode: Some(0o640),
         ..Permissions::default()
     };
-    let (mut folder, new) = (Folder::open(path, "", permissions)?, files(new));
+    let mut folder = Folder::open(path, "", permissions)?;
+    let new = files(new);
     folder.lock()?;
     let changes = folder.compare(&new, &old.iter().map(ToString::to_string).collect());
     let applied = changes.and_then(|changes| folder.apply(&changes));
@@ -28,9 +29,8 @@ fn update(path: &Path, old: &[&str], new: &[(&str, &str)]) -> Result<(), FolderE
 #[test]
 fn files_become_folders_and_back_and_other_files_stay() {
     let root = tempfile::tempdir().unwrap();
-    let (path, read) = (root.path(), |name| {
-        fs::read_to_string(root.path().join(name))
-    });
+    let path = root.path();
+    let read = |name| fs::read_to_string(root.path().join(name));
     fs::write(path.join("other"), "mine").unwrap();
     update(path, &[], &[("a", "1"), ("b/c/d", "2")]).unwrap();
     assert_eq!(path.join("a").metadata().unwrap().mode() & 0o777, 0o640);
@@ -67,7 +67,8 @@ fn a_foreign_file_in_the_way_is_found_before_anything_changes() {
 #[test]
 fn no_name_leaves_the_folder() {
     let root = tempfile::tempdir().unwrap();
-    let (inside, outside) = (root.path().join("in"), root.path().join("out"));
+    let inside = root.path().join("in");
+    let outside = root.path().join("out");
     update(&inside, &[], &[("a", "1")]).unwrap();
     update(&outside, &[], &[("x", "old")]).unwrap();
     symlink(&outside, inside.join("folder")).unwrap();

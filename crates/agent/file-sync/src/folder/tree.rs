@@ -143,12 +143,14 @@ impl Tree {
     }
 
     pub fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let ((from_parent, from), (to_parent, to)) = (self.parent(from)?, self.parent(to)?);
+        let (from_parent, from) = self.parent(from)?;
+        let (to_parent, to) = self.parent(to)?;
         Ok(fs::renameat(from_parent, from, to_parent, to)?)
     }
 
     pub fn link(&self, from: &str, to: &str) -> io::Result<()> {
-        let ((from_parent, from), (to_parent, to)) = (self.parent(from)?, self.parent(to)?);
+        let (from_parent, from) = self.parent(from)?;
+        let (to_parent, to) = self.parent(to)?;
         Ok(fs::linkat(
             from_parent,
             from,

@@ -70,7 +70,8 @@ impl CatalogFeed {
         let pause = |failures: u32| PAUSE_MAX.min(PAUSE_MIN * (1 << failures.min(8)));
         loop {
             // With room for the update first, dropping this future loses nothing.
-            let (room, is_stale) = (reader.news.reserve().await, self.is_stale);
+            let room = reader.news.reserve().await;
+            let is_stale = self.is_stale;
             let open = |from| ready(Ok(Response::open(reader, from, is_stale)));
             let event = self.events.next(open, pause).await?;
             if let Some(update) = self.collector.add(&event, &reader.settings)? {
@@ -207,9 +208,10 @@ mod tests {
 
     /// The news of the first minute, and the problem at its end.
     async fn news_of(agent: FakeAgent) -> (Vec<News>, Option<Arc<CatalogError>>) {
-        let ((news, mut received), (problem, last_problem)) =
-            (mpsc::channel(1), watch::channel(None));
-        let ((settings, datacenter), mut tasks) = (Default::default(), JoinSet::new());
+        let (news, mut received) = mpsc::channel(1);
+        let (problem, last_problem) = watch::channel(None);
+        let (settings, datacenter) = Default::default();
+        let mut tasks = JoinSet::new();
         tasks.spawn(
             Reader {
                 api: Arc::new(agent),
@@ -231,9 +233,10 @@ mod tests {
         let row = "event: instance\ndata: {\"Index\": 1, \"Name\": \"w\", \"More\": true}\n\n";
         for (rows, expected) in [(row, 1), ("", 0)] {
             let agent = FakeAgent::streaming(move |params| {
-                match params.iter().any(|(name, _)| *name == "stale") {
-                    true => Ok([RESET, rows, READY].concat()),
-                    false => Err(Error::refusal(500, b"No cluster leader")),
+                if params.iter().any(|(name, _)| *name == "stale") {
+                    Ok([RESET, rows, READY].concat())
+                } else {
+                    Err(Error::refusal(500, b"No cluster leader"))
                 }
             });
             assert_eq!(news_of(agent).await.0.len(), expected, "{rows}");

@@ -50,11 +50,10 @@ pub(super) async fn round(reader: &Reader) -> Result<(), CatalogError> {
     };
     let rows = instances.into_iter().map(row_of).collect();
     let nodes = list::<Node>(reader, Call::new("GET", "/v1/catalog/nodes", "")).await?;
-    let nodes = Vec::from_iter(
-        nodes
-            .into_iter()
-            .map(|node| (node.node.to_lowercase(), true)),
-    );
+    let nodes: Vec<_> = nodes
+        .into_iter()
+        .map(|node| (node.node.to_lowercase(), true))
+        .collect();
     reader.report((names.is_empty() || nodes.is_empty()).then_some(CatalogError::SeesNothing));
     let cause = if services.is_filtered {
         ResetCause::Rights
@@ -132,10 +131,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn without_a_feed_the_tagged_services_are_read_after_each_change() {
-        let (index, (news, mut received)) = (watch::Sender::new(1), mpsc::channel(1));
+        let index = watch::Sender::new(1);
+        let (news, mut received) = mpsc::channel(1);
         let indexes = index.subscribe();
         let agent = FakeAgent::reading(move |target| answer(indexes.clone(), target).map(Ok));
-        let (api, datacenter) = (Arc::new(agent), "west".to_owned());
+        let api = Arc::new(agent);
+        let datacenter = "west".to_owned();
         let (settings, problem) = Default::default();
         let _reader = tokio::spawn(
             Reader {

@@ -80,7 +80,7 @@ impl Mirror {
         if reset.is_some() {
             let present: HashSet<&RowId> = rows.iter().map(|(id, _)| id).collect();
             let gone = self.rows.keys().filter(|id| !present.contains(id));
-            let gone = Vec::from_iter(gone.map(|id| (id.clone(), None)));
+            let gone: Vec<_> = gone.map(|id| (id.clone(), None)).collect();
             rows.extend(gone);
             self.nodes.clear();
         }
@@ -180,7 +180,8 @@ mod tests {
 
     /// What the last update changes, and the services afterwards.
     fn after(updates: impl IntoIterator<Item = Update>) -> String {
-        let (mut mirror, mut changed) = (Mirror::default(), Changed::new());
+        let mut mirror = Mirror::default();
+        let mut changed = Changed::new();
         mirror.apply(
             snapshot(ResetCause::Other, vec![instance("w", "web", TAG)]),
             &mut changed,
@@ -194,7 +195,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_changes_only_the_services_that_differ() {
-        let (web, api) = (instance("w", "web", TAG), instance("a", "api", TAG));
+        let web = instance("w", "web", TAG);
+        let api = instance("a", "api", TAG);
         let more = snapshot(
             ResetCause::Other,
             vec![web, api.clone(), instance("d", "db", "v1")],

@@ -52,7 +52,8 @@ pub(crate) enum CatalogError {
 impl Reader {
     /// Never returns.
     pub async fn run(self) {
-        let (mut feed, mut tokens) = (CatalogFeed::default(), self.api.tokens());
+        let mut feed = CatalogFeed::default();
+        let mut tokens = self.api.tokens();
         loop {
             tokio::select! {
                 () = self.read(&mut feed) => {}

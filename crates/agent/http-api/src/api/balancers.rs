@@ -87,10 +87,8 @@ impl Observers {
                 .map(|text| text.parse::<usize>().map_err(invalid))
                 .transpose()
         };
-        let (search, offset) = (
-            params.get("search").to_owned(),
-            number("offset")?.unwrap_or(0),
-        );
+        let search = params.get("search").to_owned();
+        let offset = number("offset")?.unwrap_or(0);
         Ok(self.tables(&RoutesQuery {
             search,
             offset,
@@ -104,8 +102,9 @@ impl Observers {
     /// # Errors
     /// 400 if the parameters describe no request, or none for these front doors.
     pub fn explain(&self, params: &Params) -> Result<Vec<UrlReport>, HttpError> {
-        let (question, mut reports, mut refusal) =
-            (question(params)?, Vec::new(), None::<QuestionError>);
+        let question = question(params)?;
+        let mut reports = Vec::new();
+        let mut refusal = None::<QuestionError>;
         for observer in self.0.load_full().iter() {
             match observer.explain(&question) {
                 Some(Ok(report)) => reports.push(report),

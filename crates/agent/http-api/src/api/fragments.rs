@@ -71,7 +71,9 @@ impl Fragments {
         let find = |piece: &Piece| cache.find(&piece.key(layout), |found| found.bytes_of(piece));
         let found: Vec<_> = pieces.iter().map(find).collect();
         drop(cache);
-        let (mut parts, mut made, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut made = Vec::new();
+        let mut bytes = 0;
         for (piece, found) in pieces.into_iter().zip(found) {
             let part = found.unwrap_or_else(|| {
                 let bytes = piece.render(layout);

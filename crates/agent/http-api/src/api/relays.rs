@@ -16,7 +16,8 @@ pub struct Relays {
 
 impl Default for Relays {
     fn default() -> Relays {
-        let (reads, writes) = (Semaphore::new(RUNNING_MAX), Semaphore::new(RUNNING_MAX));
+        let reads = Semaphore::new(RUNNING_MAX);
+        let writes = Semaphore::new(RUNNING_MAX);
         Relays {
             has_request: Notify::new(),
             reads,

@@ -76,7 +76,8 @@ impl Reports {
 
     /// Keeps the status of a program for some time; false if there are too many.
     pub fn set_program(&self, status: SyncStatus, time: Duration) -> bool {
-        let (mut state, key) = (self.state(), (status.name.clone(), status.prefix.clone()));
+        let mut state = self.state();
+        let key = (status.name.clone(), status.prefix.clone());
         let has_room = state.programs.len() < PROGRAMS_MAX || state.programs.contains_key(&key);
         if has_room {
             state.programs.insert(key, (status, Instant::now() + time));
@@ -87,7 +88,8 @@ impl Reports {
 
     /// None if there are too many listeners.
     pub fn listen(&self, listener: ListenerKey) -> Option<Listening> {
-        let (mut state, now) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let now = Instant::now();
         if let Some((listening, seen_at)) = state.listeners.get_mut(&listener) {
             *seen_at = now;
             return Some(listening.clone());
@@ -111,7 +113,8 @@ impl Reports {
 
     /// The report now. What has ended leaves it.
     pub fn report(&self, node: &str) -> NodeReport {
-        let (mut state, now) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let now = Instant::now();
         state.programs.retain(|_, (_, until)| now < *until);
         state.listeners.retain(|_, (listening, seen_at)| {
             if Arc::strong_count(&listening.0) > 1 {

@@ -11,7 +11,8 @@ pub struct XdsClients(Arc<Mutex<Vec<Weak<Mutex<XdsClient>>>>>);
 
 impl XdsClients {
     pub fn add(&self, client: XdsClient) -> Presence {
-        let (client, mut all) = (Arc::new(Mutex::new(client)), lock(&self.0));
+        let client = Arc::new(Mutex::new(client));
+        let mut all = lock(&self.0);
         all.retain(|other| other.strong_count() > 0);
         all.push(Arc::downgrade(&client));
         Presence(client)

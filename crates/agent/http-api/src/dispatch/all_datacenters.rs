@@ -60,10 +60,8 @@ pub(super) async fn read(
 ) -> Result<Reply, HttpError> {
     let shape = shape(route).filter(|_| call.method == Method::GET);
     let shape = shape.ok_or(HttpError::bad(OTHER_ROUTE))?;
-    let (wait, layout) = (
-        Options::parse(&call, &api.config)?.read.wait,
-        api.layout(&call.params),
-    );
+    let wait = Options::parse(&call, &api.config)?.read.wait;
+    let layout = api.layout(&call.params);
     ["dc", "datacenter", "index", "pretty"]
         .into_iter()
         .for_each(|name| call.params.remove(name));
@@ -99,7 +97,8 @@ pub(super) async fn read(
         ..Meta::default()
     };
     let is_answered = replies.iter().any(|(_, reply)| index(reply).is_some());
-    let (mut bodies, mut missing) = (Vec::new(), Vec::new());
+    let mut bodies = Vec::new();
+    let mut missing = Vec::new();
     for (name, reply) in replies {
         match reply {
             Ok(reply) if reply.status == StatusCode::OK => {
@@ -128,12 +127,13 @@ pub(super) async fn read(
         merged.map_err(|error| HttpError::internal(error.to_string()))
     };
     let reply = meta.put(api.make_answer(&request.call.transfer, bytes, work).await?);
-    Ok(match missing.is_empty() {
-        true => reply,
-        false => reply.with_text(
+    Ok(if missing.is_empty() {
+        reply
+    } else {
+        reply.with_text(
             HeaderName::from_static(UNANSWERED_HEADER),
             &missing.join(","),
-        ),
+        )
     })
 }
 
@@ -162,14 +162,14 @@ impl Request {
     }
 
     async fn ask(&self, name: &str, index: Option<u64>) -> Result<Reply, HttpError> {
-        let api = match name == self.home.config.node.datacenter {
-            true => self.home.clone(),
-            false => self
-                .home
+        let api = if name == self.home.config.node.datacenter {
+            self.home.clone()
+        } else {
+            self.home
                 .in_datacenter(name)
                 .await?
                 .ok_or(ClusterError::NoPathToDatacenter)?
-                .into(),
+                .into()
         };
         let Call {
             method,

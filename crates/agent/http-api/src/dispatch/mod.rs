@@ -36,7 +36,8 @@ pub fn answer<'a>(
     path: &'a str,
     mut call: Call,
 ) -> impl Future<Output = Reply> + Send + use<'a> {
-    let (gzip, caller) = (accepts_gzip(&call.headers), call.caller.clone());
+    let gzip = accepts_gzip(&call.headers);
+    let caller = call.caller.clone();
     let misplaced = call.params.misplaced_token().map(str::to_owned);
     // An `async fn` would have room for the call twice.
     async move {
@@ -141,7 +142,8 @@ fn answer_route<'a>(
     apply_discovery_max_stale(api, route, &mut call);
     let measure = &api.router.requests;
     let began = Instant::now();
-    let (method, from) = (call.method.clone(), call.transfer.address());
+    let method = call.method.clone();
+    let from = call.transfer.address();
     let url = tracing::enabled!(tracing::Level::DEBUG).then(|| shown_target(path, &call.query));
     let service = measure.names_service(number).then(|| call.rest_text());
     let answering = start(api, route, path, call);

@@ -94,7 +94,8 @@ fn respond(
             }
         };
         if reply.hangs_up {
-            let (client, reason) = (transfer.client, String::from_utf8_lossy(&reply.body));
+            let client = transfer.client;
+            let reason = String::from_utf8_lossy(&reply.body);
             tracing::warn!(%client, %reason, "refused a request by closing its connection");
             return Err(HangUp);
         }
@@ -125,9 +126,10 @@ fn reserve_target(
         return Ok(None);
     }
     let mut reservation = targets.reservation(transfer);
-    match reservation.grow_to(bytes * TARGET_COPIES) {
-        true => Ok(Some(reservation)),
-        false => Err(HttpError::busy(TARGETS_BUSY)),
+    if reservation.grow_to(bytes * TARGET_COPIES) {
+        Ok(Some(reservation))
+    } else {
+        Err(HttpError::busy(TARGETS_BUSY))
     }
 }
 

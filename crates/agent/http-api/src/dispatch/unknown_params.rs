@@ -55,7 +55,8 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
     if call.query.is_empty() {
         return Ok(());
     }
-    let (is_read, params) = (call.method == Method::GET, &mut call.params);
+    let is_read = call.method == Method::GET;
+    let params = &mut call.params;
     let is_own = match pattern {
         "/v1/kv/" => is_read && OWN_READS.iter().any(|name| params.has(name)),
         _ => OWN_ROUTES.iter().any(|start| pattern.starts_with(start)),
@@ -109,7 +110,10 @@ fn remove_off(params: &mut Params, is_read: bool) {
     let reads = OWN_READS
         .into_iter()
         .filter(|name| is_read && (*name == "history" || params.get(name) != "0"));
-    let off = Vec::from_iter(reads.chain(SWITCHES).filter(|name| params.is_off(name)));
+    let off: Vec<_> = reads
+        .chain(SWITCHES)
+        .filter(|name| params.is_off(name))
+        .collect();
     off.into_iter().for_each(|name| params.remove(name));
 }
 

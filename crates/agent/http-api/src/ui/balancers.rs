@@ -40,7 +40,11 @@ pub(super) fn put(html: &mut String, balancers: &Observers) {
 }
 
 fn routes(html: &mut String, report: &RoutesReport) {
-    let addresses = Vec::from_iter(report.listeners.iter().map(|row| shown(&row.address)));
+    let addresses: Vec<_> = report
+        .listeners
+        .iter()
+        .map(|row| shown(&row.address))
+        .collect();
     let mut rows = String::new();
     for route in &report.routes {
         let class = if route.closed {

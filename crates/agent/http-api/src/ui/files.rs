@@ -42,7 +42,8 @@ pub(super) async fn find(dir: &str, path: &str) -> Result<Option<(HeaderValue, B
             .find(|(known, _)| *known == path)
             .map(|(_, bytes)| Bytes::from_static(bytes))
     } else {
-        let (dir, file) = (PathBuf::from(dir), path.to_owned());
+        let dir = PathBuf::from(dir);
+        let file = path.to_owned();
         let read = spawn_blocking(move || read(&dir, &file)).await;
         let failed = |why| HttpError::internal(format!("cannot read {path:?} of the UI: {why}"));
         read.map_err(io::Error::other).flatten().map_err(failed)?

@@ -59,7 +59,8 @@ const POLICY: HeaderValue = HeaderValue::from_static(
 /// # Errors
 /// 404 for a missing file, 500 if `ui_config.dir` cannot be read.
 pub async fn serve(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (dir, path) = (&api.config.ui.dir, call.rest_text());
+    let dir = &api.config.ui.dir;
+    let path = call.rest_text();
     let is_file = path
         .split_once('/')
         .is_some_and(|(first, _)| FOLDERS.contains(&first));
@@ -119,7 +120,8 @@ async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
         let text = format!("ui_config.dir {:?} has no {INDEX}", config.ui.dir);
         return Err(HttpError::internal(text));
     };
-    let (prefix, base) = (proxy_prefix(config, call), &public_path(config, call));
+    let prefix = proxy_prefix(config, call);
+    let base = &public_path(config, call);
     let plain = if call.rest.is_empty() {
         match tokio::time::timeout(PLAIN_TIME_MAX, no_script_page::content(api, &call.caller)).await
         {
@@ -151,7 +153,8 @@ async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
 
 /// The path of the UI for this browser.
 pub fn public_path(config: &RuntimeConfig, call: &Call) -> String {
-    let (prefix, own) = (proxy_prefix(config, call), &config.ui.content_path);
+    let prefix = proxy_prefix(config, call);
+    let own = &config.ui.content_path;
     if own.starts_with(&format!("{prefix}/")) {
         own.clone()
     } else {

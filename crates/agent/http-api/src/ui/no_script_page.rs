@@ -41,7 +41,8 @@ pub(super) async fn content(api: &Api, caller: &Caller) -> Result<String, HttpEr
 fn nodes(html: &mut String, nodes: &First<NodeInfo>) {
     let mut rows = String::new();
     for NodeInfo { node, checks, .. } in &nodes.rows {
-        let (name, address) = (shown(node.node.as_str()), shown(&node.address));
+        let name = shown(node.node.as_str());
+        let address = shown(&node.address);
         let _ = write!(
             rows,
             "<tr><td>{name}</td><td>{address}</td>{}</tr>",

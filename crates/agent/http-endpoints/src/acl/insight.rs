@@ -204,8 +204,10 @@ fn of_agents(api: &Api, reports: &[UsageReport]) -> Usage {
 
 fn explanation(api: &Api, rules: TokenRules, need: Need<'_>) -> Explanation {
     let rights = compiled(api, rules);
-    let (accessor_id, description) = (rights.accessor().to_owned(), String::new());
-    let (allow, reason) = (rights.allows(need), rights.reason(need));
+    let accessor_id = rights.accessor().to_owned();
+    let description = String::new();
+    let allow = rights.allows(need);
+    let reason = rights.reason(need);
     Explanation {
         accessor_id,
         description,

@@ -62,7 +62,9 @@ async fn read(api: &Api, call: &Call, kind: AclKind, which: AclQuery) -> Result<
 
 /// A token with its policies and roles, and the defaults of this agent.
 fn expanded(api: &Api, tables: &AclTables, token: &AclRow) -> Value {
-    let (mut policies, mut roles, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
+    let mut policies = Vec::new();
+    let mut roles = Vec::new();
+    let mut seen = HashSet::new();
     for grant in tables.all_grants(token).filter(|grant| seen.insert(*grant)) {
         if let Some(row) = tables.linked(grant) {
             let list = if row.kind() == AclKind::Role {
@@ -114,7 +116,7 @@ pub async fn list(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, Htt
     let layout = api.layout(&call.params);
     let reply = match kind {
         AclKind::Token => Reply::json(&TokenList(wanted.collect()), layout),
-        _ => Reply::json(&Vec::from_iter(wanted.map(summary)), layout),
+        _ => Reply::json(&wanted.map(summary).collect::<Vec<_>>(), layout),
     };
     Ok(api.meta(rows.shared(), &options).put(reply))
 }

@@ -55,7 +55,8 @@ pub async fn update(api: Arc<Api>, mut call: Call, kind: AclKind) -> Result<Repl
     if call.rest.is_empty() {
         return create(api, call, kind).await;
     }
-    let (write, id) = (options::write(&call, &api.config)?, id_of(&call, kind)?);
+    let write = options::write(&call, &api.config)?;
+    let id = id_of(&call, kind)?;
     let mut row = sent_row(call.body, kind).await?;
     if !row.id.is_empty() && row.id != id {
         let field = match kind {
@@ -79,10 +80,8 @@ pub async fn update(api: Arc<Api>, mut call: Call, kind: AclKind) -> Result<Repl
 }
 
 async fn clone(api: &Api, call: Call) -> Result<Reply, HttpError> {
-    let (write, id) = (
-        options::write(&call, &api.config)?,
-        id_of(&call, AclKind::Token)?,
-    );
+    let write = options::write(&call, &api.config)?;
+    let id = id_of(&call, AclKind::Token)?;
     let sent = sent_row(call.body, AclKind::Token).await?;
     let found = find(api, &call.caller, AclKind::Token, &id).await?;
     let mut row = found.ok_or_else(|| not_found(AclKind::Token))?;
@@ -92,7 +91,8 @@ async fn clone(api: &Api, call: Call) -> Result<Reply, HttpError> {
         ));
     }
     if let Details::Token(token) = &mut row.details {
-        (row.id, token.secret) = (new_id(), new_id().as_str().into());
+        row.id = new_id();
+        token.secret = new_id().as_str().into();
     }
     if !sent.description.is_empty() {
         row.description = sent.description;
@@ -140,7 +140,8 @@ fn noted(api: &Api, (notes, params): (&AuditNotes, &Params), outcome: Outcome) -
 }
 
 async fn sent_row(body: RequestBody, kind: AclKind) -> Result<AclRow, HttpError> {
-    let (body, unknown) = (body.read(BODY_BYTES_MAX, too_large).await?, Unknown::Refuse);
+    let body = body.read(BODY_BYTES_MAX, too_large).await?;
+    let unknown = Unknown::Refuse;
     let body: &[u8] = if body.is_empty() { b"{}" } else { &body };
     let row = match kind {
         AclKind::Policy => decode::<wire::Policy>(body, unknown).map(Into::into),

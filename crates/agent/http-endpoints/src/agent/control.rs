@@ -65,9 +65,10 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .await?;
     let failed = |why: String| HttpError::internal(messages::one_error(&why));
     let address = reached.map_err(|why| failed(why.to_string()))?;
-    let joined = match call.params.has("wan") {
-        true => api.membership.wan.join(address).await,
-        false => api.membership.lan.join(address).await,
+    let joined = if call.params.has("wan") {
+        api.membership.wan.join(address).await
+    } else {
+        api.membership.lan.join(address).await
     };
     joined.map_err(|why| {
         failed(messages::join_failed(
@@ -89,7 +90,8 @@ pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
         .is_some_and(|text| parse_bool(text) != Some(false));
     let name = call.rest_text();
     let is_pruned = call.params.has("prune");
-    let (pool, wan_pool) = (&api.membership.lan, &api.membership.wan);
+    let pool = &api.membership.lan;
+    let wan_pool = &api.membership.wan;
     let datacenter = &api.config.node.datacenter;
     let has_left_wan = wan_pool.force_leave(&name, datacenter, is_pruned).await;
     let member = pool

@@ -70,7 +70,8 @@ type Shown = Vec<(&'static str, Value)>;
 
 /// What the agent is.
 fn identity(api: &Api) -> Shown {
-    let (node, role) = (&api.config.node, &api.config.role);
+    let node = &api.config.node;
+    let role = &api.config.role;
     let locality = match (&*node.region, &*node.zone) {
         ("", "") => Value::Null,
         (region, zone) => json!({ "Region": region, "Zone": zone }),
@@ -128,7 +129,8 @@ fn addresses(config: &RuntimeConfig) -> Shown {
     };
     let urls = |address| ["tcp", "udp"].map(|kind| format!("{kind}://{address}"));
     let port = |addresses| Value::from(first_port(addresses).map_or(-1, i32::from));
-    let (advertise, advertise_wan) = (network.advertise, network.advertise_wan);
+    let advertise = network.advertise;
+    let advertise_wan = network.advertise_wan;
     let mut shown = vec![
         ("/AdvertiseAddrLAN", advertise.to_string().into()),
         ("/AdvertiseAddrWAN", advertise_wan.to_string().into()),

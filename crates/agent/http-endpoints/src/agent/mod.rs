@@ -51,7 +51,8 @@ fn revision() -> String {
 const ENVOY_VERSIONS: [&str; 4] = ["1.40.2", "1.39.0", "1.38.0", "1.37.0"];
 
 pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (node, network) = (&api.config.node, &api.config.network);
+    let node = &api.config.node;
+    let network = &api.config.network;
     let members = api.membership.lan.members();
     let own_member = members.iter().find(|member| *member.name == *node.name);
     let envoys = ENVOY_VERSIONS.map(str::to_owned).to_vec();
@@ -62,7 +63,7 @@ pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .is_none_or(|open| open.contains(it))
     };
     let port = |all: &[_]| {
-        first_port(&Vec::from_iter(all.iter().filter(is_open).cloned())).map_or(-1, i32::from)
+        first_port(&all.iter().filter(is_open).cloned().collect::<Vec<_>>()).map_or(-1, i32::from)
     };
     let mut stats = stats(&api, &members);
     if let Some(cause) = api.why_no_leader().await {

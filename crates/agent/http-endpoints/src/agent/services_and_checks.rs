@@ -60,7 +60,8 @@ async fn renew_rights_if_asked(api: &Api, call: &Call) {
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     renew_rights_if_asked(&api, &call).await;
     let rights = access::rights(&api, &call.caller).await?;
-    let (services, visible) = (local(&api, &call)?.services(), RowFilter::new(&rights));
+    let services = local(&api, &call)?.services();
+    let visible = RowFilter::new(&rights);
     let services = services
         .into_iter()
         .filter(|(_, row)| visible.uses(Resource::Service, &row.service));
@@ -74,7 +75,8 @@ pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 pub async fn checks(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let rights = access::rights(&api, &call.caller).await?;
-    let (checks, visible) = (local(&api, &call)?.checks(), RowFilter::new(&rights));
+    let checks = local(&api, &call)?.checks();
+    let visible = RowFilter::new(&rights);
     let checks = checks
         .into_iter()
         .filter(|(_, row)| visible.uses_check(row));
@@ -149,7 +151,8 @@ pub async fn register_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     definition.token = sync_token(&api, &call.caller, &definition.token)
         .expose()
         .to_owned();
-    let (name, tags) = (definition.name.clone(), definition.tags.clone());
+    let name = definition.name.clone();
+    let tags = definition.tags.clone();
     let proxy_warnings = tribune_mesh_rules::warnings::of_service(&definition).join("; ");
     let definition = Box::new(definition);
     let request = Request::RegisterService {
@@ -246,7 +249,8 @@ pub async fn fail(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 async fn note(api: &Api, call: &Call, status: CheckStatus) -> Result<Reply, HttpError> {
-    let (check, output) = (call.rest_text().into(), call.params.get("note").to_owned());
+    let check = call.rest_text().into();
+    let output = call.params.get("note").to_owned();
     let request = Request::UpdateTtl(TtlUpdate {
         check,
         status,
@@ -289,7 +293,8 @@ async fn maintain(
     call: &Call,
     service: Option<ServiceId>,
 ) -> Result<Reply, HttpError> {
-    let (enable, reason) = (enable(call)?, call.params.public("reason").to_owned());
+    let enable = enable(call)?;
+    let reason = call.params.public("reason").to_owned();
     let token = sync_token(api, &call.caller, "");
     change(
         api,
@@ -352,7 +357,8 @@ pub async fn health_by_name(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     let bytes = checks
         .map(|check| check_bytes(&check.output, &check.notes))
         .sum();
-    let (handle, transfer) = (api.clone(), call.transfer.clone());
+    let handle = api.clone();
+    let transfer = call.transfer.clone();
     let work = async move {
         let found = instances
             .iter()

@@ -67,9 +67,10 @@ const OF_NODE: ReadSpec = ReadSpec {
 /// This datacenter first, and then the nearest.
 pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let revalidates = options::cached_age_max(&call.headers)?.is_some_and(|max| max.is_zero());
-    let cached = match api.config.http.use_cache && call.params.has("cached") {
-        true => api.caches.reads.note(&"datacenters", revalidates),
-        false => Cached::No,
+    let cached = if api.config.http.use_cache && call.params.has("cached") {
+        api.caches.reads.note(&"datacenters", revalidates)
+    } else {
+        Cached::No
     };
     let names = api.datacenter_names().await;
     Ok(cached.put(Reply::json(&names, api.layout(&call.params)), 0))
@@ -264,7 +265,8 @@ impl<'a, T: Default> Read<'a, T> {
     ) -> Result<Self, HttpError> {
         let options = Options::parse(call, &api.config)?;
         let query = spec.query(api, call, &options, what)?;
-        let (is_streamed, cached) = (false, Cached::No);
+        let is_streamed = false;
+        let cached = Cached::No;
         Ok(Read {
             api,
             call,
@@ -313,12 +315,14 @@ impl<'a, T: Default> Read<'a, T> {
         T: AsRef<[R]>,
     {
         let shared = ask(self.api, &self.query, &self.options).await?;
-        let (view, layout) = (self.view(view), self.api.layout(&self.call.params));
-        let pieces = match shared.is_encoded(plain_form(view, layout)) {
-            true => Vec::new(),
-            false => self.with_rows(&shared, |rows| {
+        let view = self.view(view);
+        let layout = self.api.layout(&self.call.params);
+        let pieces = if shared.is_encoded(plain_form(view, layout)) {
+            Vec::new()
+        } else {
+            self.with_rows(&shared, |rows| {
                 rows.as_ref().iter().cloned().map(piece).collect()
-            }),
+            })
         };
         let list = List {
             shared: shared.clone(),
@@ -337,7 +341,8 @@ impl<'a, T: Default> Read<'a, T> {
         render: impl FnOnce(&T) -> J,
     ) -> Result<Reply, HttpError> {
         let shared = ask(self.api, &self.query, &self.options).await?;
-        let (view, layout) = (self.view(view), self.api.layout(&self.call.params));
+        let view = self.view(view);
+        let layout = self.api.layout(&self.call.params);
         let reply = encode(&shared, view, layout, || self.with_rows(&shared, render));
         Ok(self.finish(&shared, reply))
     }
@@ -412,7 +417,8 @@ impl List {
         if self.is_quick() {
             return self.encode(api, transfer);
         }
-        let (own_api, transfer) = (api.clone(), transfer.clone());
+        let own_api = api.clone();
+        let transfer = transfer.clone();
         api.long_work
             .run(async move { self.encode(&own_api, &transfer) })
             .await?
@@ -435,7 +441,8 @@ impl List {
         } = self;
         encode_with(&shared, view, layout, || {
             // The length is unknown, so the memory is reserved while the list grows.
-            let (mut reservation, mut reserved_bytes) = (None, ANSWER_BYTES_FREE);
+            let mut reservation = None;
+            let mut reserved_bytes = ANSWER_BYTES_FREE;
             let mut has_room = |bytes: usize| {
                 if bytes <= reserved_bytes {
                     return true;

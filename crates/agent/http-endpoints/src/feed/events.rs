@@ -32,13 +32,15 @@ pub fn count(batch: &Batch) -> usize {
 
 /// The events from a number on, and the number after them.
 pub fn part(batch: &Batch, first: usize, values: Values, contact: Contact) -> (Vec<u8>, usize) {
-    let (mut out, mut number) = (Vec::new(), first);
+    let mut out = Vec::new();
+    let mut number = first;
     if let Some((cause, _)) = batch.snapshot.as_ref().filter(|_| first == 0) {
         reset(&mut out, *cause);
     }
     while number < count(batch) && out.len() < PART_BYTES {
         if let Some((_, rows)) = &batch.snapshot {
-            let (index, after) = (batch.end.index, rows.get(number).cloned());
+            let index = batch.end.index;
+            let after = rows.get(number).cloned();
             put_change(
                 &mut out,
                 &Change {
@@ -187,10 +189,8 @@ fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, va
             row.service_name.as_str(),
         ),
     };
-    let (before, after) = (
-        change.before.as_ref().map(Json),
-        change.after.as_ref().map(Json),
-    );
+    let before = change.before.as_ref().map(Json);
+    let after = change.after.as_ref().map(Json);
     let data = wire::Change {
         index: change.index.0,
         node: node

@@ -57,7 +57,8 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let (FeedTopic::Key(key) | FeedTopic::Prefix(key)) = topic else {
             return None;
         };
-        let (address, recurse) = (call.transfer.client, matches!(topic, FeedTopic::Prefix(_)));
+        let address = call.transfer.client;
+        let recurse = matches!(topic, FeedTopic::Prefix(_));
         api.reports.listen(ListenerKey {
             key: key.clone(),
             address,
@@ -133,7 +134,8 @@ impl Feed {
             let reader = match &mut self.reader {
                 Reader::Joined(reader) => reader,
                 Reader::New(query, caller, start) => {
-                    let (cluster, query) = (self.api.cluster.clone(), std::mem::take(query));
+                    let cluster = self.api.cluster.clone();
+                    let query = std::mem::take(query);
                     self.reader =
                         Reader::Joined(FeedReader::new(cluster, query, caller.clone(), *start));
                     continue;
@@ -156,11 +158,14 @@ impl Feed {
     }
 
     async fn begin(&mut self, shared: Rows<Batch>) -> Result<(), HttpError> {
-        let (bytes, values) = (shared.rows().map(Row::bytes).sum::<usize>(), self.values);
-        let (translates, is_short) = (self.api.translates_addresses(), bytes <= SHARED_BYTES_MAX);
+        let bytes = shared.rows().map(Row::bytes).sum::<usize>();
+        let values = self.values;
+        let translates = self.api.translates_addresses();
+        let is_short = bytes <= SHARED_BYTES_MAX;
         if self.filters.is_none() && shared.snapshot.is_none() && is_short && !translates {
             let all = |_: &_| {
-                let (mut all, mut next) = (Vec::new(), 0);
+                let mut all = Vec::new();
+                let mut next = 0;
                 while next < events::count(&shared) {
                     let part = events::part(&shared, next, values, Default::default());
                     all.extend(part.0);

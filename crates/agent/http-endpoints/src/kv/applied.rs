@@ -20,7 +20,8 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
     if call.params.is_on("failed") {
         return failed(api, call).await;
     }
-    let (target, has_index) = (target(call), !call.params.get("applied").is_empty());
+    let target = target(call);
+    let has_index = !call.params.get("applied").is_empty();
     let index = if has_index {
         number(call, "applied")?
     } else {
@@ -108,7 +109,8 @@ pub(super) async fn reports(
     prefix: &Key,
     caller: &Caller,
 ) -> Result<Vec<HeldReport>, ClusterError> {
-    let (mut all, mut next) = (Vec::new(), Some(NodeName::default()));
+    let mut all = Vec::new();
+    let mut next = Some(NodeName::default());
     while let Some(after) = next {
         let signal = Signal::Reports {
             prefix: prefix.clone(),

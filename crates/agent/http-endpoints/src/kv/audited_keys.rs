@@ -24,7 +24,9 @@ impl ChangedKeys {
         caller: &Caller,
         prefix: &Key,
     ) -> ChangedKeys {
-        let (notes, caller, prefix) = (notes.clone(), caller.clone(), prefix.clone());
+        let notes = notes.clone();
+        let caller = caller.clone();
+        let prefix = prefix.clone();
         let mut keys = ChangedKeys {
             notes,
             caller,

@@ -16,7 +16,8 @@ use super::history::key_diff;
 use super::{Put, applied, common};
 
 pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (prefix, layout) = (common::target(&call).key, api.layout(&call.params));
+    let prefix = common::target(&call).key;
+    let layout = api.layout(&call.params);
     common::refuse_blocked(&api, &prefix.to_string())?;
     let transfer = call.transfer.clone();
     let (command, write) = if call.method == Method::DELETE {

@@ -58,7 +58,11 @@ pub(super) async fn versions(
         }
         found => found?,
     };
-    let shown = Vec::from_iter(found.iter().filter(|it| it.index > after).map(version));
+    let shown: Vec<_> = found
+        .iter()
+        .filter(|it| it.index > after)
+        .map(version)
+        .collect();
     let reply = answer(api, call, shown, &*found).await?;
     Ok(api.meta(found.shared(), options).put(reply))
 }
@@ -108,7 +112,7 @@ pub(super) async fn at(api: &Api, call: &Call, options: &Options) -> Result<Repl
             answer(
                 api,
                 call,
-                Vec::from_iter(rows.iter().map(|it| pair(it))),
+                rows.iter().map(|it| pair(it)).collect::<Vec<_>>(),
                 &rows,
             )
             .await?
@@ -143,7 +147,8 @@ pub(super) async fn diff(api: &Api, call: &Call, options: &Options) -> Result<Re
 }
 
 pub(super) fn key_diff(history::KeyDiff { key, before, after }: &history::KeyDiff) -> KeyDiff {
-    let (before, after) = (before.as_deref().map(pair), after.as_deref().map(pair));
+    let before = before.as_deref().map(pair);
+    let after = after.as_deref().map(pair);
     KeyDiff {
         key: key.to_string(),
         before,
@@ -154,19 +159,18 @@ pub(super) fn key_diff(history::KeyDiff { key, before, after }: &history::KeyDif
 /// Writes a key or a prefix as it was at `index`, or before its last change.
 pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let target = named_target(&api, &call)?;
-    let (index, cas) = (
-        number(&call, "index")?.map(Index),
-        number(&call, "cas")?.map(Index),
-    );
+    let index = number(&call, "index")?.map(Index);
+    let cas = number(&call, "cas")?.map(Index);
     let mut write = options::write_of_keys(&call, &api.config)?;
     if let Some(note) = write.note.as_mut().filter(|note| note.reason.is_empty()) {
         note.reason = index.map_or("undo".to_owned(), |index| {
             format!("undo to index {}", index.0)
         });
     }
-    let keys = match target.is_prefix {
-        true => Some(ChangedKeys::before(&api, &call.notes, &call.caller, &target.key).await),
-        false => None,
+    let keys = if target.is_prefix {
+        Some(ChangedKeys::before(&api, &call.notes, &call.caller, &target.key).await)
+    } else {
+        None
     };
     let command = Command::History(HistoryCommand::Undo {
         target: target.clone(),
@@ -187,10 +191,8 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// What the undo would change.
 pub async fn try_undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (index, cas) = (
-        number(&call, "index")?.map(Index),
-        number(&call, "cas")?.map(Index),
-    );
+    let index = number(&call, "index")?.map(Index);
+    let cas = number(&call, "cas")?.map(Index);
     let trial = Trial::Undo {
         target: named_target(&api, &call)?,
         index,
@@ -201,7 +203,7 @@ pub async fn try_undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     answer(
         &api,
         &call,
-        Vec::from_iter(changes.iter().map(key_diff)),
+        changes.iter().map(key_diff).collect::<Vec<_>>(),
         &changes,
     )
     .await
@@ -209,10 +211,8 @@ pub async fn try_undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// Forgets the old values of a key or a prefix.
 pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (target, write) = (
-        named_target(&api, &call)?,
-        options::write(&call, &api.config)?,
-    );
+    let target = named_target(&api, &call)?;
+    let write = options::write(&call, &api.config)?;
     let versions = query::kv_versions(target.clone(), Index(u64::MAX), VERSIONS_MAX, false);
     let written = common::propose(
         &api,
@@ -260,15 +260,17 @@ pub async fn unreached_copies(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
 /// A write of all keys must say `recurse`: an empty variable in a script must not mean that.
 fn named_target(api: &Api, call: &Call) -> Result<KeyOrPrefix, HttpError> {
     let target = common::allowed_target(api, call)?;
-    match target.key.is_empty() && !call.params.is_on("recurse") {
-        true => Err(HttpError::bad(tribune_api::messages::MISSING_KEY)),
-        false => Ok(target),
+    if target.key.is_empty() && !call.params.is_on("recurse") {
+        Err(HttpError::bad(tribune_api::messages::MISSING_KEY))
+    } else {
+        Ok(target)
     }
 }
 
 /// The limits of all prefixes that overlap that of the path.
 pub async fn limits(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (options, prefix) = (Options::parse(&call, &api.config)?, clean(&call.rest));
+    let options = Options::parse(&call, &api.config)?;
+    let prefix = clean(&call.rest);
     let rules = api.read(query::history_rules(), &options).await?;
     let overlaps = |key: &Key| key.0.starts_with(&prefix) || prefix.starts_with(&key.0);
     let shown =
@@ -299,7 +301,8 @@ pub async fn limits(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// `PUT` sets the limits of a prefix; those that it does not name stay. `DELETE` removes them.
 pub async fn limit(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (prefix, mut limits) = (common::allowed_target(&api, &call)?.key, None);
+    let prefix = common::allowed_target(&api, &call)?.key;
+    let mut limits = None;
     if call.method == Method::PUT {
         let rules = api
             .read(query::history_rules(), &Options::parse(&call, &api.config)?)
@@ -309,7 +312,8 @@ pub async fn limit(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .rfind(|(rule, _)| prefix.0.starts_with(&rule.prefix.0));
         let old = rule.map(|(rule, _)| rule.limits).unwrap_or_default();
         let changes = number(&call, "history")?.map(|count| count.try_into().unwrap_or(u32::MAX));
-        let (age_ms, bytes) = (duration(&call, "age")?, number(&call, "bytes")?);
+        let age_ms = duration(&call, "age")?;
+        let bytes = number(&call, "bytes")?;
         if age_ms == Some(0) || bytes.is_some_and(|bytes| !(1..=LIMIT_BYTES_MAX).contains(&bytes)) {
             return Err(HttpError::bad(
                 "age and bytes must be positive: history=0 keeps nothing",
@@ -326,7 +330,8 @@ pub async fn limit(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
                 "this erases the history of all keys: give a prefix, or -all (?all in the API)",
             ));
         }
-        let (changes, bytes) = (changes.unwrap_or(old.changes), bytes.unwrap_or(old.bytes));
+        let changes = changes.unwrap_or(old.changes);
+        let bytes = bytes.unwrap_or(old.bytes);
         limits = Some(Limits {
             changes,
             age_ms: age_ms.unwrap_or(old.age_ms),

@@ -40,9 +40,12 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         return Box::pin(own_read(&api, &call, &options)).await;
     }
     let key = Key::from(clean(&call.rest).as_ref());
-    let (keys, recurse) = (call.params.has("keys"), call.params.has("recurse"));
+    let keys = call.params.has("keys");
+    let recurse = call.params.has("recurse");
     let _listening = options.read.wait.and_then(|_| {
-        let (key, address, recurse) = (key.clone(), call.transfer.client, keys || recurse);
+        let key = key.clone();
+        let address = call.transfer.client;
+        let recurse = keys || recurse;
         api.reports.listen(ListenerKey {
             key,
             address,
@@ -73,9 +76,10 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .iter()
         .map(|row| row.key().len() + row.value().len() / 3 * 4)
         .sum();
-    let reservation = match bytes > LIST_BYTES_SHARED {
-        true => api.budgets.reserve_answer(&call.transfer, bytes).await?,
-        false => None,
+    let reservation = if bytes > LIST_BYTES_SHARED {
+        api.budgets.reserve_answer(&call.transfer, bytes).await?
+    } else {
+        None
     };
     let layout = api.layout(&call.params);
     let reply = encode_with(rows.shared(), 0, layout, || {

@@ -30,10 +30,8 @@ const STATUS_BYTES_MAX: usize = 4 << 10;
 /// The keys of a prefix with the values of the rollouts that have selected this node. It waits
 /// until `index` or `steps` is old. The agent's own copy answers, so it needs no server.
 pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (prefix, asked) = (
-        common::target(&call).key,
-        Options::parse(&call, &api.config)?.read,
-    );
+    let prefix = common::target(&call).key;
+    let asked = Options::parse(&call, &api.config)?.read;
     common::refuse_blocked(&api, &prefix.to_string())?;
     let steps_after = Index(number(&call, "steps")?.unwrap_or_default().max(1));
     let read = |wait| Read {

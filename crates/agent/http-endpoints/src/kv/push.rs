@@ -55,11 +55,10 @@ struct Push {
 
 impl Push {
     async fn parse(api: &Api, call: Call) -> Result<Push, HttpError> {
-        let (prefix, write) = (
-            common::allowed_target(api, &call)?.key,
-            options::write_of_keys(&call, &api.config)?,
-        );
-        let (steps, cas) = (Steps::parse(&call)?, number(&call, "cas")?.map(Index));
+        let prefix = common::allowed_target(api, &call)?.key;
+        let write = options::write_of_keys(&call, &api.config)?;
+        let steps = Steps::parse(&call)?;
+        let cas = number(&call, "cas")?.map(Index);
         if steps.is_some() && prefix.0.last().is_some_and(|last| *last != b'/') {
             return Err(HttpError::bad(
                 "the prefix of a staged rollout must end with a slash",
@@ -108,7 +107,10 @@ pub async fn try_push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         edits = changing(&api, &write, &prefix, edits).await?;
     }
     Ok(Reply::json(
-        &Vec::from_iter(edits.iter().map(|it| it.row.key_owned().to_string())),
+        &edits
+            .iter()
+            .map(|it| it.row.key_owned().to_string())
+            .collect::<Vec<_>>(),
         layout,
     ))
 }
@@ -136,7 +138,8 @@ fn find<'a>(sorted: &'a [Arc<KvRow>], key: &[u8]) -> Option<&'a Arc<KvRow>> {
 }
 
 pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (layout, notes) = (api.layout(&call.params), call.notes.clone());
+    let layout = api.layout(&call.params);
+    let notes = call.notes.clone();
     let Push {
         prefix,
         edits,
@@ -181,7 +184,8 @@ fn edits(api: &Api, sent: Vec<KeyEdit>) -> Result<Vec<Edit>, HttpError> {
                     delete,
                     index,
                 }| {
-        let (name, bytes_max) = (key.as_bytes(), api.config.limits.kv_value_bytes_max);
+        let name = key.as_bytes();
+        let bytes_max = api.config.limits.kv_value_bytes_max;
         if key.is_empty() {
             return Err(HttpError::bad(tribune_api::messages::MISSING_KEY));
         }
@@ -233,8 +237,10 @@ struct Steps {
 impl Steps {
     /// None for a push at once.
     fn parse(call: &Call) -> Result<Option<Steps>, HttpError> {
-        let (to, percent) = (call.params.find("to"), call.params.find("percent"));
-        let (hold_ms, timeout_ms) = (duration(call, "hold")?, duration(call, "timeout")?);
+        let to = call.params.find("to");
+        let percent = call.params.find("percent");
+        let hold_ms = duration(call, "hold")?;
+        let timeout_ms = duration(call, "timeout")?;
         if to.is_none() && percent.is_none() {
             let why = "hold and timeout are for a staged rollout: give to or percent";
             return hold_ms
@@ -316,7 +322,7 @@ impl Steps {
             !it.is_down && it.prefixes.keys().any(concerns) && matching.contains(&it.node.folded())
         });
         let (critical, healthy): (Vec<_>, Vec<_>) = nodes.partition(|it| it.is_critical);
-        let nodes = Vec::from_iter(healthy.iter().map(|it| it.node.folded()));
+        let nodes: Vec<_> = healthy.iter().map(|it| it.node.folded()).collect();
         if nodes.is_empty() && !changed.is_empty() {
             return Err(HttpError::bad(
                 critical.first().map_or(NO_NODE.to_owned(), |it| {
@@ -324,7 +330,8 @@ impl Steps {
                 }),
             ));
         }
-        let (mut steps, mut taken) = (Vec::new(), 0);
+        let mut steps = Vec::new();
+        let mut taken = 0;
         for count in self
             .percents
             .iter()
@@ -381,10 +388,8 @@ fn shown(rollout: &Rollout) -> wire::Rollout {
 
 /// Stops and undoes the staged rollout of a prefix.
 pub async fn stop(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (prefix, id) = (
-        common::allowed_target(&api, &call)?.key,
-        number(&call, "id")?.map(Index),
-    );
+    let prefix = common::allowed_target(&api, &call)?.key;
+    let id = number(&call, "id")?.map(Index);
     let keys = ChangedKeys::before(&api, &call.notes, &call.caller, &prefix).await;
     let stop = PushCommand::Stop {
         prefix,

@@ -55,7 +55,8 @@ pub async fn roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         text => parse_bool(text).ok_or_else(|| HttpError::bad(messages::PEM_NOT_BOOLEAN))?,
     };
     let stored = StoredRoots::read(&api, options).await?;
-    let (roots, meta) = (stored.shown(&api), stored.meta);
+    let roots = stored.shown(&api);
+    let meta = stored.meta;
     if is_pem {
         let chain: String = roots
             .roots
@@ -75,7 +76,8 @@ pub async fn agent_roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     options.read.is_cached =
         options.read.consistency != Consistency::Consistent && !api.config.role.server;
     let stored = StoredRoots::read(&api, options).await?;
-    let (roots, meta) = (stored.shown(&api), stored.meta);
+    let roots = stored.shown(&api);
+    let meta = stored.meta;
     Ok(Cached::Hit.put(meta.put(Reply::json(&roots, api.layout(&call.params))), 0))
 }
 

@@ -28,10 +28,8 @@ const UNDECODABLE: &str = "Request decoding failed";
 
 pub async fn put(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let entry = sent_entry(&mut call).await?;
-    let (name, json) = (
-        format!("{}/{}", entry.kind(), entry.name()),
-        entry.to_row().json,
-    );
+    let name = format!("{}/{}", entry.kind(), entry.name());
+    let json = entry.to_row().json;
     let related_kind = warnings::related_kind(&entry);
     // It may take a hundred times as much memory as its JSON, and many writes may wait.
     drop(entry);
@@ -114,7 +112,9 @@ pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     let (kind, name) = path.split_once('/').ok_or_else(incomplete)?;
     check_kind(kind, HttpError::bad)?;
-    let (kind, name, cas) = (kind.to_owned(), name.to_owned(), cas(&call)?);
+    let kind = kind.to_owned();
+    let name = name.to_owned();
+    let cas = cas(&call)?;
     let is_deleted = write(&api, &call, EntryWrite::Delete { kind, name, cas }).await?;
     Ok(reply(
         &api,
@@ -196,9 +196,13 @@ pub async fn exported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpE
         .first()
         .map(|row| read_row(row))
         .unwrap_or_default();
-    found.reply(&Vec::from_iter(
-        entry.services.into_iter().map(entry::ApiExport::from),
-    ))
+    found.reply(
+        &entry
+            .services
+            .into_iter()
+            .map(entry::ApiExport::from)
+            .collect::<Vec<_>>(),
+    )
 }
 
 /// The services of other clusters: none, since there are no peerings.

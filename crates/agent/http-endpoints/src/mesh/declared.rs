@@ -155,7 +155,8 @@ impl Declarations<'_> {
             });
         }
         rows.into_iter().filter_map(|row| {
-            let (kind, service) = (row.kind.clone(), row.name.clone());
+            let kind = row.kind.clone();
+            let service = row.name.clone();
             Registration::try_from(NodeService {
                 kind,
                 service,

@@ -96,7 +96,11 @@ pub async fn summary(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
                 summary.name, link.port
             )
         };
-        let addresses = Vec::from_iter(own.iter().filter(|link| link.port != 0).map(address));
+        let addresses: Vec<_> = own
+            .iter()
+            .filter(|link| link.port != 0)
+            .map(address)
+            .collect();
         shown.push(LinkedSummary::new(summary, addresses));
     }
     found.reply(&shown)

@@ -256,7 +256,8 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             names.push((given, name));
         }
     }
-    let (mut all, layout) = (Vec::new(), api.layout(&call.params));
+    let mut all = Vec::new();
+    let layout = api.layout(&call.params);
     for intention in found.rows.iter().flat_map(Intention::of_row) {
         let count = names
             .iter()
@@ -274,11 +275,10 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
     all.order_by_cached_key(|(own, _)| own.rank());
     let matches_of = |name: &str| {
-        Vec::from_iter(
-            all.iter()
-                .filter(|(own, _)| is_match(own, name))
-                .map(|(_, shown)| shown),
-        )
+        all.iter()
+            .filter(|(own, _)| is_match(own, name))
+            .map(|(_, shown)| shown)
+            .collect::<Vec<_>>()
     };
     found.reply(&Matches(
         names
@@ -382,7 +382,8 @@ fn of_destination(name: &str) -> EntryQuery {
 }
 
 fn pair(call: &Call) -> Result<[String; 2], HttpError> {
-    let (source, destination) = (required(call, "source")?, required(call, "destination")?);
+    let source = required(call, "source")?;
+    let destination = required(call, "destination")?;
     Ok([
         service("source", source)?,
         service("destination", destination)?,

@@ -48,7 +48,8 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
         &options,
     )
     .await?;
-    let (entries, datacenter) = (&EntryTables::of(&rows), &api.config.node.datacenter);
+    let entries = &EntryTables::of(&rows);
+    let datacenter = &api.config.node.datacenter;
     let callers = CatalogPart::read(&api, needed_for(entries, &name), &options).await?;
     let mut memory = AnswerMemory::new(&api, &call);
     let declarations = Declarations {
@@ -94,14 +95,14 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
 
 /// The summaries of these services, which include the checks of their sidecars.
 fn summaries_of(names: &[&str], catalog: &[Instance], datacenter: &str) -> Vec<ServiceSummary> {
-    let names = BTreeSet::from_iter(names.iter().map(|name| name.to_lowercase()));
+    let names: BTreeSet<_> = names.iter().map(|name| name.to_lowercase()).collect();
     let is_concerned = |instance: &&Instance| {
         let row = &instance.service;
         [&row.service, &row.proxy_destination]
             .iter()
             .any(|name| names.contains(name.folded().as_str()))
     };
-    let concerned = Vec::from_iter(catalog.iter().filter(is_concerned).cloned());
+    let concerned: Vec<_> = catalog.iter().filter(is_concerned).cloned().collect();
     let mut found = summaries(&concerned, datacenter);
     found.retain(|summary| names.contains(&summary.name.to_lowercase()));
     found

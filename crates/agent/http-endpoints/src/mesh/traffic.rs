@@ -52,7 +52,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let rights = access::rights(&api, &call.caller).await?;
     service.map_or(Ok(()), |name| rights.require(Resource::Service.read(name)))?;
     let mut all = Entries::read(&api, &call, EntryQuery::List(String::new())).await?;
-    let (entries, datacenter) = (&EntryTables::of(&all.rows), &api.config.node.datacenter);
+    let entries = &EntryTables::of(&all.rows);
+    let datacenter = &api.config.node.datacenter;
     let stale = Options {
         read: Read::stale(&call.caller),
         ..Options::default()
@@ -96,8 +97,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // Proxies and the leader count under a wildcard what they have no room for.
     let uncounted =
         pairs.remove_if(|pair, _| pair.source == WILDCARD || pair.destination == WILDCARD);
-    let incomplete = Vec::from_iter(uncounted.map(|(pair, _)| pair.destination));
-    let mut destinations = Vec::from_iter(pairs.keys().map(|pair| pair.destination.clone()));
+    let incomplete: Vec<_> = uncounted.map(|(pair, _)| pair.destination).collect();
+    let mut destinations: Vec<_> = pairs.keys().map(|pair| pair.destination.clone()).collect();
     destinations.dedup();
     let intentions = EntryQuery::Intentions {
         services: destinations,
@@ -139,7 +140,8 @@ fn routed_callers(
         .into_iter()
         .filter(|(source, _)| shows(source))
         .map(|(source, pairs)| {
-            let (mut targets, mut remote_targets) = (Vec::new(), Vec::new());
+            let mut targets = Vec::new();
+            let mut remote_targets = Vec::new();
             for pair in pairs.into_iter().filter(|pair| shows(&pair.destination)) {
                 let Pair {
                     destination: service,

@@ -170,7 +170,8 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let node = lookup::node(&api, &call.caller, member.server.name.clone()).await?;
         nodes.insert(id(member), node);
     }
-    let (term, now) = (api.cluster.status().term, Timestamp::now());
+    let term = api.cluster.status().term;
+    let now = Timestamp::now();
     let server = |member: &MemberStatus| {
         let node = nodes.get(&id(member)).and_then(Option::as_ref);
         let meta = node

@@ -28,7 +28,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let roots = roots
             .iter()
             .flat_map(|root| CertificateInfo::parse_pem(root.root_cert.as_bytes()));
-        let (usage, is_ca) = ("auto_encrypt", true);
+        let usage = "auto_encrypt";
+        let is_ca = true;
         used.extend(roots.map(|info| UsedCertificate {
             usage,
             is_ca,

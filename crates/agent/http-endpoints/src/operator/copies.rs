@@ -91,9 +91,10 @@ async fn run_promotion(api: &Api, call: Call, is_dry_run: bool) -> Result<Reply,
     if is_dry_run || report.is_done {
         return Ok(Reply::json(&report, api.layout(&call.params)));
     }
-    let why = match options.is_forced || report.obstacles.is_empty() {
-        true => format!("{name} has not taken over yet: see the log of its leader"),
-        false => format!("{}. Nothing was changed", report.obstacles.join("; ")),
+    let why = if options.is_forced || report.obstacles.is_empty() {
+        format!("{name} has not taken over yet: see the log of its leader")
+    } else {
+        format!("{}. Nothing was changed", report.obstacles.join("; "))
     };
     Err(HttpError::new(StatusCode::CONFLICT, why))
 }

@@ -17,12 +17,14 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .federation
         .as_ref()
         .ok_or(ClusterError::UnknownRequest)?;
-    let (caller, prefix) = (&call.caller, call.params.get("prefix"));
+    let caller = &call.caller;
+    let prefix = call.params.get("prefix");
     let reports = federation.ask_all(|it, _| async move {
         it.call(ServerCall::Report(prefix.to_owned()), caller.clone())
             .await
     });
-    let (reports, pool) = (reports.await, federation.datacenters().await);
+    let reports = reports.await;
+    let pool = federation.datacenters().await;
     let conflicts = federation.name_conflicts().await;
     let home = pool.iter().find(|it| it.is_named(federation.home()));
     let is_cut_off = !api.config.role.server && reports.first().is_some_and(|(_, it)| it.is_err());
@@ -57,7 +59,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
     };
     Ok(Reply::json(
-        &Vec::from_iter(reports.into_iter().map(status)),
+        &reports.into_iter().map(status).collect::<Vec<_>>(),
         api.layout(&call.params),
     ))
 }

@@ -53,7 +53,8 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// Sets a gate; with `cas` other than 0, only if the last change of any gate has that index.
 pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
-    let (layout, name) = (api.layout(&call.params), name(&call)?);
+    let layout = api.layout(&call.params);
+    let name = name(&call)?;
     let cas = match call.params.get("cas") {
         "" => 0,
         text => parse_u64(text).ok_or_else(|| {

@@ -43,10 +43,8 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         KeyAction::List => KeyringChange::default(),
         _ => json_body(call.body, BODY_BYTES_FREE).await?,
     };
-    let (relay_factor, is_local_only) = (
-        relay_factor(&call.params)?,
-        local_only(&call.params, action)?,
-    );
+    let relay_factor = relay_factor(&call.params)?;
+    let is_local_only = local_only(&call.params, action)?;
     let datacenter = &api.config.node.datacenter;
     let key = decode_base64(change.key.expose()).map_err(|why| {
         let error = |is_wan| format!("{} error: {why}", pool_name(is_wan, datacenter));
@@ -63,19 +61,23 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     } else {
         datacenters(&api).await?
     };
-    let others = Vec::from_iter(
-        all.iter()
-            .filter(|other| !other.is_named(datacenter))
-            .cloned(),
-    );
+    let others: Vec<_> = all
+        .iter()
+        .filter(|other| !other.is_named(datacenter))
+        .cloned()
+        .collect();
     let needs_all = matches!(action, KeyAction::Use | KeyAction::Remove) && !others.is_empty();
     if needs_all {
         check_all(&api, &all, &request, &call.caller).await?;
     }
     let outcomes = carry_out(&api, &others, &request, &call.caller).await?;
-    let errors = Vec::from_iter(outcomes.iter().flat_map(PoolOutcome::errors));
+    let errors: Vec<_> = outcomes.iter().flat_map(PoolOutcome::errors).collect();
     if !errors.is_empty() {
-        let changed = Vec::from_iter(outcomes.iter().filter_map(PoolOutcome::change)).join(", ");
+        let changed = outcomes
+            .iter()
+            .filter_map(PoolOutcome::change)
+            .collect::<Vec<_>>()
+            .join(", ");
         let partly = format!("The change was made in {changed}. Repeat it to reach the rest.");
         let is_partly = action != KeyAction::List && !changed.is_empty();
         return Err(failure(
@@ -176,7 +178,11 @@ async fn obstacles(
 
 /// An error for each server that runs, but has failed in the WAN pool. It could never return to it.
 async fn cut_off_servers(home: &Api, datacenter: &Datacenter) -> Result<Vec<String>, HttpError> {
-    let failed = Vec::from_iter(datacenter.servers.iter().filter(|server| !server.is_alive));
+    let failed: Vec<_> = datacenter
+        .servers
+        .iter()
+        .filter(|server| !server.is_alive)
+        .collect();
     if failed.is_empty() {
         return Ok(Vec::new());
     }

@@ -91,7 +91,8 @@ pub async fn transfer_leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpErr
 ///
 /// Source: transcripts status/basic, status/paths.
 pub async fn remove_peer(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (id, address) = (call.params.get("id"), call.params.get("address"));
+    let id = call.params.get("id");
+    let address = call.params.get("address");
     let (name, wanted) = match (id, address) {
         ("", "") => return Err(HttpError::bad(messages::PEER_MISSING)),
         (id, "") => ("id", id),

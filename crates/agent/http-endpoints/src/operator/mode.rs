@@ -28,9 +28,10 @@ pub async fn change(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
     let change: ModeChange = serde_json::from_slice(&body)
         .map_err(|error| HttpError::bad(format!("cannot read the change of the mode: {error}")))?;
-    let request = match call.params.is_on("force") {
-        true => ServerCall::ForceMode(change),
-        false => ServerCall::Mode(Some(change)),
+    let request = if call.params.is_on("force") {
+        ServerCall::ForceMode(change)
+    } else {
+        ServerCall::Mode(Some(change))
     };
     let outcome = api.cluster.call(request, call.caller).await?;
     Ok(Reply::json(&report(outcome)?, api.layout(&call.params)))

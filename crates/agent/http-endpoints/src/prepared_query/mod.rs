@@ -41,7 +41,8 @@ pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (write, id) = (options::write(&call, &api.config)?, call.rest_text());
+    let write = options::write(&call, &api.config)?;
+    let id = call.rest_text();
     let query: PreparedQuery = json_body(call.body, DEFINITION_BYTES_MAX).await?;
     call.notes.name("query", &query.name);
     let row = PreparedRow::from(PreparedQuery { id, ..query });
@@ -77,7 +78,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 /// `ID`, `NAME/explain` and `NAME/execute`.
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (mut options, path) = (Options::parse(&call, &api.config)?, call.rest_text());
+    let mut options = Options::parse(&call, &api.config)?;
+    let path = call.rest_text();
     let layout = api.layout(&call.params);
     if let Some(name) = path.strip_suffix("/execute") {
         return execute(&api, &call, name, &options).await;
@@ -90,7 +92,8 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options.read.wait = None;
     let (mut queries, meta) =
         definitions(&api, PreparedRead::Resolve(name.to_owned()), &options).await?;
-    let (query, meta) = (queries.pop().unwrap_or_default(), Meta { index: 1, ..meta });
+    let query = queries.pop().unwrap_or_default();
+    let meta = Meta { index: 1, ..meta };
     Ok(meta.put(Reply::json(
         &QueryExplanation {
             query,
@@ -110,7 +113,8 @@ async fn execute(
         "" => false,
         text => parse_bool(text).ok_or_else(|| HttpError::bad("connect must be true or false"))?,
     };
-    let (node, federation) = (&api.config.node, api.membership.federation.as_ref());
+    let node = &api.config.node;
+    let federation = api.membership.federation.as_ref();
     let request = Execute {
         name: name.to_owned(),
         near: call.params.get("near").to_owned(),
@@ -147,10 +151,8 @@ async fn execute(
         )
     };
     let meta = meta_of(&found, index, consistency);
-    let (layout, bytes) = (
-        api.layout(&call.params),
-        found.instances.len() * INSTANCE_BYTES,
-    );
+    let layout = api.layout(&call.params);
+    let bytes = found.instances.len() * INSTANCE_BYTES;
     let encode = async move {
         let result = QueryResult {
             nodes: found.instances.iter().map(health).collect(),

@@ -93,13 +93,12 @@ async fn change(api: &Api, dependencies: &Dependencies, read: &Read) {
             sleep(RETRY_PAUSE).await;
         }
     };
-    let (home, definitions) = (
-        api.config.node.datacenter.clone(),
-        Query::Prepared(PreparedRead::List),
-    );
+    let home = api.config.node.datacenter.clone();
+    let definitions = Query::Prepared(PreparedRead::List);
     let mut waits = vec![wait(home, definitions, Some(dependencies.definitions)).boxed()];
     for (target, index) in &dependencies.targets {
-        let (service, connect) = (target.service.as_str().into(), dependencies.connect);
+        let service = target.service.as_str().into();
+        let connect = dependencies.connect;
         let wanted = query::statuses(ServiceRead {
             service,
             connect,

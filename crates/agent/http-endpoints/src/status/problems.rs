@@ -28,7 +28,8 @@ const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let (layout, audience) = (api.layout(&call.params), audience(&api));
+    let layout = api.layout(&call.params);
+    let audience = audience(&api);
     let request = ask_server(&api, audience, &call.caller);
     let is_own_server = api.config.role.server && !audience.is_remote;
     let outcome = if is_own_server {

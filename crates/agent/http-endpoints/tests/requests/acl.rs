@@ -121,7 +121,10 @@ async fn check_who_can(allows_by_default: bool) {
             }
             let all = answer(&api, &format!("GET /v1/acl/who-can?{question}"), "").await;
             let all: Vec<Explanation> = serde_json::from_str(&all).unwrap();
-            let found = Vec::from_iter(all.into_iter().map(|one| (one.accessor_id, one.reason)));
+            let found: Vec<_> = all
+                .into_iter()
+                .map(|one| (one.accessor_id, one.reason))
+                .collect();
             assert_eq!(found, expected, "{question}");
         }
     }

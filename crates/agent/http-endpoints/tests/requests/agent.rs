@@ -148,7 +148,8 @@ fn leaves(keys: &Value, path: &str, found: &mut Vec<(String, String)>) {
 
 #[test]
 fn every_setting_with_an_effect_is_shown() {
-    let (defaults, keys) = (DEFAULTS.parse::<Value>().unwrap(), KEYS.parse().unwrap());
+    let defaults = DEFAULTS.parse::<Value>().unwrap();
+    let keys = KEYS.parse().unwrap();
     let mut found = Vec::new();
     leaves(&keys, "", &mut found);
     for (path, key) in &found {

@@ -205,7 +205,8 @@ const UPDATE: &str = "PUT /v1/coordinate/update";
 fn transactions() -> Vec<Endpoint> {
     let node = json!({"Node": "n", "Address": "127.0.0.1"});
     let first = json!({"Node": {"Verb": "set", "Node": node.clone()}});
-    let (all_parts, mut endpoints) = (parts::parts::<Vec<TxnOp>>(), Vec::new());
+    let all_parts = parts::parts::<Vec<TxnOp>>();
+    let mut endpoints = Vec::new();
     for verb in ["set", "cas", "delete", "delete-cas", "get"] {
         let nouns = [
             ("KV", json!({"Verb": verb, "Key": "a", "Value": "MQ=="})),
@@ -256,7 +257,8 @@ fn wrong(kind: &Type) -> Vec<Value> {
     let of_type: Vec<Value> = match kind {
         Type::Bool => vec![json!("true"), json!(1)],
         Type::Whole(min, max) => {
-            let (below, above) = (beyond(min - 1), beyond(max + 1));
+            let below = beyond(min - 1);
+            let above = beyond(max + 1);
             vec![
                 json!("80"),
                 json!(true),

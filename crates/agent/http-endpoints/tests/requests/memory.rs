@@ -92,7 +92,8 @@ impl Agent {
             ..NodeRow::default()
         };
         let cluster = Arc::new(MemoryCluster::new());
-        let (shutdown, mut tasks) = (CancellationToken::new(), JoinSet::new());
+        let shutdown = CancellationToken::new();
+        let mut tasks = JoinSet::new();
         let settings = Settings::for_node(node, [7; 32]);
         let stop = shutdown.clone();
         let local = Local::start(

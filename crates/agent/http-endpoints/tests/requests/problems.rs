@@ -75,7 +75,11 @@ async fn with_an_old_server_the_failing_services_and_nodes_are_still_listed() {
     }
     let (_, text) = ask(&api, "GET /v1/status/problems", "").await;
     let diagnosis: Diagnosis = serde_json::from_slice(text.as_bytes()).unwrap();
-    let ids = Vec::from_iter(diagnosis.problems.iter().map(|problem| problem.id.as_str()));
+    let ids: Vec<_> = diagnosis
+        .problems
+        .iter()
+        .map(|problem| problem.id.as_str())
+        .collect();
     let critical = [
         "node-lost/n2",
         "service-failing/api-sidecar-proxy",

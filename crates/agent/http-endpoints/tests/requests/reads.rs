@@ -382,7 +382,8 @@ async fn reads_have_the_headers_of_a_cache() {
         };
         (text("x-cache"), text("age"))
     };
-    let (miss, hit) = (Some("MISS".to_owned()), Some("HIT".to_owned()));
+    let miss = Some("MISS".to_owned());
+    let hit = Some("HIT".to_owned());
     for target in [
         "catalog/services",
         "catalog/service/web",

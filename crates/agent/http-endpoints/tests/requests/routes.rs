@@ -30,8 +30,11 @@ fn the_compatibility_table_has_each_route_with_its_methods() {
     });
     let own = own.split('`').filter_map(|span| span.rsplit_once(' '));
     let own = own.filter(|(_, pattern)| pattern.starts_with('/'));
-    let methods =
-        |list: &str| BTreeSet::from_iter(list.split(',').map(|name| name.trim().to_owned()));
+    let methods = |list: &str| {
+        list.split(',')
+            .map(|name| name.trim().to_owned())
+            .collect::<BTreeSet<_>>()
+    };
     let listed = shared
         .chain(own)
         .map(|(list, pattern)| (pattern, methods(list)));
@@ -41,7 +44,8 @@ fn the_compatibility_table_has_each_route_with_its_methods() {
             methods(route.allow().trim_start_matches("OPTIONS,")),
         )
     });
-    let (listed, served) = (BTreeSet::from_iter(listed), BTreeSet::from_iter(served));
+    let listed = BTreeSet::from_iter(listed);
+    let served = BTreeSet::from_iter(served);
     assert_eq!(
         Vec::from_iter(listed.symmetric_difference(&served)),
         Vec::<&(_, _)>::new()

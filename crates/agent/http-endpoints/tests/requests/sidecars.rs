@@ -94,10 +94,8 @@ async fn a_folded_list_shows_sidecars_in_the_rows_of_their_services() {
         page["Counts"],
         json!({ "Passing": 2, "Warning": 1, "Critical": 1 })
     );
-    let (db, one_of_two) = (
-        &page["Rows"][1],
-        json!({ "Passing": 1, "Warning": 0, "Critical": 1 }),
-    );
+    let db = &page["Rows"][1];
+    let one_of_two = json!({ "Passing": 1, "Warning": 0, "Critical": 1 });
     assert_eq!([&db["Instances"], &db["Sidecars"]], [&one_of_two; 2]);
     assert_eq!(db["Problem"]["ServiceID"], "db-2-proxy");
     assert_eq!(page["Rows"][2].get("Sidecars"), None);
@@ -257,7 +255,8 @@ async fn the_topology_is_as_old_as_its_oldest_part() {
     cluster.delivery = |query, mut answer| {
         let mut contact = Contact::default();
         if is_neighbourhood(query) {
-            (answer.index, answer.index_without_wait) = (Index(3), Index(3));
+            answer.index = Index(3);
+            answer.index_without_wait = Index(3);
             contact.last_contact_ms = 9000;
         }
         SharedAnswer::of_server(answer, contact)

@@ -173,7 +173,8 @@ impl<S: Service> Server<S> {
         client: SocketAddr,
         begun: Option<Bytes>,
     ) -> impl Future<Output = ()> {
-        let (mut lines, begun) = (RequestLines::new(Reader::Api), begun.unwrap_or_default());
+        let mut lines = RequestLines::new(Reader::Api);
+        let begun = begun.unwrap_or_default();
         let mut begun = lines.encode(&begun).map_or(begun, Bytes::from);
         async move {
             loop {
@@ -208,7 +209,8 @@ impl<S: Service> Server<S> {
         let transfer = Arc::new(Transfer::of(client));
         let heads = Heads::new(self.heads.clone(), header_bytes_max);
         let io = TokioIo::new(ClientStream::new(stream, transfer.clone(), heads, begun));
-        let (service, in_request) = (self.service.clone(), transfer.clone());
+        let service = self.service.clone();
+        let in_request = transfer.clone();
         let handler = service_fn(move |request| exchange::answer(&service, &in_request, request));
         let mut builder = http1::Builder::new();
         builder

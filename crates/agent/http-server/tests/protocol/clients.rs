@@ -8,7 +8,8 @@ use tribune_http_server::clients::{Clients, TOO_MANY_CONNECTIONS, TOO_MANY_IN_AL
 
 #[test]
 fn slots_are_counted_per_client_and_in_total_and_released() {
-    let (clients, all) = (Arc::new(Clients::default()), Arc::new(Semaphore::new(3)));
+    let clients = Arc::new(Clients::default());
+    let all = Arc::new(Semaphore::new(3));
     let address = |last| IpAddr::from(Ipv4Addr::new(127, 0, 0, last));
     let take = |last| clients.take(address(last), 2, &all);
     let first = take(1).unwrap();

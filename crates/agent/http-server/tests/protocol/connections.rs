@@ -494,7 +494,8 @@ async fn a_client_that_reads_slowly_gets_its_answer() {
         .write_all(b"GET /bytes/1000000 HTTP/1.1\r\nHost: x\r\n\r\n")
         .await
         .unwrap();
-    let (mut bytes, mut buffer) = (0, vec![0; 1 << 16]);
+    let mut bytes = 0;
+    let mut buffer = vec![0; 1 << 16];
     while bytes < 1_000_000 {
         tokio::time::advance(WRITE_STALL_MAX / 2).await;
         let read = stream.read(&mut buffer).await.unwrap();
@@ -548,7 +549,8 @@ async fn a_client_that_closes_its_side_gets_its_answer_unless_its_query_blocks()
         ("/slow?index=7", "", 0),
         ("/park", "", 15),
     ] {
-        let ((mut stream, ended), began) = (piped(1024), Instant::now());
+        let (mut stream, ended) = piped(1024);
+        let began = Instant::now();
         stream
             .write_all(format!("GET {target} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes())
             .await

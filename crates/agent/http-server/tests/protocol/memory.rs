@@ -40,7 +40,8 @@ async fn reservations_never_exceed_the_budget_and_are_released() {
 #[tokio::test(start_paused = true)]
 async fn one_address_gets_half_of_the_budget_or_a_single_reservation() {
     let budget = MemoryBudget::new(10);
-    let (client, other) = (transfer(1), transfer(2));
+    let client = transfer(1);
+    let other = transfer(2);
     let first = reserved(&budget, &client, 4);
     assert!(
         !budget.reservation(&client).grow_to(2),
@@ -55,7 +56,9 @@ async fn one_address_gets_half_of_the_budget_or_a_single_reservation() {
 #[tokio::test(start_paused = true)]
 async fn a_stalled_client_loses_its_memory_and_an_active_one_does_not() {
     let budget = MemoryBudget::new(100);
-    let (stalled, slower, quick) = (transfer(1), transfer(1), transfer(1));
+    let stalled = transfer(1);
+    let slower = transfer(1);
+    let quick = transfer(1);
     let mut held = reserved(&budget, &stalled, 20);
     let _slower = reserved(&budget, &slower, 20);
     let _quick = reserved(&budget, &quick, 10);
@@ -78,7 +81,8 @@ async fn a_stalled_client_loses_its_memory_and_an_active_one_does_not() {
 #[tokio::test(start_paused = true)]
 async fn an_address_above_its_share_takes_no_memory_from_others() {
     let budget = MemoryBudget::new(100);
-    let (other, client) = (transfer(1), transfer(2));
+    let other = transfer(1);
+    let client = transfer(2);
     let _other = reserved(&budget, &other, 10);
     let _own = reserved(&budget, &client, 50);
     tokio::time::advance(Duration::from_secs(1)).await;
@@ -101,7 +105,8 @@ async fn a_client_keeps_its_memory_while_the_server_works() {
 #[tokio::test(start_paused = true)]
 async fn time_of_the_server_does_not_make_a_client_slow() {
     let budget = MemoryBudget::new(10);
-    let (client, other) = (transfer(1), transfer(2));
+    let client = transfer(1);
+    let other = transfer(2);
     let mut answer = budget.reservation(&client);
     answer.client_is_done();
     assert!(answer.grow_to(8));

@@ -31,7 +31,8 @@ async fn long_answers_have_a_budget_and_clients_that_do_not_read_lose_theirs() {
     let budget = MemoryBudget::new(ANSWER_BYTES_FREE * 3);
     let client = |last| Arc::new(Transfer::new(IpAddr::from([10, 0, 0, last])));
     let reply = |parts| Reply::text(StatusCode::OK, "a".repeat(ANSWER_BYTES_FREE * parts));
-    let (reading, stalled) = (client(1), client(2));
+    let reading = client(1);
+    let stalled = client(2);
     let mut first = budget.reservation(&reading);
     assert!(first.grow_to(ANSWER_BYTES_FREE * 2));
     first.client_is_done();

@@ -103,7 +103,8 @@ impl LanPool {
         identity: &Identity,
         sockets: Option<(SocketAddr, GossipSockets)>,
     ) -> Result<LanPool, Failure> {
-        let (name, advertise) = (config.node.name.clone(), config.network.advertise);
+        let name = config.node.name.clone();
+        let advertise = config.network.advertise;
         let mut own_tags = self_registration::tags(config, identity);
         let cluster = own_cluster::first_tag(config, identity);
         own_tags.extend(
@@ -135,7 +136,8 @@ impl LanPool {
             let members = gossip.watch();
             (Some(gossip), members)
         } else {
-            let (name, address) = (name.as_str().into(), SocketAddr::new(advertise, 0));
+            let name = name.as_str().into();
+            let address = SocketAddr::new(advertise, 0);
             let description = NodeDescription {
                 name,
                 address,
@@ -371,9 +373,10 @@ impl LanPool {
         let (agent, why) = self.handle()?.join_failure()?;
         let is_alone = self.members.borrow().len() < 2;
         // The other agent sends only this text, which names the tag that differs.
-        let advice = match why.contains(" dc=") {
-            true => ". All agents of a pool need the same datacenter: correct it, or retry_join",
-            false => "",
+        let advice = if why.contains(" dc=") {
+            ". All agents of a pool need the same datacenter: correct it, or retry_join"
+        } else {
+            ""
         };
         is_alone.then(|| format!("this agent cannot join {agent}: {why}{advice}"))
     }

@@ -84,7 +84,8 @@ async fn an_agent_that_joins_itself_waits_for_the_others() {
 async fn an_agent_looks_for_servers_until_one_answers() {
     let (one, _, address) = start(5, "127.0.0.1").await;
     let (two, join, _) = start(6, &address.to_string()).await;
-    let (mut answers, mut changes) = (0, two.has_answer.subscribe());
+    let mut answers = 0;
+    let mut changes = two.has_answer.subscribe();
     let count = async {
         while answers < 3 {
             changes.changed().await.unwrap();

@@ -82,13 +82,12 @@ impl StoredRoots {
             .active()
             .map(|root| root.id.clone())
             .unwrap_or_default();
-        let mut roots = Vec::from_iter(
-            trust
-                .roots
-                .iter()
-                .chain(for_agents)
-                .map(|row| convert::ca_root(row)),
-        );
+        let mut roots: Vec<_> = trust
+            .roots
+            .iter()
+            .chain(for_agents)
+            .map(|row| convert::ca_root(row))
+            .collect();
         for root in &mut roots {
             root.active = root.id == active_root_id;
             root.intermediate_certs = (root.active && !trust.chain.is_empty())

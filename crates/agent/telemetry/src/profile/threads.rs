@@ -30,7 +30,8 @@ pub fn profile() -> io::Result<Profile> {
 
 /// How much of a core the threads of each name use over a time, in percent.
 pub async fn trace(duration: Duration) -> io::Result<Value> {
-    let (began, mut events) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut events = Vec::new();
     let mut before = (Duration::ZERO, running_ns()?);
     for _ in 0..TRACE_SAMPLES {
         sleep(duration / TRACE_SAMPLES).await;

@@ -43,10 +43,8 @@ impl Fleet {
         for instance in &self.instances {
             let listener = instance.listener.try_clone()?;
             listener.set_nonblocking(true)?;
-            let (listener, sample) = (
-                tokio::net::TcpListener::from_std(listener)?,
-                instance.sample,
-            );
+            let listener = tokio::net::TcpListener::from_std(listener)?;
+            let sample = instance.sample;
             let page = move |url: &Uri| {
                 let (status, text) = sample.answer(url.path(), started.elapsed().as_secs());
                 Reply::text(status, text)
@@ -110,9 +108,9 @@ impl Instance {
             zone,
             health,
         } = *self.sample;
-        let upstreams = Vec::from_iter(self.upstreams.iter().map(|upstream| {
+        let upstreams: Vec<_> = self.upstreams.iter().map(|upstream| {
             json!({ "DestinationName": upstream.destination, "LocalBindPort": upstream.port })
-        }));
+        }).collect();
         let sidecar = json!({ "Port": self.sidecar_port, "Proxy": { "Upstreams": upstreams } });
         let (status, notes) = match health {
             Health::Passing => ("passing", "Asks the sample whether it is well."),

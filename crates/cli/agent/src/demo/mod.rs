@@ -90,7 +90,8 @@ fn agent_flags(fleet: &Fleet, files: Option<&Path>) -> Vec<String> {
         format!("-hcl=load_balancer {{ service = \"web\" {listen} allow_on_server = true }}"),
     ];
     if let Some(folder) = files.and_then(Path::to_str) {
-        let (prefix, folder) = (json!(content::KEY_PREFIX), json!(folder));
+        let prefix = json!(content::KEY_PREFIX);
+        let folder = json!(folder);
         flags.push(format!(
             "-hcl=sync {{ prefix = {prefix} folder = {folder} }}"
         ));

@@ -41,9 +41,10 @@ fn invocation(called: &Path) -> String {
 pub(super) fn text(shell: &Shell, http: &str, config: &RuntimeConfig, fleet: &Fleet) -> String {
     let program = &shell.program;
     let addresses = addresses(http, config, fleet);
-    let export = match http == shell.usual_address {
-        true => String::new(),
-        false => format!("  export CONSUL_HTTP_ADDR={}\n", address_word(http)),
+    let export = if http == shell.usual_address {
+        String::new()
+    } else {
+        format!("  export CONSUL_HTTP_ADDR={}\n", address_word(http))
     };
     format!(
         "Welcome to Tribune. This demo runs an agent in memory, with four services:
@@ -77,7 +78,9 @@ fn addresses(http: &str, config: &RuntimeConfig, fleet: &Fleet) -> String {
         ));
     }
     if let Some(dns) = config.network.dns.first() {
-        let (address, port, domain) = (dns.ip(), dns.port(), config.dns.domain.trim_matches('.'));
+        let address = dns.ip();
+        let port = dns.port();
+        let domain = config.dns.domain.trim_matches('.');
         text.push_str(&format!(
             "DNS:      dig @{address} -p {port} web.service.{domain} SRV\n"
         ));
@@ -99,7 +102,11 @@ fn addresses(http: &str, config: &RuntimeConfig, fleet: &Fleet) -> String {
 
 /// A shell takes a colon as it is, but not the brackets of IPv6 or a blank in a socket's path.
 fn address_word(address: &str) -> String {
-    Vec::from_iter(address.split(':').map(shell_word)).join(":")
+    address
+        .split(':')
+        .map(shell_word)
+        .collect::<Vec<_>>()
+        .join(":")
 }
 
 #[cfg(test)]

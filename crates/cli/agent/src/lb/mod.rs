@@ -69,9 +69,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let configs = settings::read(flags)?;
     let (log, telemetry) = install_log("info", false)?;
     rlimit::raise();
-    let client = match settings::has_own_datacenter(flags, &configs) {
-        true => console.client(&flags.without("datacenter"))?,
-        false => console.client(flags)?,
+    let client = if settings::has_own_datacenter(flags, &configs) {
+        console.client(&flags.without("datacenter"))?
+    } else {
+        console.client(flags)?
     };
     let failed = |error: std::io::Error| Failure::text(error.to_string());
     let ended = runtime()?.block_on(async {
@@ -80,7 +81,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let observers = status::Observers::default();
         let agent = Arc::new(RemoteAgent::new(client.clone()));
         let running = LoadBalancers::new(agent, observers.clone());
-        let (place, expiry) = (Place::default(), JoinSet::new());
+        let place = Place::default();
+        let expiry = JoinSet::new();
         let mut balancing = Balancing {
             client,
             configs,
@@ -187,7 +189,7 @@ impl Balancing {
             error: None,
             needs_signal: true,
         };
-        let files = Vec::from_iter(expiry::of_balancer(config).into_iter().map(file));
+        let files: Vec<_> = expiry::of_balancer(config).into_iter().map(file).collect();
         if files.is_empty() {
             return None;
         }

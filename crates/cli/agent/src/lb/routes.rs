@@ -46,7 +46,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let call = Call::new("GET", ROUTES_PATH, "").with("search", flags.text_or("search", ""));
     let reports: Vec<RoutesReport> = ask(console, flags, &call, "Error reading the routes")?;
     show(console, as_json, &reports, |reports| {
-        Vec::from_iter(reports.iter().map(text)).join("\n")
+        reports.iter().map(text).collect::<Vec<_>>().join("\n")
     });
     Ok(())
 }
@@ -106,9 +106,12 @@ fn text(report: &RoutesReport) -> String {
         let head = ["Match", "Protocol", "Action", "Origin"]
             .map(str::to_owned)
             .to_vec();
-        text += &table(&Vec::from_iter(
-            [head].into_iter().chain(report.routes.iter().map(cells)),
-        ));
+        text += &table(
+            &[head]
+                .into_iter()
+                .chain(report.routes.iter().map(cells))
+                .collect::<Vec<_>>(),
+        );
     }
     if !report.warnings.is_empty() {
         text.push_str("\nWarnings:\n");
@@ -132,17 +135,17 @@ fn text(report: &RoutesReport) -> String {
 }
 
 fn cells(route: &RouteRow) -> Vec<String> {
-    let protocol = match route.listeners.is_empty() {
-        true => route.protocol.clone(),
-        false => format!("{} on {}", route.protocol, route.listeners.join(", ")),
+    let protocol = if route.listeners.is_empty() {
+        route.protocol.clone()
+    } else {
+        format!("{} on {}", route.protocol, route.listeners.join(", "))
     };
-    let steps = Vec::from_iter(
-        route
-            .steps
-            .iter()
-            .chain([&route.action])
-            .map(String::as_str),
-    );
+    let steps: Vec<_> = route
+        .steps
+        .iter()
+        .chain([&route.action])
+        .map(String::as_str)
+        .collect();
     vec![
         route.condition.clone(),
         protocol,

@@ -364,7 +364,7 @@ mod tests {
     use super::*;
 
     fn parsed(block: Value, line: &str) -> BalancerConfig {
-        let words = Vec::from_iter(line.split_whitespace().map(str::to_owned));
+        let words: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
         let flags = tribune_cli_base::flags::parse(&super::super::COMMAND.all_flags(), &words);
         parse(block, &flags.unwrap()).unwrap()
     }

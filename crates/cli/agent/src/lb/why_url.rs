@@ -64,7 +64,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         std::thread::sleep(PENDING_PAUSE);
     };
     show(console, as_json, &reports, |reports| {
-        Vec::from_iter(reports.iter().map(text)).join("\n")
+        reports.iter().map(text).collect::<Vec<_>>().join("\n")
     });
     if reports.iter().any(is_served) {
         Ok(())
@@ -174,7 +174,8 @@ mod tests {
             retry_in: Duration::from_secs(retry_s).into(),
             ..BalancedInstance::default()
         };
-        let (works, ejected) = (instance("", 0), instance("it failed", 9));
+        let works = instance("", 0);
+        let ejected = instance("it failed", 9);
         let critical = instance("its check is critical", 0);
         for (instances, result, unused) in [
             (vec![works, ejected.clone()], "to web\n", 1),

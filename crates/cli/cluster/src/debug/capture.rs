@@ -112,7 +112,8 @@ impl<'a> Capture<'a> {
         {
             return Err("set enable_debug = true and reload the agent to get profiles".into());
         }
-        let (mut next, seconds) = (Instant::now(), self.interval.as_secs());
+        let mut next = Instant::now();
+        let seconds = self.interval.as_secs();
         let end = next + self.duration;
         while next + self.interval <= end && Instant::now() < end {
             sleep_until(next).await;

@@ -129,12 +129,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     problems
         .iter()
         .for_each(|problem| console.error(&format!("Incomplete: {problem}")));
-    let (duration, interval) = (format!("{duration:?}"), format!("{interval:?}"));
+    let duration = format!("{duration:?}");
+    let interval = format!("{interval:?}");
     let index = json!({ "Duration": duration, "Interval": interval, "Targets": targets });
     std::fs::write(folder.path().join("index.json"), index.to_string()).map_err(unwritable)?;
-    let saved = match is_archive {
-        true => pack(folder.path(), Path::new(name), &path),
-        false => std::fs::rename(folder.path(), &path),
+    let saved = if is_archive {
+        pack(folder.path(), Path::new(name), &path)
+    } else {
+        std::fs::rename(folder.path(), &path)
     };
     saved.map_err(unwritable)?;
     console.line(&format!("Saved debug archive: {}", path.display()));

@@ -203,11 +203,12 @@ fn state(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let found = client.operator().autopilot_state();
     let found = console.wait(found, "Error checking autopilot state")?;
     // Without them, the rest is still of use.
-    let members = match console.is_consul() || as_json {
-        true => Vec::new(),
-        false => console
+    let members = if console.is_consul() || as_json {
+        Vec::new()
+    } else {
+        console
             .wait(client.agent().members(), "")
-            .unwrap_or_default(),
+            .unwrap_or_default()
     };
     show(console, as_json, &found, |state| text(state, &members));
     if !as_json && let Ok(Some(backups)) = console.wait(client.snapshot().schedule(), "") {

@@ -27,7 +27,8 @@ now, use `{program} snapshot save`.
 const EXIT_NO_BACKUP: u8 = 2;
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (as_json, client) = (wants_json(flags)?, console.client(flags)?);
+    let as_json = wants_json(flags)?;
+    let client = console.client(flags)?;
     let status = console.wait(client.snapshot().schedule(), "Error querying backups")?;
     show(console, as_json, &status, |status| match status {
         None => "No scheduled backups yet: all servers need this version and a block `backup`.\n"

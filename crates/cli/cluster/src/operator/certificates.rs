@@ -31,7 +31,8 @@ the one that signs.
 const ROUTE: &str = "/v1/operator/certificates";
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (as_json, client) = (wants_json(flags)?, console.client(flags)?);
+    let as_json = wants_json(flags)?;
+    let client = console.client(flags)?;
     if flags.bool("rotate") {
         let route = format!("{ROUTE}/rotate");
         console.wait(
@@ -57,10 +58,8 @@ fn text(listing: &CertificateListing) -> String {
     } = &listing.list;
     let row = |cells: [&str; 6]| cells.map(str::to_owned).to_vec();
     let line = |found: &Certificate| {
-        let (kind, end) = (
-            if found.is_ca { "CA" } else { "own" },
-            found.not_after.to_string(),
-        );
+        let kind = if found.is_ca { "CA" } else { "own" };
+        let end = found.not_after.to_string();
         let file = if !found.file.is_empty() {
             found.file.as_str()
         } else if listing.signing_root.as_ref() == Some(&found.serial_number) {

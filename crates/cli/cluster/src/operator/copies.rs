@@ -77,7 +77,9 @@ fn copies(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         Some("source") => Side::Source,
         _ => return Err(Failure::with_usage("Specify -keep=copy or -keep=source")),
     };
-    let (as_json, client, failure) = (wants_json(flags)?, console.client(flags)?, "Error settling");
+    let as_json = wants_json(flags)?;
+    let client = console.client(flags)?;
+    let failure = "Error settling";
     let body = json!(Settlement {
         keep,
         names: flags.words.clone()
@@ -102,15 +104,18 @@ fn copies(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         "The copy has dropped"
     };
     show(console, as_json, &settled, |settled| {
-        let (name, count) = (&settled.datacenter, rows(settled.count));
+        let name = &settled.datacenter;
+        let count = rows(settled.count);
         format!("{}{kept} what {name} had of {count}\n", describe(settled))
     });
     Ok(())
 }
 
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (as_json, failure) = (wants_json(flags)?, "Error listing the differences");
-    let (mut all, mut errors) = (Vec::<Differences>::new(), Vec::new());
+    let as_json = wants_json(flags)?;
+    let failure = "Error listing the differences";
+    let mut all = Vec::<Differences>::new();
+    let mut errors = Vec::new();
     let names = match flags.given("datacenter") {
         Some(name) => vec![name.to_owned()],
         None => {
@@ -181,7 +186,9 @@ fn stopped_copies(status: &DatacenterStatus) -> impl Iterator<Item = String> {
     copies
         .filter(|copy| copy.lag_ms >= STOPPED_LAG_MS && !copy.error.is_empty())
         .map(|copy| {
-            let (name, rows, source) = (&status.name, copy.subject(), &copy.source);
+            let name = &status.name;
+            let rows = copy.subject();
+            let source = &copy.source;
             let why = format!("{name} cannot compare {rows} with {source}: {}", copy.error);
             visible::line(&why).to_string()
         })
@@ -226,18 +233,17 @@ fn promote(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [name] = flags.words.as_slice() else {
         return Err(Failure::with_usage("Specify the name of one datacenter"));
     };
-    let (as_json, is_dry_run, is_forced) = (
-        wants_json(flags)?,
-        flags.bool("dry-run"),
-        flags.bool("force"),
-    );
+    let as_json = wants_json(flags)?;
+    let is_dry_run = flags.bool("dry-run");
+    let is_forced = flags.bool("force");
     let route = if is_dry_run {
         "/v1/dry-run/operator/promote/"
     } else {
         "/v1/operator/promote/"
     };
     let params: &[_] = if is_forced { &[("force", "")] } else { &[] };
-    let (client, failure) = (console.client(flags)?, "Error promoting the datacenter");
+    let client = console.client(flags)?;
+    let failure = "Error promoting the datacenter";
     let request = raw::send_with(&client, "PUT", (route, name), params, &Value::Null);
     let report: Promotion = decode(console.wait(request, failure)?, failure)?;
     show(console, as_json, &report, promotion_text);
@@ -264,7 +270,10 @@ fn promotion_text(report: &Promotion) -> String {
         missing,
         ..
     } = report;
-    let mut lines = Vec::from_iter(obstacles.iter().map(|why| format!("Warning: {why}")));
+    let mut lines: Vec<_> = obstacles
+        .iter()
+        .map(|why| format!("Warning: {why}"))
+        .collect();
     for name in unanswered {
         lines.push(format!(
             "{name} does not answer. If it has changes that {datacenter} lacks, it keeps and names \

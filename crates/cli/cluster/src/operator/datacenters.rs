@@ -154,7 +154,8 @@ fn tables(all: &[DatacenterStatus]) -> String {
 }
 
 fn remove(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (name, client) = (name(flags)?, console.client(flags)?);
+    let name = name(flags)?;
+    let client = console.client(flags)?;
     let request = raw::send(&client, "DELETE", ROUTE, name, &Value::Null);
     console.wait(request, "Error removing the datacenter")?;
     console.line(&format!("Removed the datacenter {name}"));
@@ -162,7 +163,8 @@ fn remove(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (name, as_json) = (name(flags)?, wants_json(flags)?);
+    let name = name(flags)?;
+    let as_json = wants_json(flags)?;
     let tests: Vec<LinkTest> = read(console, flags, (ROUTE, name), "Error testing the links")?;
     show(console, as_json, tests.as_slice(), results);
     let (state, title) = match tests.iter().map(|test| test.state).max() {
@@ -214,7 +216,7 @@ fn results(tests: &[LinkTest]) -> String {
             let causes = causes.map(|test| format!("    {}", test.detail));
             // The same cause keeps several links from being tested.
             let is_new = |line: &String| !line.trim().is_empty() && !lines.contains(line);
-            let causes = Vec::from_iter(causes.filter(is_new).take(CAUSES_SHOWN_MAX));
+            let causes: Vec<_> = causes.filter(is_new).take(CAUSES_SHOWN_MAX).collect();
             lines.extend(causes);
         }
     }

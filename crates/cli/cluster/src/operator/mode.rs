@@ -45,7 +45,9 @@ const NAMES: [(&str, Mode); 3] = [
 ];
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (as_json, change, client) = (wants_json(flags)?, change(flags)?, console.client(flags)?);
+    let as_json = wants_json(flags)?;
+    let change = change(flags)?;
+    let client = console.client(flags)?;
     let read =
         || decode(console.wait(raw::get(&client, PATH, "", &[]), "Error querying the mode")?);
     let report = match change {

@@ -41,7 +41,8 @@ example before work on the leader's machine.
 
 /// Source: transcripts/cli/operator.txt.
 fn remove_peer(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (id, address) = (flags.text_or("id", ""), flags.text_or("address", ""));
+    let id = flags.text_or("id", "");
+    let address = flags.text_or("address", "");
     let refuse = |why: &str| Err(Failure::text(format!("Error removing peer: {why}")));
     let client = console.client(flags)?;
     let operator = client.operator();

@@ -69,7 +69,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "\nBillable Services\n{}",
             columns(&rows, COLUMN_GAP)
         ));
-        let (own, total) = (row(&datacenter, usage.nodes), row("Total", usage.nodes));
+        let own = row(&datacenter, usage.nodes);
+        let total = row("Total", usage.nodes);
         let rows = [head("Datacenter", "Count"), own, Vec::new(), total];
         parts.push(format!("Nodes\n{}", columns(&rows, COLUMN_GAP)));
     }

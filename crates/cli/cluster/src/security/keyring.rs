@@ -78,10 +78,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "Error validating local-only: local-only can only be set for list requests",
         ));
     }
-    let (relay_factor, local_only) = (
-        relay_factor.to_string(),
-        flags.bool("local-only").to_string(),
-    );
+    let relay_factor = relay_factor.to_string();
+    let local_only = flags.bool("local-only").to_string();
     let params = [
         ("relay-factor", relay_factor.as_str()),
         ("local-only", &local_only),

@@ -94,21 +94,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         out.ok_or_else(|| Failure::with_usage("setup needs -out, and takes no arguments"))?
             .into(),
     );
-    let (named, valid_for) = (servers(flags, "servers")?, valid_for(flags, 365)?);
+    let named = servers(flags, "servers")?;
+    let valid_for = valid_for(flags, 365)?;
     let earlier = earlier_plan(&out, flags)?;
     let is_first = earlier.is_none();
     let mut plan = earlier.map_or_else(|| new_plan(&out, flags, &named), Ok)?;
     let management = (is_first && plan.primary.is_none()).then(Uuid::new_v4);
-    let (change, known) = (
-        setup_primary::update(&out, flags, &mut plan, is_first)?,
-        plan.servers.clone(),
-    );
+    let change = setup_primary::update(&out, flags, &mut plan, is_first)?;
+    let known = plan.servers.clone();
     let removed = change_servers(&mut plan, named, flags)?;
     let has_new_key = change_gossip_key(&out, &mut plan, flags)? && !is_first;
-    let (ca, first_tokens) = (
-        authority(&out, is_first)?,
-        management.map(|it| plan.first_tokens(it)),
-    );
+    let ca = authority(&out, is_first)?;
+    let first_tokens = management.map(|it| plan.first_tokens(it));
     let signer = Authority::load(ca.certificate.as_bytes(), ca.key.as_bytes()).map_err(failed)?;
     let expects_fewer = !removed.is_empty() && lower_expectations(&out, &plan)?;
     let mut changes = Vec::new();
@@ -218,7 +215,8 @@ fn change_servers(
     named: Vec<String>,
     flags: &Parsed,
 ) -> Result<Vec<String>, Failure> {
-    let (known, removed) = (plan.servers.clone(), servers(flags, "remove")?);
+    let known = plan.servers.clone();
+    let removed = servers(flags, "remove")?;
     if let Some(other) = removed
         .iter()
         .find(|it| !known.contains(it) || named.contains(it))
@@ -518,12 +516,12 @@ impl Folder {
             return Ok(None);
         };
         let added = plan.servers.iter().filter(|it| !old.contains(it));
-        let new = Vec::from_iter(
-            old.iter()
-                .filter(|it| !removed.contains(it))
-                .chain(added)
-                .cloned(),
-        );
+        let new: Vec<_> = old
+            .iter()
+            .filter(|it| !removed.contains(it))
+            .chain(added)
+            .cloned()
+            .collect();
         if new == old {
             return Ok(None);
         }

@@ -194,7 +194,7 @@ acl {{
 /// higher. A last server loses the setting: with 1, it would start a cluster alone after losing its
 /// data, even while the removed servers or later ones have the real one.
 pub(super) fn with_lower_expectation(config: &str, servers: usize) -> Option<String> {
-    let mut lines = Vec::from_iter(config.split_inclusive('\n').map(str::to_owned));
+    let mut lines: Vec<_> = config.split_inclusive('\n').map(str::to_owned).collect();
     let (line, expected) = lines.iter_mut().find_map(|line| {
         let value = line
             .trim_start()

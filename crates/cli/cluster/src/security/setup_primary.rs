@@ -67,13 +67,12 @@ impl Primary {
         {
             return Err(self.refusal(&format!("already has the server {server}")));
         }
-        let (primary, ca) = (
-            Some(self.for_secondary(Uuid::new_v4())?),
-            authority(&self.folder, false)?,
-        );
+        let primary = Some(self.for_secondary(Uuid::new_v4())?);
+        let ca = authority(&self.folder, false)?;
         out.write(CA_CERTIFICATE, &ca.certificate)?;
         out.write(CA_KEY, &ca.key)?;
-        let (servers, recovery_token) = (servers.to_vec(), Uuid::new_v4());
+        let servers = servers.to_vec();
+        let recovery_token = Uuid::new_v4();
         Ok(ClusterPlan {
             datacenter,
             servers,
@@ -90,7 +89,8 @@ impl Primary {
                  run setup with it as both -out and -primary",
             ));
         }
-        let (datacenter, servers) = (self.plan.datacenter.clone(), self.plan.servers.clone());
+        let datacenter = self.plan.datacenter.clone();
+        let servers = self.plan.servers.clone();
         Ok(PrimaryPlan {
             datacenter,
             servers,

@@ -181,10 +181,8 @@ fn create_certificate(console: &mut Console, flags: &Parsed) -> Result<(), Failu
             "Please provide either -server, -client, or -cli",
         ));
     };
-    let (datacenter, domain) = (
-        plain_name(flags, "dc", "dc1")?,
-        plain_name(flags, "domain", "consul")?,
-    );
+    let datacenter = plain_name(flags, "dc", "dc1")?;
+    let domain = plain_name(flags, "domain", "consul")?;
     let mut spec = agent_spec(
         &format!("{kind}.{datacenter}.{domain}"),
         valid_for(flags, 365)?,
@@ -327,10 +325,8 @@ fn as_sec1(pkcs8: &str) -> Option<String> {
 fn save(console: &mut Console, stem: &str, pair: &PemPair) -> Result<(), Failure> {
     let names = file_names(stem);
     let write = || -> io::Result<()> {
-        let (mut certificate, mut key) = (
-            private_file(names[0].as_ref())?,
-            private_file(names[1].as_ref())?,
-        );
+        let mut certificate = private_file(names[0].as_ref())?;
+        let mut key = private_file(names[1].as_ref())?;
         certificate
             .as_file()
             .set_permissions(Permissions::from_mode(0o644))?;

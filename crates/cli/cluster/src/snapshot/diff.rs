@@ -44,7 +44,8 @@ pub(super) fn compare(
     flags: &Parsed,
     file: &File,
 ) -> Result<impl Iterator<Item = Difference> + use<>, Failure> {
-    let (mut comparison, prefix) = (Comparison::default(), super::prefix(flags));
+    let mut comparison = Comparison::default();
+    let prefix = super::prefix(flags);
     let mut add = |side, row: Row| {
         if is_selected(&row, prefix) {
             comparison.add(side, &row);

@@ -26,7 +26,8 @@ pub(super) struct LiveArchive<'a> {
 
 impl<'a> LiveArchive<'a> {
     pub fn open(console: &'a mut Console, flags: &Parsed) -> Result<Self, Failure> {
-        let (client, runtime) = (console.client(flags)?, runtime()?);
+        let client = console.client(flags)?;
+        let runtime = runtime()?;
         let download = runtime.block_on(client.snapshot().save());
         let download =
             download.map_err(|error| Failure::text(format!("Error saving snapshot: {error}")))?;

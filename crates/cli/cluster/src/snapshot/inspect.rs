@@ -74,7 +74,8 @@ fn inspect(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let depth = flags
         .uint("kvdepth")
         .map_or(2, |depth| depth.try_into().unwrap_or(usize::MAX));
-    let (has_details, filter) = (flags.bool("kvdetails"), flags.text("kvfilter"));
+    let has_details = flags.bool("kvdetails");
+    let filter = flags.text("kvfilter");
     let mut keys = BTreeMap::<String, Count>::new();
     let contents = super::read(file, |row| {
         if let Row::Key(key) = &row
@@ -88,7 +89,8 @@ fn inspect(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 .add(row.bytes() as u64);
         }
     })?;
-    let (records, keys) = (Sizes::of(contents.records), Sizes::of(keys));
+    let records = Sizes::of(contents.records);
+    let keys = Sizes::of(keys);
     if as_json {
         let shown = json!({
             "Meta": contents.meta,

@@ -40,9 +40,12 @@ fn path(flags: &Parsed) -> Result<&str, Failure> {
 
 fn open(flags: &Parsed) -> Result<File, Failure> {
     let path = path(flags)?;
-    let file = File::open(path).and_then(|file| match file.metadata()?.is_dir() {
-        true => Err(io::ErrorKind::IsADirectory.into()),
-        false => Ok(file),
+    let file = File::open(path).and_then(|file| {
+        if file.metadata()?.is_dir() {
+            Err(io::ErrorKind::IsADirectory.into())
+        } else {
+            Ok(file)
+        }
     });
     file.map_err(failed(&format!("Error opening snapshot file: open {path}")))
 }

@@ -36,8 +36,10 @@ pub(super) fn show(
 }
 
 fn text(differences: impl Iterator<Item = Difference>) -> String {
-    let (mut differences, mut lines) = (differences.peekable(), String::new());
-    let (mut has_catalog, mut has_policies) = (false, false);
+    let mut differences = differences.peekable();
+    let mut lines = String::new();
+    let mut has_catalog = false;
+    let mut has_policies = false;
     while let Some(kind) = differences.peek().map(|first| first.kind) {
         has_catalog |= ["node", "service", "check"].contains(&kind);
         has_policies |= ["policy", "token"].contains(&kind);

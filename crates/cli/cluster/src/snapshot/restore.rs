@@ -53,7 +53,8 @@ asks for confirmation on a terminal.
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (mut file, prefix) = (super::open(flags)?, super::prefix(flags));
+    let mut file = super::open(flags)?;
+    let prefix = super::prefix(flags);
     if prefix == Some("") {
         return Err(Failure::text("Error restoring snapshot: -prefix is empty"));
     }
@@ -86,7 +87,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     params.extend(skips_save.then_some(("save", "false")));
     let restore = raw::restore(&client, route, &params, tokio::fs::File::from_std(file));
     let report = runtime()?.block_on(async {
-        let (mut restore, mut seconds) = (std::pin::pin!(restore), 0);
+        let mut restore = std::pin::pin!(restore);
+        let mut seconds = 0;
         loop {
             match tokio::time::timeout(Duration::from_secs(1), &mut restore).await {
                 Ok(report) => break report,
@@ -127,7 +129,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 .unwrap_or_default(),
         );
         if let Some(SavedBackup { node, path }) = &report.previous {
-            let (only, path) = (if only_acl { " -only=acl" } else { "" }, shell_word(path));
+            let only = if only_acl { " -only=acl" } else { "" };
+            let path = shell_word(path);
             console.error(&format!(
                 "The previous data is saved on {node}. To go back, run there:"
             ));
@@ -147,7 +150,8 @@ fn dry_run(
     mut file: File,
     only_acl: bool,
 ) -> Result<(), Failure> {
-    let (prefix, mut selected) = (super::prefix(flags), 0);
+    let prefix = super::prefix(flags);
+    let mut selected = 0;
     let mut report = super::read(&file, |row| {
         selected += u64::from(is_selected(&row, prefix))
     })?
@@ -168,7 +172,10 @@ fn dry_run(
         report.index
     ));
     console.print(&text(&report));
-    let mut params = Vec::from_iter(prefix.map(|prefix| ("prefix", prefix)));
+    let mut params: Vec<_> = prefix
+        .map(|prefix| ("prefix", prefix))
+        .into_iter()
+        .collect();
     params.extend(only_acl.then_some(("only", "acl")));
     match file.rewind() {
         Ok(()) => {
@@ -205,7 +212,8 @@ fn ask_cluster(
     params: &[(&'static str, &str)],
     file: File,
 ) -> Result<Option<RestoreReport>, Failure> {
-    let (client, file) = (console.client(flags)?, tokio::fs::File::from_std(file));
+    let client = console.client(flags)?;
+    let file = tokio::fs::File::from_std(file);
     let report = runtime()?.block_on(raw::restore(&client, "/v1/dry-run/snapshot", params, file));
     let report = match report {
         Ok(report) => report,

@@ -34,7 +34,7 @@ pub(super) fn text(changes: &TokenChanges) -> String {
 
 /// The part that the operator must act on.
 pub(super) fn warnings(changes: &TokenChanges) -> String {
-    let agents = Vec::from_iter(changes.unreported_agents.iter().map(agent));
+    let agents: Vec<_> = changes.unreported_agents.iter().map(agent).collect();
     let orphans = &changes.without_method;
     let mut text = [
         list(
@@ -80,8 +80,9 @@ fn agent(
         has_earlier_report,
     }: &UnreportedAgent,
 ) -> String {
-    match has_earlier_report {
-        true => format!("{node}: the tokens of its last report stay"),
-        false => format!("{node}: the leader has no report of it"),
+    if *has_earlier_report {
+        format!("{node}: the tokens of its last report stay")
+    } else {
+        format!("{node}: the leader has no report of it")
     }
 }

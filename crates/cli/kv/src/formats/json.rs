@@ -5,8 +5,12 @@
 /// Replaces both by spaces, so that errors keep their positions. A trailing comma is also the most
 /// common slip, so it needs a sign of such a reader: the name of the file, or a comment.
 pub(super) fn to_strict(text: &str, is_settings: bool) -> String {
-    let (mut bytes, mut at, mut is_lenient) = (text.as_bytes().to_vec(), 0, is_settings);
-    let (mut last, mut comma, mut trailing) = (b'[', None, Vec::new());
+    let mut bytes = text.as_bytes().to_vec();
+    let mut at = 0;
+    let mut is_lenient = is_settings;
+    let mut last = b'[';
+    let mut comma = None;
+    let mut trailing = Vec::new();
     while let Some(&byte) = bytes.get(at) {
         let rest = text.get(at..).unwrap_or_default();
         if let Some(length) = comment_bytes(rest) {
@@ -14,12 +18,14 @@ pub(super) fn to_strict(text: &str, is_settings: bool) -> String {
                 .iter_mut()
                 .filter(|it| **it != b'\n')
                 .for_each(|it| *it = b' ');
-            (at, is_lenient) = (at + length, true);
+            at += length;
+            is_lenient = true;
             continue;
         }
         if !byte.is_ascii_whitespace() {
             trailing.extend(comma.filter(|_| b"]}".contains(&byte)));
-            (comma, last) = ((byte == b',' && !b"[{".contains(&last)).then_some(at), byte);
+            comma = (byte == b',' && !b"[{".contains(&last)).then_some(at);
+            last = byte;
         }
         at += if byte == b'"' { string_bytes(rest) } else { 1 };
     }

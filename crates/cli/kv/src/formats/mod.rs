@@ -42,9 +42,10 @@ impl Leaves {
     fn add(&mut self, path: Vec<String>, value: String) -> Result<(), FormatError> {
         self.bytes += value.len() + path.iter().map(String::len).sum::<usize>();
         self.all.push((path, value));
-        match self.all.len() > PUSH_KEYS_MAX || self.bytes > 2 * PUSH_BYTES_MAX {
-            true => Err(FormatError::TooManyValues),
-            false => Ok(()),
+        if self.all.len() > PUSH_KEYS_MAX || self.bytes > 2 * PUSH_BYTES_MAX {
+            Err(FormatError::TooManyValues)
+        } else {
+            Ok(())
         }
     }
 }
@@ -86,7 +87,8 @@ impl Format {
     /// The keys below `stem` with their values.
     pub fn spread(self, stem: &str, content: &[u8]) -> Result<Vec<(String, Vec<u8>)>, FormatError> {
         self.check(content)?;
-        let (text, mut leaves) = (self.text(content)?, Leaves::default());
+        let text = self.text(content)?;
+        let mut leaves = Leaves::default();
         match self {
             Format::Json | Format::Settings => {
                 spread_json(parse_json(&text)?, Vec::new(), &mut leaves)?
@@ -96,7 +98,7 @@ impl Format {
             Format::Hcl => {
                 spread_hcl(
                     &parse_hcl(&text)?,
-                    &Vec::from_iter(text.lines()),
+                    &text.lines().collect::<Vec<_>>(),
                     Vec::new(),
                     &mut leaves,
                 )?;
@@ -112,12 +114,13 @@ impl Format {
         }
         let key = |(path, value): (Vec<String>, String)| {
             let key = [vec![stem.to_owned()], path].concat().join("/");
-            match key
+            if key
                 .split('/')
                 .any(|part| part.is_empty() || part.starts_with('.'))
             {
-                true => Err(FormatError::InvalidKey(key)),
-                false => Ok((key, value.into_bytes())),
+                Err(FormatError::InvalidKey(key))
+            } else {
+                Ok((key, value.into_bytes()))
             }
         };
         leaves.all.into_iter().map(key).collect()

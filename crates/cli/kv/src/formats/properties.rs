@@ -16,7 +16,8 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, FormatError>
         if first.is_empty() || first.starts_with(['#', '!']) {
             continue;
         }
-        let (mut line, mut last) = (first.to_owned(), first);
+        let mut line = first.to_owned();
+        let mut last = first;
         while last.chars().rev().take_while(|sign| *sign == '\\').count() % 2 == 1 {
             line.pop();
             last = lines.next().map_or("", |(_, next)| next);
@@ -45,7 +46,9 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, FormatError>
 ///
 /// Source: the Spring Boot 3 reference, "Working With Multi-Document Files".
 pub(super) fn has_several_documents(text: &str) -> bool {
-    let (mut has_value, mut has_ended, mut previous) = (false, false, None);
+    let mut has_value = false;
+    let mut has_ended = false;
+    let mut previous = None;
     text.split('\n').any(|line| {
         let first = line.trim_start_matches(BLANKS).chars().next();
         has_ended |= has_value && matches!(line.trim_end(), "#---" | "!---") && previous != first;
@@ -57,7 +60,8 @@ pub(super) fn has_several_documents(text: &str) -> bool {
 }
 
 fn unescape(text: &str) -> Option<String> {
-    let (mut units, mut signs) = (Vec::new(), text.chars());
+    let mut units = Vec::new();
+    let mut signs = text.chars();
     while let Some(sign) = signs.next() {
         let sign = match (sign, if sign == '\\' { signs.next() } else { None }) {
             (_, Some('u')) => {

@@ -105,15 +105,18 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
             self.anchors_bytes += leaves.bytes + 64 * leaves.all.len();
             self.anchors.insert(anchor, leaves.clone());
         }
-        match self.anchors_bytes > ANCHORS_BYTES_MAX {
-            true => Err(FormatError::AnchorsTooLarge),
-            false => Ok(Some(leaves)),
+        if self.anchors_bytes > ANCHORS_BYTES_MAX {
+            Err(FormatError::AnchorsTooLarge)
+        } else {
+            Ok(Some(leaves))
         }
     }
 
     /// Source of `<<`: "Merge Key Language-Independent Type for YAML Version 1.1".
     fn mapping(&mut self, depth: usize) -> Result<Leaves, FormatError> {
-        let (mut leaves, mut names, mut merged) = (Leaves::default(), BTreeSet::new(), Vec::new());
+        let mut leaves = Leaves::default();
+        let mut names = BTreeSet::new();
+        let mut merged = Vec::new();
         while let Some(key) = self.next(depth)? {
             let name = match key.all.as_slice() {
                 [(path, name)] if path.is_empty() => name.clone(),
@@ -144,7 +147,11 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
         // Its own names win, then the first map's names.
         for other in merged {
             let is_new = |path: &[String]| path.first().is_some_and(|name| !names.contains(name));
-            let new = Vec::from_iter(other.all.into_iter().filter(|(path, _)| is_new(path)));
+            let new: Vec<_> = other
+                .all
+                .into_iter()
+                .filter(|(path, _)| is_new(path))
+                .collect();
             names.extend(new.iter().filter_map(|(path, _)| path.first().cloned()));
             new.into_iter()
                 .try_for_each(|(path, value)| leaves.add(path, value))?;

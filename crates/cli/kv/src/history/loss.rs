@@ -73,7 +73,10 @@ pub(crate) fn of_new_limits(
             .is_ok_and(|old: GoDuration| *age < old.to_std())
     });
     // The other two limits do not apply to a prefix that has its own.
-    let others = Vec::from_iter(rules.iter().filter(|rule| !rule.prefix.is_empty()));
+    let others: Vec<_> = rules
+        .iter()
+        .filter(|rule| !rule.prefix.is_empty())
+        .collect();
     let others_bytes: u64 = others.iter().map(|rule| rule.used_bytes).sum();
     if changes_max.is_none() && age.is_none() || old.used_bytes <= others_bytes {
         return None;
@@ -106,7 +109,8 @@ pub(crate) fn of_new_limits(
 
 /// Tests the versions of all keys, each once. None if none matches, but some could not be read.
 fn has_version(requests: &Requests, mut matches: impl FnMut(KeyVersion) -> bool) -> Option<bool> {
-    let (limit, mut before) = (PAGE_VERSIONS.to_string(), u64::MAX);
+    let limit = PAGE_VERSIONS.to_string();
+    let mut before = u64::MAX;
     loop {
         let end = before.to_string();
         let query = [

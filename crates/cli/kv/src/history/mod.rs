@@ -61,7 +61,8 @@ Shows the last change of a key or a prefix, or all changes since an index.
 const VALUE_CHARS_MAX: usize = 40;
 
 fn history(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let ((key, mut query), as_json) = (target(flags)?, wants_json(flags)?);
+    let (key, mut query) = target(flags)?;
+    let as_json = wants_json(flags)?;
     query.extend(
         params(flags, &["before", "limit"])
             .into_iter()
@@ -138,7 +139,8 @@ pub(crate) fn author(version: &KeyVersion) -> &str {
 }
 
 fn diff(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let ((key, of_target), as_json) = (target(flags)?, wants_json(flags)?);
+    let (key, of_target) = target(flags)?;
+    let as_json = wants_json(flags)?;
     let requests = Requests::new(console, flags)?;
     requests.require_history()?;
     let past = Past {
@@ -159,7 +161,7 @@ fn diff(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         true => console.line("No differences"),
         false => difference::show(
             console,
-            &Vec::from_iter(keys.iter().map(Difference::of_key)),
+            &keys.iter().map(Difference::of_key).collect::<Vec<_>>(),
             usize::MAX,
         ),
     }

@@ -65,7 +65,8 @@ const EMPTY_PREFIX: &str = "-prefix is empty. For all keys, pass -prefix=/";
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let settings = settings(flags)?;
-    let (client, is_once) = (console.client(flags)?, flags.bool("once"));
+    let client = console.client(flags)?;
+    let is_once = flags.bool("once");
     let has_report = settings.prefix.is_some() && !is_once;
     runtime()?.block_on(async {
         let mut signals = Signals::listen()?;

@@ -63,10 +63,8 @@ impl Reporter {
     /// Removes the statuses. After a failure they stay until the leader has seen them.
     pub async fn end(self, has_failed: bool) {
         self.task.abort();
-        let (statuses, ttl) = (
-            self.statuses.borrow().clone(),
-            if has_failed { "5s" } else { "0s" },
-        );
+        let statuses = self.statuses.borrow().clone();
+        let ttl = if has_failed { "5s" } else { "0s" };
         let _ = timeout(REPEAT_INTERVAL, send(&self.client, &statuses, ttl)).await;
     }
 }

@@ -120,7 +120,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     {
         return Err(Failure::with_usage(super::EMPTY_PREFIX));
     }
-    let prefixes = Vec::from_iter(flags.list("prefix").iter().map(|it| folder_prefix(it)));
+    let prefixes: Vec<_> = flags
+        .list("prefix")
+        .iter()
+        .map(|it| folder_prefix(it))
+        .collect();
     let (Some(program), false) = (flags.words.first(), prefixes.is_empty()) else {
         return Err(Failure::with_usage("Specify -prefix and a program"));
     };
@@ -132,20 +136,17 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let stop_time = flags
         .duration("timeout")?
         .unwrap_or(Duration::from_secs(30));
-    let (client, name) = (
-        console.client(flags)?,
-        format!("{program} ({})", std::process::id()),
-    );
+    let client = console.client(flags)?;
+    let name = format!("{program} ({})", std::process::id());
     let status = |it: &String| SyncStatus {
         name: name.clone(),
         prefix: it.clone(),
         ..Default::default()
     };
-    let (statuses, inputs) = (
-        prefixes.iter().map(status).collect(),
-        Inputs::new(fetch(&client), prefixes),
-    );
-    let (program, variables) = (None, Files::new());
+    let statuses = prefixes.iter().map(status).collect();
+    let inputs = Inputs::new(fetch(&client), prefixes);
+    let program = None;
+    let variables = Files::new();
     let mut runner = Runner {
         flags,
         inputs,
@@ -190,7 +191,8 @@ impl Runner<'_> {
             Ok(signals) => signals,
             Err(failure) => return (Err(failure), false),
         };
-        let (mut next_at, mut is_ending) = (Instant::now(), false);
+        let mut next_at = Instant::now();
+        let mut is_ending = false;
         loop {
             reporter.set(self.reported());
             let Runner {
@@ -257,7 +259,8 @@ impl Runner<'_> {
             }
             console.error(&format!("Error! {}", error.text));
             for status in &mut self.statuses {
-                (status.failed, status.error) = (error.version(), shortened(&error.text));
+                status.failed = error.version();
+                status.error = shortened(&error.text);
             }
             return Ok(true);
         }
@@ -295,7 +298,8 @@ impl Runner<'_> {
                 self.program = Some(started.map_err(failed)?);
             }
         }
-        (self.variables, self.held) = (variables, held);
+        self.variables = variables;
+        self.held = held;
         if !self.is_on_trial {
             self.confirm();
         }
@@ -328,8 +332,9 @@ impl Runner<'_> {
                 .keys
                 .get(&status.prefix)
                 .map(|keys| keys.version.clone());
-            (status.hash, status.failed, status.error) =
-                (hash(&self.variables), None, String::new());
+            status.hash = hash(&self.variables);
+            status.failed = None;
+            status.error = String::new();
         }
     }
 
@@ -356,7 +361,8 @@ impl Runner<'_> {
                 .iter()
                 .flat_map(|keys| &keys.values)
             {
-                let (name, key) = (variable_name(rest), format!("{prefix}{rest}"));
+                let name = variable_name(rest);
+                let key = format!("{prefix}{rest}");
                 let loads_code = name == "PATH" || is_linker_variable(&name);
                 if loads_code && !self.flags.list("allow").contains(&name) {
                     console.error(&format!("The key {key:?} is ignored without -allow={name}"));
@@ -376,9 +382,10 @@ impl Runner<'_> {
             .iter()
             .map(|(name, value)| name.len() + value.len())
             .sum();
-        match bytes > ENVIRONMENT_BYTES_MAX {
-            true => Err(RunError::TooLarge),
-            false => Ok(variables),
+        if bytes > ENVIRONMENT_BYTES_MAX {
+            Err(RunError::TooLarge)
+        } else {
+            Ok(variables)
         }
     }
 

@@ -271,7 +271,8 @@ pub(super) fn verify(
             .take(PROBES_MAX)
             .map(|proxy| (proxy, Some(*target)))
     });
-    let (mut valid, mut unreachable) = (0, 0);
+    let mut valid = 0;
+    let mut unreachable = 0;
     for (proxy, target) in of_source.chain(of_targets) {
         let address = address_of(proxy);
         let expected = target.map_or(source, |target| &target.source.name);

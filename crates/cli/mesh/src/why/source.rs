@@ -238,7 +238,7 @@ impl Caller {
         let names: SortedSet<_> = targets()
             .map(|target| (&target.server_name, target_name(target)))
             .collect();
-        let names = Vec::from_iter(names.into_iter().map(|(_, name)| name));
+        let names: Vec<_> = names.into_iter().map(|(_, name)| name).collect();
         if self.way.choices.iter().any(Vec::is_empty) {
             return Err(Stop::Broken(
                 "it leads to a peer, and Tribune has no cluster peering".to_owned(),

@@ -250,7 +250,8 @@ mod tests {
                 Step::Pause => (self.progress, facts.mode) = (Progress::Pausing, Mode::Standby),
                 Step::Copy if is_killed => self.consul = self.tribune,
                 Step::Copy => {
-                    (self.consul, facts.is_copy_intact) = (self.tribune, true);
+                    self.consul = self.tribune;
+                    facts.is_copy_intact = true;
                     self.progress = Progress::Copied;
                 }
                 Step::Withdraw => facts.mode = Mode::Withdrawn,

@@ -104,7 +104,7 @@ pub(super) async fn run(
         reach::check_from_here(&consul, journal.gossip_port).await?;
     }
     let members = consul::members(&tribune.client).await?;
-    let mut alive = Vec::from_iter(members.iter().filter(|member| member.is_alive()));
+    let mut alive: Vec<_> = members.iter().filter(|member| member.is_alive()).collect();
     // Tribune's servers may still be withdrawing, and Consul's leader would add them to Raft.
     let is_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
     if alive.iter().any(is_client) {
@@ -215,7 +215,8 @@ fn incomplete(failure: Failure, progress: Progress) -> Failure {
 
 impl Driver {
     async fn step_until_done(&mut self, console: &mut Console) -> Result<(), Failure> {
-        let (mut first_join, mut has_seen_gap) = (None, false);
+        let mut first_join = None;
+        let mut has_seen_gap = false;
         loop {
             let facts = self.observe().await?;
             let step = decision::next(facts, self.journal.progress);
@@ -433,13 +434,12 @@ impl Driver {
             self.tribune.set(Mode::Withdrawn, Vec::new()).await?;
         }
         self.remove_tribune_peers().await?;
-        let (servers, port) = (
-            reach::raft_servers(&self.consul).await?,
-            self.journal.gossip_port,
-        );
+        let servers = reach::raft_servers(&self.consul).await?;
+        let port = self.journal.gossip_port;
         self.list_servers(&servers).await?;
         console.line("Checking that agents reach Consul's servers");
-        let (consul, observer) = (&self.consul, &self.tribune.client);
+        let consul = &self.consul;
+        let observer = &self.tribune.client;
         JoinedServers {
             consul,
             observer,

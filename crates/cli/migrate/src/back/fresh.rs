@@ -210,7 +210,8 @@ pub(super) async fn adopt(
     }
     if !are_known {
         let info: AgentInfo = consul::read(consul, "/v1/agent/self").await?;
-        let (theirs, ours) = (&info.config.datacenter, &tribune.config.datacenter);
+        let theirs = &info.config.datacenter;
+        let ours = &tribune.config.datacenter;
         if theirs != ours {
             return Err(Failure::text(format!(
                 "Consul's datacenter is {theirs}, not {ours}"
@@ -230,9 +231,10 @@ pub(super) async fn adopt(
             )));
         }
         check_retry_join(&info, &members, port)?;
-        let keys = match info.stats.is_gossip_encrypted() {
-            true => consul::gossip_keys(consul).await?,
-            false => Vec::new(),
+        let keys = if info.stats.is_gossip_encrypted() {
+            consul::gossip_keys(consul).await?
+        } else {
+            Vec::new()
         };
         if keys.as_slice() != journal.temporary_key.as_slice() {
             return Err(Failure::text(
@@ -273,14 +275,16 @@ async fn have_data(
 
 /// Only the server of `-http-addr` is checked: the HTTP API of the others need not be reachable.
 fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result<(), Failure> {
-    let hosts = Vec::from_iter(members.iter().map(|member| member.addr.as_str()));
+    let hosts: Vec<_> = members.iter().map(|member| member.addr.as_str()).collect();
     let entries = server
         .debug_config
         .retry_join
         .as_deref()
         .unwrap_or_default()
         .iter();
-    let outside = Vec::from_iter(entries.filter(|entry| may_reach_pool(entry, &hosts, port)));
+    let outside: Vec<_> = entries
+        .filter(|entry| may_reach_pool(entry, &hosts, port))
+        .collect();
     if outside.is_empty() {
         return Ok(());
     }
@@ -310,9 +314,9 @@ async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<()
     }
     let nodes: Vec<Node> = consul::read(consul, "/v1/catalog/nodes").await?;
     let others = nodes.into_iter().map(|node| node.node);
-    let mut found = Vec::from_iter(
-        others.filter(|name| raft.servers.iter().all(|server| server.node != *name)),
-    );
+    let mut found: Vec<_> = others
+        .filter(|name| raft.servers.iter().all(|server| server.node != *name))
+        .collect();
     match consul
         .get("/v1/kv/")
         .option("keys", "")

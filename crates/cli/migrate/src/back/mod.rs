@@ -122,7 +122,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if flags.bool("prepare") && flags.bool("undo") {
         return Err(Failure::with_usage("Give only one of -prepare and -undo"));
     }
-    let (tribune, consul) = (Tribune::open(console, flags)?, console.client(flags)?);
+    let tribune = Tribune::open(console, flags)?;
+    let consul = console.client(flags)?;
     let directory = Directory::open(flags)?;
     let journal = directory.load::<Journal>(JOURNAL)?;
     runtime()?.block_on(async {
@@ -407,9 +408,10 @@ const MAY_HAVE_WRITES: &str = "Consul's servers have joined the pool or do not a
 /// What Tribune's pool alone knows of Consul's new servers.
 fn contact_in_pool(report: &ModeReport, new_servers: &Servers) -> Contact {
     let mut listed = report.consul_servers.iter();
-    match listed.any(|server| server.alive || new_servers.contains_key(&server.name)) {
-        true => Contact::Joined,
-        false => Contact::Silent,
+    if listed.any(|server| server.alive || new_servers.contains_key(&server.name)) {
+        Contact::Joined
+    } else {
+        Contact::Silent
     }
 }
 
@@ -433,11 +435,12 @@ async fn undo(
     if report.mode == Mode::Withdrawn {
         tribune.refuse_other_clusters().await?;
     }
-    let check = |report: &ModeReport, contact, progress| match flags.bool("force")
-        || decision::can_undo(report.mode, contact, progress)
-    {
-        true => Ok(()),
-        false => Err(Failure::text(MAY_HAVE_WRITES)),
+    let check = |report: &ModeReport, contact, progress| {
+        if flags.bool("force") || decision::can_undo(report.mode, contact, progress) {
+            Ok(())
+        } else {
+            Err(Failure::text(MAY_HAVE_WRITES))
+        }
     };
     let contact = match fresh::is_apart(consul, &report).await {
         Ok(true) => Contact::Apart,
@@ -466,12 +469,14 @@ async fn undo(
     });
     journal.servers.extend(servers::alive_in_pool(&report));
     directory.store(JOURNAL, &journal)?;
-    console.line(match journal.servers.is_empty() {
-        true => "Found no running Consul server. If you have started any, stop them yourself.",
-        false => "Stopping Consul's servers",
+    console.line(if journal.servers.is_empty() {
+        "Found no running Consul server. If you have started any, stop them yourself."
+    } else {
+        "Stopping Consul's servers"
     });
     let mut stops = Requests::new(flags.given("stop-command"), "stop");
-    let (began, time_max) = (Instant::now(), crate::timeout(flags, stops.is_by_hand())?);
+    let began = Instant::now();
+    let time_max = crate::timeout(flags, stops.is_by_hand())?;
     let is_stopped = |_: &String, liveness| liveness == Liveness::Stopped;
     let stopping = async {
         loop {

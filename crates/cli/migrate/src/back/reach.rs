@@ -133,7 +133,8 @@ impl JoinedServers<'_> {
 
     async fn check_udp(&self, console: &mut Console, members: &[Member]) -> Result<(), Failure> {
         let is_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
-        let (total, clients) = (members.len(), members.iter().filter(is_client).count());
+        let total = members.len();
+        let clients = members.iter().filter(is_client).count();
         let replies = roll_call::repeat_until(self.consul, |replies| replies.count() >= total)
             .await
             .map_err(failed("Cannot check that agents reach Consul's servers"))?;
@@ -184,7 +185,8 @@ mod tests {
         let in_raft = ["s1", "s2"].map(|name| json!({"Node": name, "Address": "127.0.0.1:8300"}));
         let consul = agent(json!({"/v1/operator/raft/configuration": {"Servers": in_raft}}));
         let servers = raft_servers(&client(consul)).await.unwrap();
-        let (alive, failed) = (1, 4);
+        let alive = 1;
+        let failed = 4;
         for (pool, expected) in [
             (
                 vec![("s1", alive), ("s2", alive), ("removed", failed)],
@@ -212,7 +214,8 @@ mod tests {
             client(agent(json!({ "/v1/agent/members": members })))
         };
         let servers = Servers::from([("s1".to_owned(), ([127, 0, 0, 1], 8300).into())]);
-        let (consul, observer) = (&listing(1), &listing(2));
+        let consul = &listing(1);
+        let observer = &listing(2);
         let joined = JoinedServers {
             consul,
             observer,

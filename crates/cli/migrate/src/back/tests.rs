@@ -29,7 +29,8 @@ fn cluster(mode: Mode) -> ModeReport {
 }
 
 fn server(name: &str) -> ModeServer {
-    let (name, address) = (name.to_owned(), String::new());
+    let name = name.to_owned();
+    let address = String::new();
     ModeServer {
         name,
         address,
@@ -71,7 +72,7 @@ fn run_against(
     journal: Option<Journal>,
 ) -> (String, Option<Progress>) {
     let temporary = tempfile::tempdir().unwrap();
-    let mut words = Vec::from_iter(own_flags.split_whitespace().map(String::from));
+    let mut words: Vec<_> = own_flags.split_whitespace().map(String::from).collect();
     words.extend([
         "-timeout=1ms".to_owned(),
         format!("-tribune-addr={tribune}"),
@@ -278,7 +279,8 @@ async fn servers_with_the_same_ids_need_the_marker_of_this_way_back() {
             "/v1/query": [{ "ID": "1", "Name": marker::name(marker_of) }],
             "/v1/agent/members": [{ "Tags": { "role": other_member } }],
         })));
-        let (id, server_ids) = ("this".to_owned(), vec!["fixed".to_owned()]);
+        let id = "this".to_owned();
+        let server_ids = vec!["fixed".to_owned()];
         let mut journal = Journal {
             id,
             server_ids,
@@ -302,7 +304,8 @@ fn continued(progress: Progress, mode: Mode, mut consul: Value) -> String {
     }));
     consul[RAFT_PATH] = json!({ "Servers": [{ "ID": "known" }] });
     consul["/v1/query"] = json!([{ "ID": "1", "Name": marker::name("") }]);
-    let (temporary_key, server_ids) = (Some("temporary".into()), vec!["known".into()]);
+    let temporary_key = Some("temporary".into());
+    let server_ids = vec!["known".into()];
     let journal = Journal {
         progress,
         temporary_key,

@@ -67,7 +67,11 @@ pub(crate) fn of_cluster(survey: &Survey) -> Vec<Finding> {
     found.extend(of_streaming(survey));
     found.extend(of_tribune_clusters(survey));
     let own = &survey.entry.config.datacenter;
-    let others = Vec::from_iter(survey.datacenters.iter().filter(|name| *name != own));
+    let others: Vec<_> = survey
+        .datacenters
+        .iter()
+        .filter(|name| *name != own)
+        .collect();
     if !others.is_empty() {
         found.push(Finding::change(format!(
             "This datacenter is federated with {}. Tribune's servers cannot call Consul's, so \
@@ -130,7 +134,7 @@ fn of_tribune_clusters(survey: &Survey) -> Option<Finding> {
             clusters.entry(cluster).or_default().push(&member.name);
         }
     }
-    let names = Vec::from_iter(clusters.into_values().map(listed));
+    let names: Vec<_> = clusters.into_values().map(listed).collect();
     (names.len() > 1).then(|| {
         Finding::change(format!(
             "The gossip pool has several Tribune clusters with serve_consul_agents: {}. Stop the \
@@ -173,7 +177,7 @@ fn of_versions(survey: &Survey) -> Vec<Finding> {
             )),
         }
     };
-    let mut found = Vec::from_iter(by_version.into_iter().map(finding));
+    let mut found: Vec<_> = by_version.into_iter().map(finding).collect();
     let is_named = survey.agents().any(|agent| is_enterprise(agent.version()));
     if is_enterprise(&survey.entry.config.version) && !is_named {
         found.push(Finding::change("Consul Enterprise cannot move."));
@@ -185,10 +189,8 @@ fn of_versions(survey: &Survey) -> Vec<Finding> {
 fn of_streaming(survey: &Survey) -> Vec<Finding> {
     const ADVICE: &str = "Tribune does not stream to Consul's agents, so their blocking and cached \
         health queries fail without use_streaming_backend = false.";
-    let (entry, setting) = (
-        &survey.entry.config,
-        survey.entry.debug_config.use_streaming_backend,
-    );
+    let entry = &survey.entry.config;
+    let setting = survey.entry.debug_config.use_streaming_backend;
     let mut found = Vec::new();
     if !entry.server && setting == Some(true) {
         let name = &entry.node_name;
@@ -200,7 +202,7 @@ fn of_streaming(survey: &Survey) -> Vec<Finding> {
         let is_known = agent.name == entry.node_name && setting.is_some();
         !is_known && ConsulVersion::of(agent.version()).is_none_or(|release| release >= STREAMING)
     });
-    let names = Vec::from_iter(streaming.map(|agent| &agent.name));
+    let names: Vec<_> = streaming.map(|agent| &agent.name).collect();
     if !names.is_empty() {
         found.push(Finding::unchecked(format!(
             "{ADVICE} Check it on {}.",
@@ -283,16 +285,21 @@ pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
         .left_out
         .iter()
         .filter(|(what, _)| *what != INTERNAL_RECORDS);
-    let mut found = Vec::from_iter(lost.map(|(what, left)| {
-        let effect = match what.as_str() {
-            CA_ROOTS => "Sidecars and auto_encrypt would lose their certificates. Change the CA",
-            _ => "Remove or replace them",
-        };
-        let (count, reason) = (left.count, &left.reason);
-        Finding::change(format!(
-            "A restore leaves out {count} {what}: {reason}. {effect} first."
-        ))
-    }));
+    let mut found: Vec<_> = lost
+        .map(|(what, left)| {
+            let effect = match what.as_str() {
+                CA_ROOTS => {
+                    "Sidecars and auto_encrypt would lose their certificates. Change the CA"
+                }
+                _ => "Remove or replace them",
+            };
+            let count = left.count;
+            let reason = &left.reason;
+            Finding::change(format!(
+                "A restore leaves out {count} {what}: {reason}. {effect} first."
+            ))
+        })
+        .collect();
     let unusable = report.taken.get(UNUSABLE_AUTH_METHODS);
     found.extend(unusable.map(|count| {
         Finding::change(format!(
@@ -324,7 +331,7 @@ pub(super) fn of_gap(usage: &Usage, gap: Duration) -> Vec<Finding> {
     }
     // A holder renews after half of the TTL, so only the other half is certain to be left.
     let short = usage.session_ttls.iter().filter(|(ttl, _)| *ttl / 2 < gap);
-    let short = Vec::from_iter(short.map(|(_, name)| name));
+    let short: Vec<_> = short.map(|(_, name)| name).collect();
     if !short.is_empty() {
         found.push(Finding::change(format!(
             "The holders of these sessions may give up during the gap: {}. Raise their TTL above \
@@ -385,7 +392,8 @@ pub(crate) fn text(found: &[Finding]) -> String {
 }
 
 fn item(text: &str) -> String {
-    let (mut lines, mut line) = (String::new(), "  -".to_owned());
+    let mut lines = String::new();
+    let mut line = "  -".to_owned();
     for word in text.split_whitespace() {
         if line.len() + word.len() >= LINE_CHARS_MAX {
             lines.push_str(&std::mem::replace(&mut line, "\n   ".to_owned()));
@@ -484,7 +492,9 @@ mod tests {
                 json!({ "build": "2.1.0:tribune", "tribune_serves": "1", "cluster": cluster });
             decode::answer(&json!({ "Name": name, "Status": status, "Tags": tags })).unwrap()
         };
-        let (alive, left, failed) = (1, 3, 4);
+        let alive = 1;
+        let left = 3;
+        let failed = 4;
         for (cluster, status, expected) in [
             ("a", alive, None),
             ("none", alive, None),

@@ -83,7 +83,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let runtime = runtime()?;
     let mut survey = runtime.block_on(Survey::read(&routes))?;
     runtime.block_on(survey.read_gossip_keys(&routes.entry))?;
-    let (datacenter, servers) = (&survey.entry.config.datacenter, survey.raft.servers.len());
+    let datacenter = &survey.entry.config.datacenter;
+    let servers = survey.raft.servers.len();
     let clients = survey.clients().count();
     console.line(&format!(
         "Datacenter {datacenter}: {servers} servers, {clients} client agents"
@@ -205,9 +206,10 @@ fn conclude(console: &mut Console, found: &[Finding]) -> Result<(), Failure> {
         console.print("\nThis datacenter cannot move yet.\n");
         return Err(Failure::code(MUST_CHANGE));
     }
-    console.print(match has(Severity::Unchecked) {
-        true => "\nThis datacenter can move once you have checked what this command could not.\n",
-        false => "\nThis datacenter can move.\n",
+    console.print(if has(Severity::Unchecked) {
+        "\nThis datacenter can move once you have checked what this command could not.\n"
+    } else {
+        "\nThis datacenter can move.\n"
     });
     Ok(())
 }

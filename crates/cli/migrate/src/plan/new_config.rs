@@ -122,7 +122,10 @@ fn settings(
     ip: IpAddr,
 ) -> SortedMap<&'static str, Json> {
     let mut settings = shared_settings(old, survey);
-    let consul_servers = Vec::from_iter(survey.agents().filter(|member| member.is_server()));
+    let consul_servers: Vec<_> = survey
+        .agents()
+        .filter(|member| member.is_server())
+        .collect();
     for (key, value) in &mut settings {
         if let Json::String(text) = value
             && (*key == "client_addr" || key.starts_with("addresses."))
@@ -135,7 +138,7 @@ fn settings(
                     word.to_owned()
                 }
             };
-            *text = Vec::from_iter(text.split(' ').map(moved)).join(" ");
+            *text = text.split(' ').map(moved).collect::<Vec<_>>().join(" ");
         }
     }
     let old_servers = consul_servers
@@ -143,7 +146,7 @@ fn settings(
         .filter_map(|member| member.gossip_address());
     let new_servers = layout.servers.values().filter(|other| **other != ip);
     let joins = old_servers.map(|address| address.to_string());
-    let joins = Vec::from_iter(joins.chain(new_servers.map(IpAddr::to_string)));
+    let joins: Vec<_> = joins.chain(new_servers.map(IpAddr::to_string)).collect();
     settings.extend([
         ("server", json!(true)),
         ("serve_consul_agents", json!(true)),

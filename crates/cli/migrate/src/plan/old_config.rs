@@ -56,12 +56,15 @@ impl OldConfig {
         } else {
             hcl::parse(text)
         };
-        let root = root.map_err(|error| match error.shows_value {
-            true => ParseError::Value(error.position),
-            false => ParseError::Syntax {
-                message: error.message,
-                position: error.position,
-            },
+        let root = root.map_err(|error| {
+            if error.shows_value {
+                ParseError::Value(error.position)
+            } else {
+                ParseError::Syntax {
+                    message: error.message,
+                    position: error.position,
+                }
+            }
         })?;
         self.add_block("", &root);
         Ok(())
@@ -126,12 +129,11 @@ fn files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     if !Machine.is_dir(path)? {
         return Ok(vec![path.to_owned()]);
     }
-    let mut files = Vec::from_iter(
-        Machine
-            .list_dir(path)?
-            .into_iter()
-            .map(|name| path.join(name)),
-    );
+    let mut files: Vec<_> = Machine
+        .list_dir(path)?
+        .into_iter()
+        .map(|name| path.join(name))
+        .collect();
     files.retain(|file| {
         file.extension()
             .is_some_and(|end| end == "hcl" || end == "json")

@@ -104,9 +104,10 @@ impl Survey {
                 consul::address(client)
             ))(error),
         })?;
-        let token = match entry.debug_config.acls_enabled {
-            true => Some(consul::read::<OwnToken>(client, "/v1/acl/token/self").await?),
-            false => None,
+        let token = if entry.debug_config.acls_enabled {
+            Some(consul::read::<OwnToken>(client, "/v1/acl/token/self").await?)
+        } else {
+            None
         };
         if token.as_ref().is_some_and(|token| !token.is_management()) {
             return Err(Failure::text(

@@ -245,7 +245,10 @@ fn next_with_leader(facts: &Facts, progress: &Progress) -> Step {
     if raft.is_sole_voter() {
         return Step::Halt(Halt::SoleVoter(raft.server.clone()));
     }
-    let followers = Vec::from_iter(running.into_iter().filter(|name| *name != raft.server));
+    let followers: Vec<_> = running
+        .into_iter()
+        .filter(|name| *name != raft.server)
+        .collect();
     if followers.is_empty() {
         return while_frozen(facts, raft, progress);
     }
@@ -292,7 +295,8 @@ fn before_gap(
         return Step::Announce(facts.lingering.clone());
     }
     if !progress.is_last_leader(raft) {
-        let (term, commit_index) = (raft.term, raft.commit_index);
+        let term = raft.term;
+        let commit_index = raft.commit_index;
         return Step::RecordLead(Lead {
             server: raft.server.clone(),
             term,

@@ -135,7 +135,8 @@ impl<'a> Driver<'a> {
             has_tribune_leader: report.has_leader,
             ..Facts::default()
         };
-        let (running, stopped) = (facts.with(Liveness::Running), facts.with(Liveness::Stopped));
+        let running = facts.with(Liveness::Running);
+        let stopped = facts.with(Liveness::Stopped);
         self.announced.retain(|name| stopped.contains(name));
         facts.lingering.extend(
             stopped

@@ -46,7 +46,8 @@ impl Leader {
         };
         let info = self.ask(&name, servers).await;
         if info.is_err() {
-            (self.name, self.client) = (None, None);
+            self.name = None;
+            self.client = None;
         }
         let info = info?;
         let named = info
@@ -55,7 +56,8 @@ impl Leader {
             .get("leader_addr")
             .and_then(|text| name_at(servers, text));
         if let Some(other) = named.filter(|other| *other != name && running.contains(other)) {
-            (self.name, self.client) = (Some(other.clone()), None);
+            self.name = Some(other.clone());
+            self.client = None;
             return Err(Failure::text(format!("{other} has become the leader")));
         }
         raft_state(&info, servers).ok_or_else(|| {

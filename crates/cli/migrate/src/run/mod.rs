@@ -224,7 +224,7 @@ async fn require_finished_move(report: &ModeReport) -> Result<(), Failure> {
     let alive = servers
         .into_iter()
         .filter(|(_, liveness)| *liveness != Liveness::Stopped);
-    let alive = Vec::from_iter(alive.map(|(name, _)| name));
+    let alive: Vec<_> = alive.map(|(name, _)| name).collect();
     if !alive.is_empty() {
         return Err(Failure::text(Halt::BothRun(alive).to_string()));
     }
@@ -271,7 +271,8 @@ async fn undo(
     directory.remove(SNAPSHOT)?;
     console.line("Starting Consul's servers");
     let mut starts = Requests::new(flags.given("start-command"), "start");
-    let (began, time_max) = (Instant::now(), crate::timeout(flags, starts.is_by_hand())?);
+    let began = Instant::now();
+    let time_max = crate::timeout(flags, starts.is_by_hand())?;
     let switched_off = flags.list("stopped");
     let is_started =
         |name: &String, liveness| liveness == Liveness::Running || switched_off.contains(name);

@@ -66,11 +66,9 @@ fn each_situation_has_its_step() {
         lead: Some(lead.clone()),
         saved,
     };
-    let (new, led, saved) = (
-        Progress::default(),
-        with(None),
-        with(Some(snapshot.clone())),
-    );
+    let new = Progress::default();
+    let led = with(None);
+    let saved = with(Some(snapshot.clone()));
     let restored = with(Some(Saved {
         is_restored: true,
         ..snapshot
@@ -80,7 +78,8 @@ fn each_situation_has_its_step() {
         is_verified: true,
         ..snapshot
     }));
-    let (two, gone) = (facts("+-+", "abc"), facts("---", ""));
+    let two = facts("+-+", "abc");
+    let gone = facts("---", "");
     let leaderless = |facts| Facts {
         has_tribune_leader: false,
         ..facts
@@ -312,9 +311,12 @@ impl World {
     }
 
     fn observe(&self) -> Facts {
-        let liveness = |name| match self.running.contains(name) {
-            true => Liveness::Running,
-            false => Liveness::Stopped,
+        let liveness = |name| {
+            if self.running.contains(name) {
+                Liveness::Running
+            } else {
+                Liveness::Stopped
+            }
         };
         let server = self.running.iter().find(|name| **name == self.leader);
         let knows_all = server.is_some() && !self.has_restarted;
@@ -394,7 +396,8 @@ impl World {
             }
             Event::Write if self.accepts_writes() => self.committed += 1,
             Event::LateCommit if self.has_vote_in_flight => {
-                (self.committed, self.has_vote_in_flight) = (self.committed + 1, false);
+                self.committed += 1;
+                self.has_vote_in_flight = false;
             }
             Event::Apply => self.applied = self.committed,
             Event::Elect(number) if self.has_quorum() => {

@@ -229,7 +229,8 @@ impl MessageEncrypter for Cipher {
             .key
             .seal_in_place_append_tag(self.nonce(record), head, &mut payload);
         sealed.map_err(|_| Error::EncryptError)?;
-        let (shown, version) = (ContentType::ApplicationData, ProtocolVersion::TLSv1_2);
+        let shown = ContentType::ApplicationData;
+        let version = ProtocolVersion::TLSv1_2;
         Ok(OutboundOpaqueMessage::new(shown, version, payload))
     }
 

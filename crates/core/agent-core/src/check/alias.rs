@@ -30,16 +30,16 @@ pub(crate) fn follow(state: &mut State) {
             break;
         }
         let all = &state.checks.aliases.of;
-        let followers: Vec<(ServiceId, CheckId)> = match due.iter().any(ServiceId::is_empty) {
-            true => all.iter().cloned().collect(),
-            false => due
-                .iter()
+        let followers: Vec<(ServiceId, CheckId)> = if due.iter().any(ServiceId::is_empty) {
+            all.iter().cloned().collect()
+        } else {
+            due.iter()
                 .flat_map(|target| {
                     checks_of(all, target)
                         .into_iter()
                         .map(|id| (target.clone(), id))
                 })
-                .collect(),
+                .collect()
         };
         for (target, id) in followers {
             let is_critical = state

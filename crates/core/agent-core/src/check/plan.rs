@@ -204,7 +204,8 @@ pub(crate) fn adjustments(
         }),
         _ => None,
     };
-    let (configured_bytes, used_bytes) = (given.output_max_size, plan.output_bytes_max);
+    let configured_bytes = given.output_max_size;
+    let used_bytes = plan.output_bytes_max;
     let output =
         (usize::try_from(configured_bytes).is_ok_and(|bytes| bytes > used_bytes)).then(|| {
             Note::OutputLimitLowered {
@@ -224,10 +225,8 @@ pub(crate) fn adjustments(
 }
 
 fn refuse_contradictions(check: &CheckDefinition, has_kind: bool) -> Result<(), RequestError> {
-    let (has_interval, has_ttl) = (
-        check.interval > GoDuration::ZERO,
-        check.ttl > GoDuration::ZERO,
-    );
+    let has_interval = check.interval > GoDuration::ZERO;
+    let has_ttl = check.ttl > GoDuration::ZERO;
     let without_ttl = CheckDefinition {
         ttl: GoDuration::ZERO,
         ..check.clone()

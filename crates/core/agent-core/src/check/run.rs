@@ -245,7 +245,8 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
         Stage::New | Stage::Steady => (Stage::Steady, next_due(due, now, every)),
     };
     check.stage = stage;
-    let (thresholds, last) = (check.plan.thresholds, check.is_last_chance);
+    let thresholds = check.plan.thresholds;
+    let last = check.is_last_chance;
     let judged = thresholds.judge(&mut check.streak, &result.status);
     let status = judged.unwrap_or_else(|| check.judged.clone());
     let limit = check.plan.output_bytes_max + PROBE_TEXT_BYTES;
@@ -288,7 +289,8 @@ fn next_due(due: Duration, now: Duration, every: Duration) -> Duration {
 /// checks that an alias check follows. It counts as a run.
 pub(crate) fn on_report(state: &mut State, id: &CheckId, status: CheckStatus, output: String) {
     if let Some(check) = state.checks.get_mut(id) {
-        let (late, took) = (Duration::ZERO, Duration::ZERO);
+        let late = Duration::ZERO;
+        let took = Duration::ZERO;
         check.history.last = Some(LastRun {
             began: state.now,
             late,
@@ -472,7 +474,8 @@ fn severity(status: &CheckStatus) -> u8 {
 
 /// Releases a held check that has been stable for long enough, and publishes its real status.
 pub(crate) fn on_reuse(state: &mut State, id: &CheckId) {
-    let (now, flap) = (state.now, state.settings.flap);
+    let now = state.now;
+    let flap = state.settings.flap;
     let (Some(check), Some(settings)) = (state.checks.get_mut(id), &flap) else {
         return;
     };
@@ -508,7 +511,8 @@ fn set_status(state: &mut State, id: &CheckId, status: CheckStatus, output: Stri
     }
     let has_run = check.history.results == 1 && !matches!(check.plan.run, Run::Alias(_));
     let row = Arc::make_mut(&mut check.row);
-    (row.status, row.output) = (status, output);
+    row.status = status;
+    row.output = output;
     if is_other_status {
         state.journal.put_state(id);
     }
@@ -533,10 +537,8 @@ fn remove_service(state: &mut State, id: &CheckId) {
     let Some(registered) = state.services.get(&check.persisted.service) else {
         return;
     };
-    let (service, name) = (
-        check.persisted.service.clone(),
-        registered.row.service.clone(),
-    );
+    let service = check.persisted.service.clone();
+    let name = registered.row.service.clone();
     if register::remove_service(state, &service).is_ok() {
         let note = Note::ServiceRemoved {
             service,

@@ -59,7 +59,8 @@ impl CheckTable {
 
     /// Adds a check. Its id must be free.
     pub fn insert(&mut self, check: Check) {
-        let (id, service) = (check.row.id.clone(), check.persisted.service.clone());
+        let id = check.row.id.clone();
+        let service = check.persisted.service.clone();
         if let Run::Alias(target) = &check.plan.run {
             self.aliases.of.insert((target.clone(), id.clone()));
         }

@@ -34,10 +34,12 @@ pub(crate) fn on_update(state: &mut State, update: TtlUpdate) -> Result<(), Requ
         )));
     };
     let limit = check.plan.output_bytes_max;
-    let (bytes, full) = (update.output.len(), update.output);
-    let output = match bytes > limit {
-        true => messages::ttl_output_cut(&cut(full, limit), limit, bytes),
-        false => full,
+    let bytes = update.output.len();
+    let full = update.output;
+    let output = if bytes > limit {
+        messages::ttl_output_cut(&cut(full, limit), limit, bytes)
+    } else {
+        full
     };
     state
         .schedule

@@ -131,13 +131,15 @@ impl Connections {
     /// Tries another server. The current one keeps its requests.
     pub fn doubt(&mut self, now: Duration) {
         self.failed.extend(self.current.map(|(_, address)| address));
-        (self.is_doubted, self.dial_at) = (true, now);
+        self.is_doubted = true;
+        self.dial_at = now;
     }
 
     /// The current server has said whether it has a leader.
     pub fn set_has_leader(&mut self, now: Duration, has_leader: bool) {
         if has_leader {
-            (self.leaderless_since, self.leaderless_max) = (None, LEADERLESS_FIRST);
+            self.leaderless_since = None;
+            self.leaderless_max = LEADERLESS_FIRST;
             return;
         }
         let since = *self.leaderless_since.get_or_insert(now);
@@ -208,7 +210,9 @@ impl Connections {
         let earlier = self.current.replace(dialled);
         self.replaced.extend(earlier);
         self.failed.clear();
-        (self.retry, self.dial_time, self.is_doubted) = (RETRY_FIRST, DIAL_FIRST, false);
+        self.retry = RETRY_FIRST;
+        self.dial_time = DIAL_FIRST;
+        self.is_doubted = false;
         if self.leaderless_since.take().is_some() {
             self.leaderless_max = (self.leaderless_max * 2).min(LEADERLESS_LONGEST);
         }
@@ -222,7 +226,8 @@ impl Connections {
         if let Some((_, address)) = self.current.take_if(is_this) {
             // A server in between may have closed it, so a remote one gets another try.
             self.failed.extend((!self.is_remote).then_some(address));
-            (self.dial_at, self.is_doubted) = (now, false);
+            self.dial_at = now;
+            self.is_doubted = false;
             return ClosedConnection::Current;
         }
         if let Some((_, address)) = self.dialled.take_if(is_this) {

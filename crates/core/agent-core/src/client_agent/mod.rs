@@ -184,7 +184,11 @@ impl<W> ServerRequests<W> {
         }
         self.bytes += body.len();
         let callers = BTreeMap::from([(caller_number, caller)]);
-        let (begun_at, sent_to, sends, losses, deadline) = (now, BTreeSet::new(), 0, 0, None);
+        let begun_at = now;
+        let sent_to = BTreeSet::new();
+        let sends = 0;
+        let losses = 0;
+        let deadline = None;
         let request = Request {
             kind,
             body,
@@ -374,7 +378,8 @@ impl<W> ServerRequests<W> {
             self.watch.restart(now);
         }
         self.fail_streams(|other| other == connection);
-        let (mut lost, answer_wait) = (Vec::new(), self.answer_wait());
+        let mut lost = Vec::new();
+        let answer_wait = self.answer_wait();
         for (number, request) in &mut self.requests {
             if request.sent_to.remove(&connection) && request.sent_to.is_empty() {
                 request.losses += 1;

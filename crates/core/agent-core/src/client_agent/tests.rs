@@ -211,7 +211,8 @@ fn without_servers_requests_fail_in_time_and_stale_reads_at_once() {
 
 /// Answers the questions for the status until then; the server has a leader.
 fn run_until(requests: &mut Requests, until: Duration) -> Vec<ServerEffect<u32>> {
-    let (mut all, mut now) = (Vec::new(), seconds(1));
+    let mut all = Vec::new();
+    let mut now = seconds(1);
     loop {
         let effects = requests.take_effects();
         let is_idle = effects.is_empty();
@@ -301,7 +302,8 @@ fn the_requests_of_a_silent_server_go_to_another_one_too() {
 #[test]
 fn a_write_is_certainly_not_applied_only_once_both_servers_have_declined_it() {
     for is_lost in [false, true] {
-        let (mut requests, mut now) = (requests(2), seconds(1));
+        let mut requests = requests(2);
+        let mut now = seconds(1);
         let (first, _) = connect(&mut requests, now);
         requests.begin(now, RequestKind::Write, Bytes::new(), 1);
         let second = until_dialled(&mut requests, &mut now, true);
@@ -309,9 +311,10 @@ fn a_write_is_certainly_not_applied_only_once_both_servers_have_declined_it() {
         let [write] = sent(&requests.take_effects(), second)[..] else {
             panic!()
         };
-        match is_lost {
-            true => requests.closed(now, first),
-            false => assert!(requests.declined(first, write).is_none()),
+        if is_lost {
+            requests.closed(now, first)
+        } else {
+            assert!(requests.declined(first, write).is_none())
         }
         assert_eq!(
             requests
@@ -391,12 +394,14 @@ fn a_server_that_does_not_accept_a_connection_is_given_up_soon() {
 
 #[test]
 fn without_any_leader_a_request_fails_after_the_time_for_one() {
-    let (mut requests, mut now) = (requests(3), seconds(1));
+    let mut requests = requests(3);
+    let mut now = seconds(1);
     connect(&mut requests, now);
     requests.begin(now, RequestKind::Write, "write".into(), 1);
     let failed_at = loop {
         let effects = requests.take_effects();
-        let (is_idle, mut has_failed) = (effects.is_empty(), false);
+        let is_idle = effects.is_empty();
+        let mut has_failed = false;
         for effect in effects {
             match effect {
                 ServerEffect::Connect(connection, _) => requests.connected(now, connection),
@@ -454,7 +459,8 @@ fn an_agent_moves_from_time_to_time_without_losing_a_request() {
 
 #[test]
 fn requests_leave_a_server_without_a_leader() {
-    let (mut requests, mut now) = (requests(3), seconds(1));
+    let mut requests = requests(3);
+    let mut now = seconds(1);
     connect(&mut requests, now);
     let write = requests
         .begin(now, RequestKind::Write, "write".into(), 1)
@@ -660,10 +666,12 @@ fn a_login_is_lost_with_its_connection() {
 fn requests_to_a_silent_datacenter_fail_at_once_until_it_answers() {
     let failed = |requests: &mut Requests| {
         let effects = requests.take_effects().into_iter();
-        Vec::from_iter(effects.filter_map(|effect| match effect {
-            ServerEffect::Fail(caller, _) => Some(caller),
-            _ => None,
-        }))
+        effects
+            .filter_map(|effect| match effect {
+                ServerEffect::Fail(caller, _) => Some(caller),
+                _ => None,
+            })
+            .collect::<Vec<_>>()
     };
     let mut requests = ServerRequests::new(SERVER_WAIT, [1; 32]).to_remote();
     requests.set_servers(seconds(1), [server(1)].into(), &BTreeSet::new());

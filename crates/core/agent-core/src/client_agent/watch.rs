@@ -68,7 +68,8 @@ impl Default for ServerWatch {
 impl ServerWatch {
     /// There is another server now, or none.
     pub fn restart(&mut self, now: Duration) {
-        (self.question, self.ask_at) = (None, now);
+        self.question = None;
+        self.ask_at = now;
     }
 
     /// Ask the server for its status by this time.
@@ -108,7 +109,8 @@ impl ServerWatch {
             heard_at: now,
             is_doubted: false,
         });
-        (self.asked_at, self.ask_at) = (now, now + STATUS_INTERVAL);
+        self.asked_at = now;
+        self.ask_at = now + STATUS_INTERVAL;
         Some(number)
     }
 

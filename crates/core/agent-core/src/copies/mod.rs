@@ -115,17 +115,21 @@ impl Copies {
         let mut views = self
             .views
             .services(moment.now, moment.wall_ms, reader.as_ref());
-        let (rights, silence) = (rights.unwrap_or(Rights::All), moment.heard.age(moment.now));
+        let rights = rights.unwrap_or(Rights::All);
+        let silence = moment.heard.age(moment.now);
         views.retain(|(_, age)| self.may_answer(age.unwrap_or(silence)));
         move || {
-            let mut found = Vec::from_iter(views.into_iter().filter_map(|(rows, age)| {
-                let age_ms = age
-                    .unwrap_or(silence)
-                    .as_millis()
-                    .try_into()
-                    .unwrap_or(u64::MAX);
-                known_service(rows, &RowFilter::new(&rights), age_ms)
-            }));
+            let mut found: Vec<_> = views
+                .into_iter()
+                .filter_map(|(rows, age)| {
+                    let age_ms = age
+                        .unwrap_or(silence)
+                        .as_millis()
+                        .try_into()
+                        .unwrap_or(u64::MAX);
+                    known_service(rows, &RowFilter::new(&rights), age_ms)
+                })
+                .collect();
             found.order_by_cached_key(
                 |KnownService {
                      name,

@@ -209,7 +209,8 @@ impl<'a> ClientRead<'a> {
         let is_behind = found.age.is_some() || found.content.at.0 < at.shown_at;
         let age = match input {
             ReadInput::Start if is_behind || at.heard.at + SILENCE_MAX < at.now => {
-                let (topics, after) = (vec![topic.clone()], Some(found.content.position));
+                let topics = vec![topic.clone()];
+                let after = Some(found.content.position);
                 let query = FeedQuery {
                     topics,
                     after,

@@ -82,7 +82,8 @@ impl Import {
         saved.checks.retain(|id, check| {
             !self.removed_checks.contains(id) && !self.removed_services.contains(&check.service)
         });
-        let (mut added, mut deregistered_services) = (SortedSet::new(), Vec::new());
+        let mut added = SortedSet::new();
+        let mut deregistered_services = Vec::new();
         for ImportedService {
             definition,
             sidecar_of,

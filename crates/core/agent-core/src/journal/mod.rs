@@ -175,7 +175,8 @@ pub(crate) fn read(bytes: &[u8]) -> Result<SavedRegistrations, RestoreError> {
         .rposition(|byte| *byte == b'\n')
         .map_or(0, |at| at + 1);
     let body = bytes.get(..whole).unwrap_or_default();
-    let (mut at, mut parse): (usize, fn(&[u8]) -> _) = (0, parse_line);
+    let mut at: usize = 0;
+    let mut parse: fn(&[u8]) -> _ = parse_line;
     for (number, text) in body.split_inclusive(|byte| *byte == b'\n').enumerate() {
         let begins_at = at;
         at += text.len();
@@ -305,7 +306,8 @@ pub(crate) fn save(state: &mut State) {
     journal.under_way = Some(journal.put);
     let save = match whole {
         Some(whole) => {
-            (journal.file_bytes, journal.whole_bytes) = (whole.len(), whole.len());
+            journal.file_bytes = whole.len();
+            journal.whole_bytes = whole.len();
             journal.added_bytes = 0;
             Save::Replace(whole)
         }

@@ -22,7 +22,8 @@ pub(crate) struct Schedule {
 
 impl Schedule {
     pub fn new(seed: [u8; 32], probes_max: ProbesMax) -> Schedule {
-        let (timers, limiter) = (TimerQueue::default(), ProbeLimiter::new(probes_max));
+        let timers = TimerQueue::default();
+        let limiter = ProbeLimiter::new(probes_max);
         Schedule {
             timers,
             limiter,

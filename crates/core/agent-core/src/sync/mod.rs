@@ -83,7 +83,8 @@ impl Updater {
     pub fn next(&mut self, done: Step, result: Result<bool, String>) -> Option<Step> {
         if done == Step::Rename {
             // Even a failed one may have replaced some files.
-            (self.status.applied, self.owes_reload) = (None, true);
+            self.status.applied = None;
+            self.owes_reload = true;
             self.status.hash.clear();
         }
         match (done, result) {
@@ -93,8 +94,11 @@ impl Updater {
             (Step::Stage | Step::Rename, _) if self.owes_reload => return Some(Step::Reload),
             (Step::Stage | Step::Rename | Step::Reload, _) => {
                 let (version, hash) = self.update.clone();
-                (self.status.applied, self.status.hash) = (Some(version), hash);
-                (self.status.failed, self.owes_reload, self.failures) = (None, false, 0);
+                self.status.applied = Some(version);
+                self.status.hash = hash;
+                self.status.failed = None;
+                self.owes_reload = false;
+                self.failures = 0;
                 self.status.error.clear();
             }
         }
@@ -104,7 +108,8 @@ impl Updater {
     /// Records an error about a version; see [`SyncStatus::failed`].
     pub fn fail(&mut self, version: Option<KeysVersion>, why: &str) {
         self.failures = self.failures.saturating_add(1);
-        (self.status.failed, self.status.error) = (version, shortened(why));
+        self.status.failed = version;
+        self.status.error = shortened(why);
     }
 }
 

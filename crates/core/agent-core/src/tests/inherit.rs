@@ -75,7 +75,8 @@ fn a_crash_before_the_first_read_changes_nothing() {
 #[test]
 fn a_request_before_the_first_read_writes_no_critical_status() {
     let mut world = replaced();
-    (world.faults.reads_fail, world.cluster) = (true, Cluster::Refuses);
+    world.faults.reads_fail = true;
+    world.cluster = Cluster::Refuses;
     world.run_for(0.1);
     world.cluster = Cluster::Accepts;
     world.register(r#"{"Name":"new"}"#).unwrap();
@@ -101,7 +102,8 @@ fn checks_that_the_token_cannot_read_run_before_the_first_write() {
 #[test]
 fn a_probe_that_hangs_delays_writes_only_for_a_while() {
     let mut world = replaced();
-    (world.store, world.target.fails_in) = (Store::default(), secs(60.0));
+    world.store = Store::default();
+    world.target.fails_in = secs(60.0);
     world.target.listens.clear();
     world.run_for(9.0);
     assert!(world.catalog_service("web").is_none());

@@ -70,7 +70,8 @@ fn registrations_and_states_survive_a_restart() {
 fn the_deepest_accepted_registration_survives_a_restart() {
     let mut world = World::new();
     let body = |depth| {
-        let (open, close) = (r#"{"a":"#.repeat(depth), "}".repeat(depth));
+        let open = r#"{"a":"#.repeat(depth);
+        let close = "}".repeat(depth);
         let proxy = format!(r#"{{"DestinationServiceName":"web","Config":{open}1{close}}}"#);
         format!(r#"{{"Name":"p","Kind":"connect-proxy","Port":80,"Proxy":{proxy}}}"#)
     };
@@ -210,7 +211,10 @@ fn a_file_that_has_grown_is_rewritten() {
 /// A service of about 16 kB, with a check of the same size.
 fn large_service(number: usize) -> String {
     let padding = "x".repeat(500);
-    let meta = Vec::from_iter((0..32).map(|key| format!(r#""k{key}":"{padding}""#))).join(",");
+    let meta = (0..32)
+        .map(|key| format!(r#""k{key}":"{padding}""#))
+        .collect::<Vec<_>>()
+        .join(",");
     let check = format!(r#"{{"TTL":"1h","Notes":"{}"}}"#, padding.repeat(32));
     format!(r#"{{"Name":"s{number}","Meta":{{{meta}}},"Check":{check}}}"#)
 }

@@ -235,13 +235,15 @@ impl World {
             }
         }
         if read {
-            let snapshot = match self.faults.reads_fail {
-                true => Input::CatalogUnavailable,
-                false => Input::Catalog(Box::new(self.snapshot())),
+            let snapshot = if self.faults.reads_fail {
+                Input::CatalogUnavailable
+            } else {
+                Input::Catalog(Box::new(self.snapshot()))
             };
-            match self.faults.reads_take.is_zero() {
-                true => self.step(snapshot),
-                false => self.later(self.faults.reads_take, snapshot),
+            if self.faults.reads_take.is_zero() {
+                self.step(snapshot)
+            } else {
+                self.later(self.faults.reads_take, snapshot)
             }
         }
     }
@@ -286,13 +288,14 @@ impl World {
             .listens
             .iter()
             .any(|when| when.contains(&self.now));
-        let (status, output, takes) = match up {
-            true => (CheckStatus::Passing, "Success", PROBE_DURATION),
-            false => (
+        let (status, output, takes) = if up {
+            (CheckStatus::Passing, "Success", PROBE_DURATION)
+        } else {
+            (
                 CheckStatus::Critical,
                 "connection refused",
                 self.target.fails_in,
-            ),
+            )
         };
         self.probes.push((self.now, request.clone()));
         let result = ProbeResult {
@@ -325,7 +328,8 @@ impl World {
                 checks: catalog.checks_on(&follow.node).cloned().collect(),
             }),
         };
-        let (check, generation) = (follow.check, follow.generation);
+        let check = follow.check;
+        let generation = follow.generation;
         let wait = if follow.after == SeenIndexes::default() {
             0.001
         } else {
@@ -360,7 +364,8 @@ impl World {
     }
 
     fn snapshot(&self) -> CatalogSnapshot {
-        let (view, name) = (self.view(), NodeName::from("node1"));
+        let view = self.view();
+        let name = NodeName::from("node1");
         CatalogSnapshot {
             node: view.catalog().node(&name).cloned(),
             services: view.catalog().services_on(&name).cloned().collect(),
@@ -464,7 +469,8 @@ impl World {
     }
 
     fn ttl(&mut self, id: &str, status: &str, output: &str) -> Result<(), RequestError> {
-        let (status, output) = (status.into(), output.to_owned());
+        let status = status.into();
+        let output = output.to_owned();
         self.request(Request::UpdateTtl(TtlUpdate {
             check: id.into(),
             status,
@@ -473,7 +479,8 @@ impl World {
     }
 
     fn maintain(&mut self, service: Option<&str>, enable: bool, reason: &str) {
-        let (service, reason) = (service.map(Into::into), reason.to_owned());
+        let service = service.map(Into::into);
+        let reason = reason.to_owned();
         self.request(Request::Maintain {
             service,
             enable,

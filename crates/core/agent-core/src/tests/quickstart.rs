@@ -135,7 +135,8 @@ fn a_configured_minimum_delays_only_a_shorter_removal() {
             ..settings(7)
         };
         let mut world = World::with(settings, Vec::new());
-        (world.target.listens, world.target.fails_in) = (Vec::new(), secs(0.001));
+        world.target.listens = Vec::new();
+        world.target.fails_in = secs(0.001);
         world.register(PROGRAM).unwrap();
         world.run_to(secs(100.0));
         let removed = world.removed_at().unwrap().as_secs_f64();

@@ -72,7 +72,8 @@ fn invalid_services_are_refused_with_the_recorded_texts() {
 
 #[test]
 fn invalid_metadata_is_refused_with_the_recorded_texts() {
-    let (long, longer) = ("k".repeat(129), "v".repeat(513));
+    let long = "k".repeat(129);
+    let longer = "v".repeat(513);
     for (key, value, why) in [
         ("bad key!", "v", "Key contains invalid characters"),
         (
@@ -452,7 +453,8 @@ fn definitions_too_large_for_the_catalog_are_refused() {
 #[test]
 fn the_largest_service_reaches_the_catalog() {
     let mut world = World::new();
-    let (tag, notes) = ("t".repeat(65_512), "n".repeat(65_000));
+    let tag = "t".repeat(65_512);
+    let notes = "n".repeat(65_000);
     let checks = vec![format!(r#"{{"TTL":"1h","Notes":"{notes}"}}"#); 256].join(",");
     world
         .register(&format!(

@@ -143,7 +143,8 @@ impl Views {
     ) -> Option<Found> {
         let token = self.tokens.get_mut(id)?;
         let view = self.views.get_mut(&(topic.clone(), token.scope()?))?;
-        (*token.topics.get_mut(topic)?, view.used_at) = (now, now);
+        *token.topics.get_mut(topic)? = now;
+        view.used_at = now;
 
         Some(Found {
             content: view
@@ -299,7 +300,8 @@ impl Views {
     /// A stream has ended. Its server was last heard at that time.
     pub fn lose(&mut self, id: &StreamId, confirmed: Confirmation) {
         if let Some(stream) = self.stream(id).filter(|stream| stream.is_live) {
-            (stream.is_live, stream.confirmed) = (false, confirmed);
+            stream.is_live = false;
+            stream.confirmed = confirmed;
         }
     }
 
@@ -311,7 +313,7 @@ impl Views {
         let lost = token
             .topics
             .remove_if(|other, _| topic.is_none_or(|it| it == other));
-        let lost = Vec::from_iter(lost.map(|(topic, _)| topic));
+        let lost: Vec<_> = lost.map(|(topic, _)| topic).collect();
         let scope = token.scope();
         for topic in lost {
             self.leave(topic, scope);
@@ -403,7 +405,8 @@ impl Views {
 
     /// Notes the scope of a batch as that of its token, and moves the token to the views of it.
     fn set_scope(&mut self, now: Duration, caller: &Caller, batch: &Batch) -> Option<&mut Stream> {
-        let (id, scope) = (caller.digest(), batch.end.scope?);
+        let id = caller.digest();
+        let scope = batch.end.scope?;
         let token = self.tokens.get_mut(&id)?;
         let before = token.scope();
         // Indexes of different epochs cannot be compared, because a rollback may lie between them.
@@ -411,10 +414,11 @@ impl Views {
             batch.end.epoch == known.epoch && batch.end.index < known.index && !batch.rewinds(known)
         });
         if !is_older || before.is_none_or(|before| before.cluster != scope.cluster) {
-            (token.position, token.expires_ms) = (Some(batch.end), batch.expires_ms);
+            token.position = Some(batch.end);
+            token.expires_ms = batch.expires_ms;
         }
         if token.scope() != before {
-            for topic in Vec::from_iter(token.topics.keys().cloned()) {
+            for topic in token.topics.keys().cloned().collect::<Vec<_>>() {
                 self.leave(topic.clone(), before);
                 self.start(now, topic, scope);
             }
@@ -432,11 +436,13 @@ impl Views {
     ) -> Option<&mut Stream> {
         let key = (topic.clone(), batch.end.scope?);
         let view = self.views.get_mut(&key)?;
-        let (before, is_first) = (view.bytes(), view.content.is_none());
+        let before = view.bytes();
+        let is_first = view.content.is_none();
         if view.apply(batch, at, sender) {
             self.last_version += 1;
             self.grants += u64::from(is_first);
-            (view.version, view.changed_at) = (self.last_version, Some(now));
+            view.version = self.last_version;
+            view.changed_at = Some(now);
             self.effects.push(ViewEffect::Changed(topic.clone()));
         }
         self.bytes = self.bytes + view.bytes() - before;
@@ -454,7 +460,8 @@ impl Views {
             let Some(((topic, scope), _)) = oldest else {
                 return false;
             };
-            let (topic, scope) = (topic.clone(), *scope);
+            let topic = topic.clone();
+            let scope = *scope;
             for token in self
                 .tokens
                 .values_mut()
@@ -469,7 +476,12 @@ impl Views {
 
     fn remove_topic(&mut self, topic: &FeedTopic) {
         let scope = |token: &mut Token| token.topics.remove(topic).map(|_| token.scope());
-        for scope in Vec::from_iter(self.tokens.values_mut().filter_map(scope)) {
+        for scope in self
+            .tokens
+            .values_mut()
+            .filter_map(scope)
+            .collect::<Vec<_>>()
+        {
             self.leave(topic.clone(), scope);
         }
     }

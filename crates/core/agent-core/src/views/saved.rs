@@ -64,7 +64,8 @@ pub(super) fn save(all: &Views, now: Duration, wall_ms: u64, live_age: Duration)
     });
     let views = all.views.iter().filter(|((topic, _), _)| !topic.has_keys());
     let views = views.filter_map(|((topic, _), view)| {
-        let (content, sealed) = (view.content.clone()?, view.sealed.clone());
+        let content = view.content.clone()?;
+        let sealed = view.sealed.clone();
         Some(SavedView {
             topic: topic.clone(),
             content,
@@ -124,11 +125,13 @@ pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Vie
         age,
     } in saved.views
     {
-        let (scope, stream) = (content.position.scope.unwrap_or_default(), stream(age));
+        let scope = content.position.scope.unwrap_or_default();
+        let stream = stream(age);
         let is_read = all.tokens.values().any(|token| token.reads(&topic, scope));
         if is_read && stream.confirmed.age <= age_max {
             all.last_version += 1;
-            let (content, version) = (Some(content), all.last_version);
+            let content = Some(content);
+            let version = all.last_version;
             let view = TopicView {
                 content,
                 sealed,

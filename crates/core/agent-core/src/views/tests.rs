@@ -106,9 +106,8 @@ fn tokens_of_one_scope_share_a_stream_until_one_loses_its_rights() {
 
 #[test]
 fn views_are_bounded_in_bytes_and_forget_what_nobody_asks_for() {
-    let (mut views, topic) = (Views::default(), |n: u64| {
-        FeedTopic::Service(n.to_string().into())
-    });
+    let mut views = Views::default();
+    let topic = |n: u64| FeedTopic::Service(n.to_string().into());
     follow(
         &mut views,
         seconds(0),
@@ -134,7 +133,8 @@ fn views_are_bounded_in_bytes_and_forget_what_nobody_asks_for() {
 
 #[test]
 fn a_restart_keeps_no_key_and_no_secret_and_goes_on_counting_the_age() {
-    let (mut views, key) = (Views::default(), FeedTopic::Key("password".into()));
+    let mut views = Views::default();
+    let key = FeedTopic::Key("password".into());
     for topic in [&NODES, &key] {
         follow(
             &mut views,

@@ -27,7 +27,8 @@ pub struct Content {
 impl Content {
     /// None if these rows cannot answer the query.
     pub fn answer(&self, query: &Query) -> Option<Answer> {
-        let (TopicIndex { index, is_filtered }, body) = (self.index, self.rows.answer(query)?);
+        let TopicIndex { index, is_filtered } = self.index;
+        let body = self.rows.answer(query)?;
         Some(Answer {
             index,
             index_without_wait: index,
@@ -55,7 +56,8 @@ impl SealedRows {
 
     /// The answer from the rows that these permissions show.
     pub fn answer(self, query: &Query, rights: &Rights) -> Option<Answer> {
-        let (filter, mut rows) = (RowFilter::new(rights), Vec::from(self.rows));
+        let filter = RowFilter::new(rights);
+        let mut rows = Vec::from(self.rows);
         rows.retain(|row| row.is_shown(&filter));
         let index = TopicIndex {
             index: self.seal.index,
@@ -172,7 +174,8 @@ impl TopicView {
         if let Some(index) = batch.topic_index {
             has_changed |= std::mem::replace(&mut content.index, index) != index;
         }
-        (content.position, content.at) = (batch.end, at);
+        content.position = batch.end;
+        content.at = at;
         if has_changed {
             content.changed_at = at;
         }

@@ -115,7 +115,8 @@ fn wrong_proxy(proxy: &ConnectProxy, mistakes: &mut Vec<String>) {
             "" => "service",
             given => given,
         };
-        let (peer, datacenter) = (&upstream.destination_peer, &upstream.datacenter);
+        let peer = &upstream.destination_peer;
+        let datacenter = &upstream.datacenter;
         let name = &upstream.destination_name;
         if !names.insert((kind, name, peer, datacenter)) {
             mistakes.push(messages::upstream_twice(kind, name, peer, datacenter));

@@ -44,8 +44,10 @@ impl ValuePath<'_> {
     /// The error of a value here that is not of the type `wanted`. It names the field as Go does,
     /// and adds the whole path if Go leaves a part of it out.
     pub fn wrong_type(&self, found: String, wanted: &str) -> DecodeError {
-        let (mut owner, mut path) = ("", String::new());
-        let (mut is_aliased, mut is_partial) = (false, false);
+        let mut owner = "";
+        let mut path = String::new();
+        let mut is_aliased = false;
+        let mut is_partial = false;
         for step in self.steps() {
             let ValuePath::Field { of, name, .. } = step else {
                 is_partial = true;
@@ -53,7 +55,9 @@ impl ValuePath<'_> {
             };
             if ALIASED.contains(of) {
                 is_partial |= !path.is_empty();
-                (owner, path, is_aliased) = ("", "Alias".to_owned(), true);
+                owner = "";
+                path = "Alias".to_owned();
+                is_aliased = true;
             }
             if !is_aliased {
                 owner = of;

@@ -144,7 +144,8 @@ fn parse_term<'a>(term: &'a str, text: &str) -> Result<(u64, &'a str), ParseDura
         )));
     }
     let unit_nanos = unit_nanos(unit).ok_or_else(|| {
-        let (unit, text) = (go_quote(unit), go_quote(text));
+        let unit = go_quote(unit);
+        let text = go_quote(text);
         ParseDurationError(format!("unknown unit {unit} in duration {text}"))
     })?;
     let nanos = whole

@@ -40,7 +40,8 @@ impl GoTime {
             return None;
         };
         let (seconds, rest) = rest.split_first_chunk()?;
-        let (seconds, nanos) = (i64::from_be_bytes(*seconds), *rest.first_chunk()?);
+        let seconds = i64::from_be_bytes(*seconds);
+        let nanos = *rest.first_chunk()?;
         if seconds == 0 {
             return Some(GoTime(None));
         }

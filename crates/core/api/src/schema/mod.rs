@@ -48,7 +48,8 @@ pub enum Type {
 impl Schema {
     /// The schema of `T`. Its objects must have defaults for all their fields, as bodies do.
     pub fn of<T: DeserializeOwned>() -> Schema {
-        let (root, objects) = (Cell::default(), RefCell::default());
+        let root = Cell::default();
+        let objects = RefCell::default();
         let read = T::deserialize(Walk {
             found: &root,
             objects: &objects,

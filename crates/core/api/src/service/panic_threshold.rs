@@ -21,9 +21,12 @@ pub struct MassFailure {
 impl MassFailure {
     /// Takes whether each instance is healthy, and its threshold. The highest threshold counts.
     pub fn of<'a>(instances: impl Iterator<Item = (bool, Option<&'a str>)>) -> Option<MassFailure> {
-        let (mut healthy, mut total, mut percent) = (0, 0, 0);
+        let mut healthy = 0;
+        let mut total = 0;
+        let mut percent = 0;
         for (is_healthy, threshold) in instances {
-            (healthy, total) = (healthy + usize::from(is_healthy), total + 1);
+            healthy += usize::from(is_healthy);
+            total += 1;
             percent = threshold.and_then(percentage).unwrap_or(0).max(percent);
         }
         (healthy * 100 < percent * total).then_some(MassFailure {

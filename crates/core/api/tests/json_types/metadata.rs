@@ -10,7 +10,8 @@ fn of(key: &str, value: &str) -> TextMap {
 
 #[test]
 fn each_rule_has_its_text() {
-    let (long_key, long_value) = ("k".repeat(129), "v".repeat(513));
+    let long_key = "k".repeat(129);
+    let long_value = "v".repeat(513);
     for (key, value, why) in [
         ("", "v", "Key cannot be blank"),
         ("bad key!", "v", "Key contains invalid characters"),

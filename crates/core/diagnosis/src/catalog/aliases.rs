@@ -57,7 +57,8 @@ pub(super) fn take<'a>(standing: &mut Standing<'a>) -> Vec<Echo<'a>> {
             });
         same_name.first_by_node.entry(&check.node).or_insert(check);
     }
-    let (tables, mut echoes) = (standing.tables, Vec::new());
+    let tables = standing.tables;
+    let mut echoes = Vec::new();
     standing.checks.retain(|alias| {
         let row = tables.service(&alias.node, &alias.service_id);
         if alias.kind != ALIAS || !is_failing(alias) || row.is_none_or(|row| is_sidecar(row)) {

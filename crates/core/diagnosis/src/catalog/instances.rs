@@ -153,7 +153,8 @@ fn of_service(symptoms: &[Symptom<'_>], standing: &Standing<'_>) -> Option<Findi
     let worst = symptoms
         .iter()
         .min_by_key(|symptom| !is_critical(symptom.check))?;
-    let (kind, service) = (worst.kind, worst.service);
+    let kind = worst.kind;
+    let service = worst.service;
     // A node's flapping check has the name of the node as its key.
     let scope = if kind == ProblemKind::CheckFlapping {
         "service/"
@@ -168,7 +169,8 @@ fn of_service(symptoms: &[Symptom<'_>], standing: &Standing<'_>) -> Option<Findi
         standing.instances(service)
     };
     finding.subject.service = service.to_string();
-    (finding.count, finding.total) = (symptoms.len(), usable.total.max(symptoms.len()));
+    finding.count = symptoms.len();
+    finding.total = usable.total.max(symptoms.len());
     for symptom in symptoms {
         finding.nodes.insert(symptom.check.node.to_string());
         finding.note_time(since_ms(symptom.check).filter(|_| is_failing(symptom.check)));

@@ -118,7 +118,8 @@ pub(crate) fn of_check(kind: ProblemKind, key: &str, check: &CheckRow, now_ms: u
         .into_iter()
         .find(|text| !text.is_empty());
     let output = output.map_or("no output yet", |output| output.trim());
-    let (node, check_name) = (cut_name(check.node.as_str()), cut_name(name));
+    let node = cut_name(check.node.as_str());
+    let check_name = cut_name(name);
     let output = match kind {
         ProblemKind::ProxyFailing | ProblemKind::ProxyOutdated => {
             proxy_note(check).unwrap_or(output)

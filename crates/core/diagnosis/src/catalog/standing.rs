@@ -40,7 +40,7 @@ impl<'a> Standing<'a> {
     pub fn new(facts: &'a Facts, viewer: Viewer<'a>) -> Standing<'a> {
         let filter = viewer.filter();
         let shown = facts.checks.iter().map(|check| &**check);
-        let mut checks = Vec::from_iter(shown.filter(|check| filter.shows_check(check)));
+        let mut checks: Vec<_> = shown.filter(|check| filter.shows_check(check)).collect();
         let lost = checks.iter().filter(|check| is_loss(check));
         let lost = lost.map(|check| check.node.folded()).collect_set();
         checks.retain(|check| is_loss(check) || !lost.contains(&check.node.folded()));

@@ -191,13 +191,13 @@ fn an_error_without_a_cause_is_not_a_response_if_the_service_speaks_tcp() {
     let mut world = World::new();
     world.fail_calls("api", "db").cause = FailureCause::ErrorResponses;
     let pair = world.fail_calls("web", "api");
-    (pair.cause, pair.is_tcp) = (FailureCause::ErrorResponses, true);
+    pair.cause = FailureCause::ErrorResponses;
+    pair.is_tcp = true;
     let problems = world.diagnose().problems;
-    let causes = Vec::from_iter(
-        problems
-            .iter()
-            .filter_map(|found| found.cause.split(':').next()),
-    );
+    let causes: Vec<_> = problems
+        .iter()
+        .filter_map(|found| found.cause.split(':').next())
+        .collect();
     let of_tcp = "its proxy cannot reach the application";
     assert_eq!(causes, [of_tcp, "the service responds with errors"]);
 }
@@ -327,7 +327,11 @@ fn a_limited_token_learns_nothing_of_other_rows_and_is_told_so() {
     let readable = [(Resource::Service, "web"), (Resource::Node, "n1")];
     let diagnosis = world.diagnose_with(&readable);
     assert_eq!((diagnosis.status, diagnosis.total), (Verdict::Unknown, 0));
-    let missing = Vec::from_iter(diagnosis.unchecked.iter().map(|gap| gap.detail.as_str()));
+    let missing: Vec<_> = diagnosis
+        .unchecked
+        .iter()
+        .map(|gap| gap.detail.as_str())
+        .collect();
     assert_eq!(
         missing,
         [

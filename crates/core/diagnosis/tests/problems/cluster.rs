@@ -132,7 +132,9 @@ fn what_the_leader_does_not_tell_is_not_well() {
 fn a_leader_that_stays_silent_is_a_problem() {
     let mut world = World::formed();
     let reason = UncheckedReason::LeaderSilent;
-    let (servers, refusals, calls) = (Err(reason), Err(reason), Err(reason));
+    let servers = Err(reason);
+    let refusals = Err(reason);
+    let calls = Err(reason);
     world.leader = LeaderFacts {
         absence: None,
         last_contact_ms: 100,
@@ -359,7 +361,8 @@ fn certificates_of_one_day_are_one_problem_that_turns_critical_on_that_day() {
 fn world_with_root(life_s: i64) -> World {
     let mut world = World::new();
     let now_s = (START_MS / 1000).cast_signed();
-    let (not_before_s, not_after_s) = (now_s - 60, now_s + life_s);
+    let not_before_s = now_s - 60;
+    let not_after_s = now_s + life_s;
     let root = CaRoot {
         id: "root".to_owned(),
         name: String::new(),

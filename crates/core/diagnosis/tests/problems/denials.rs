@@ -138,7 +138,8 @@ fn a_denied_tcp_connection_that_seems_to_break_is_no_failure() {
         let mut world = World::new();
         world.decision.verdict = verdict;
         let pair = world.fail_calls("web", "db");
-        (pair.is_tcp, pair.cause) = (is_tcp, cause);
+        pair.is_tcp = is_tcp;
+        pair.cause = cause;
         assert_eq!(
             world.diagnose().total,
             total,

@@ -158,18 +158,17 @@ impl World {
     /// The new leader knows nothing yet.
     fn change_leader(&mut self) {
         self.term += 1;
-        (self.leader.calls, self.leader.refusals) = (Ok(TroubledCalls::default()), Ok(Vec::new()));
+        self.leader.calls = Ok(TroubledCalls::default());
+        self.leader.refusals = Ok(Vec::new());
     }
 
     fn diagnose_for(&mut self, viewer: Viewer<'_>) -> Diagnosis {
         let view = self.store.view();
-        let (mut leader, terms) = (
-            self.leader.clone(),
-            Terms {
-                before: self.term,
-                after: self.term,
-            },
-        );
+        let mut leader = self.leader.clone();
+        let terms = Terms {
+            before: self.term,
+            after: self.term,
+        };
         self.handover.complete(&mut leader, terms, self.now_ms);
         let calls = leader.calls.clone().unwrap_or_default();
         let failing = calls.failing.iter().map(FailingCalls::pair);

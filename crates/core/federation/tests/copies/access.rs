@@ -61,7 +61,8 @@ fn a_source_sends_only_its_changes_and_the_copy_refuses_writes() {
 
 #[test]
 fn a_first_copy_keeps_own_rows_which_can_be_deleted_there() {
-    let (east, mut north) = (pair().0, Datacenter::new("north", 3));
+    let east = pair().0;
+    let mut north = Datacenter::new("north", 3);
     north.create(token(3));
     north.copy(&east);
     assert!(north.has_token(1) && north.has_token(3));
@@ -72,7 +73,8 @@ fn a_first_copy_keeps_own_rows_which_can_be_deleted_there() {
 
 #[test]
 fn a_row_that_loses_its_name_to_the_source_stays_under_another() {
-    let (east, mut north) = (pair().0, Datacenter::new("north", 3));
+    let east = pair().0;
+    let mut north = Datacenter::new("north", 3);
     north.create(role(3, "ops"));
     north.copy(&east);
     assert_eq!(
@@ -176,7 +178,8 @@ fn a_restored_copy_gets_the_revocations_since_its_backup() {
 fn a_snapshot_has_the_lineage_and_the_conflicts() {
     let (east, west) = after_restore();
     for view in [east.view, west.view] {
-        let (mut bytes, mut restart) = (Vec::new(), Restore::default());
+        let mut bytes = Vec::new();
+        let mut restart = Restore::default();
         view.records().for_each(|record| record.put(&mut bytes));
         restart.load(&bytes).unwrap();
         let loaded = restart.finish().unwrap().view();
@@ -189,7 +192,8 @@ fn a_snapshot_has_the_lineage_and_the_conflicts() {
 
 #[test]
 fn a_new_cluster_can_only_revoke() {
-    let (mut west, mut empty) = (pair().1, Datacenter::new("east", 9));
+    let mut west = pair().1;
+    let mut empty = Datacenter::new("east", 9);
     empty.create(token(3));
     west.copy(&empty);
     assert_eq!((west.has_token(1), west.has_token(3)), (true, false));
@@ -292,7 +296,8 @@ fn a_revocation_arrives_although_a_third_datacenter_has_passed_on_its_lineage() 
 
 #[test]
 fn a_lookup_waits_for_a_stream_that_is_not_arranged_yet() {
-    let (east, mut west) = (pair().0, Datacenter::new("west", 2));
+    let east = pair().0;
+    let mut west = Datacenter::new("west", 2);
     west.settings.primary = "east".to_owned();
     let detail = CopyDetail::All;
     let mut answer = east.answer(CopyQuery {
@@ -348,10 +353,12 @@ fn rows_that_a_promoted_datacenter_had_dropped_stay_named_in_another_copy() {
 fn a_copy_that_has_missed_a_lost_write_is_not_kept_as_a_whole() {
     for (is_deleted, restores_twice) in [(false, false), (true, false), (false, true)] {
         let (mut east, mut west) = pair();
-        let (backup, mut north) = (east.clone(), Datacenter::new("north", 3));
-        match is_deleted {
-            true => _ = east.acl(AclCommand::Delete(AclKind::Role, id(2))),
-            false => east.describe(role(2, "ops"), "wide"),
+        let backup = east.clone();
+        let mut north = Datacenter::new("north", 3);
+        if is_deleted {
+            _ = east.acl(AclCommand::Delete(AclKind::Role, id(2)))
+        } else {
+            east.describe(role(2, "ops"), "wide")
         }
         north.copy(&east);
         west.copy(&east);
@@ -363,10 +370,8 @@ fn a_copy_that_has_missed_a_lost_write_is_not_kept_as_a_whole() {
         east.restore(&backup);
         west.copy(&east);
         north.copy(&east);
-        let (scope, chosen) = (
-            CopyScope::Access,
-            [RowId::acl(AclKind::Role, &id(2))].into(),
-        );
+        let scope = CopyScope::Access;
+        let chosen = [RowId::acl(AclKind::Role, &id(2))].into();
         let check = |own: &Datacenter, peer: &Datacenter| {
             let query = CopyQuery {
                 scope: scope.clone(),
@@ -395,7 +400,8 @@ fn a_copy_that_has_missed_a_lost_write_is_not_kept_as_a_whole() {
 #[test]
 fn a_token_is_not_kept_without_its_role() {
     let (mut east, mut west) = pair();
-    let (backup, mut holder) = (east.clone(), token(3));
+    let backup = east.clone();
+    let mut holder = token(3);
     let Details::Token(details) = &mut holder.details else {
         panic!()
     };
@@ -443,7 +449,8 @@ fn role_with_policy(policy: &str) -> AclRow {
 #[test]
 fn a_version_that_a_promoted_copy_has_replaced_is_not_kept_without_its_name() {
     let (mut east, mut west) = pair();
-    let (backup, mut north) = (east.clone(), Datacenter::new("north", 3));
+    let backup = east.clone();
+    let mut north = Datacenter::new("north", 3);
     east.describe(role(2, "ops"), "wide");
     north.copy(&east);
     east.describe(role(2, "ops"), "");
@@ -451,10 +458,8 @@ fn a_version_that_a_promoted_copy_has_replaced_is_not_kept_without_its_name() {
     east.restore(&backup);
     west.copy(&east);
     north.copy(&east);
-    let (scope, chosen) = (
-        CopyScope::Access,
-        [RowId::acl(AclKind::Role, &id(2))].into(),
-    );
+    let scope = CopyScope::Access;
+    let chosen = [RowId::acl(AclKind::Role, &id(2))].into();
     let check = |own: &Datacenter, source: &Datacenter| {
         let query = CopyQuery {
             scope: scope.clone(),

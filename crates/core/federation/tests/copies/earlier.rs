@@ -32,7 +32,13 @@ fn rows(source: &Datacenter) -> EarlierRows {
         .cloned()
         .map(CopiedRow::Acl)
         .collect();
-    let origins = Vec::from_iter(source.view.acl().origin().map(|it| it.to_string()));
+    let origins: Vec<_> = source
+        .view
+        .acl()
+        .origin()
+        .map(|it| it.to_string())
+        .into_iter()
+        .collect();
     EarlierRows {
         rows,
         origins,

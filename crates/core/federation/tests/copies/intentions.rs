@@ -181,7 +181,8 @@ fn a_restore_repeats_the_deletions_that_a_copy_has_missed() {
 #[test]
 fn entries_that_are_not_copied_stand_in_the_way_of_a_promotion() {
     let (mut east, mut west) = pair();
-    (east.settings.has_mesh, west.settings.has_mesh) = (false, false);
+    east.settings.has_mesh = false;
+    west.settings.has_mesh = false;
     west.copy(&east);
     let obstacles =
         |east: &Datacenter| promotion::check(west.site(), &[east.peer()], None).obstacles;

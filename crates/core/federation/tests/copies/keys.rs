@@ -21,7 +21,8 @@ fn value<'a>(datacenter: &'a Datacenter, key: &str) -> Option<&'a [u8]> {
 
 #[test]
 fn a_first_copy_keeps_own_keys_and_only_those_can_be_deleted() {
-    let (mut east, mut west) = (Datacenter::new("east", 1), copier());
+    let mut east = Datacenter::new("east", 1);
+    let mut west = copier();
     east.set("app/both", "east");
     west.set("app/both", "west");
     west.set("app/own", "west");
@@ -57,7 +58,8 @@ fn a_first_copy_keeps_own_keys_and_only_those_can_be_deleted() {
 
 #[test]
 fn a_purge_and_a_history_that_is_turned_off_reach_the_copy() {
-    let (mut east, mut west) = (Datacenter::new("east", 1), copier());
+    let mut east = Datacenter::new("east", 1);
+    let mut west = copier();
     for value in ["old", "new"] {
         east.set("app/secret", value);
         west.copy(&east);
@@ -83,7 +85,8 @@ fn a_purge_and_a_history_that_is_turned_off_reach_the_copy() {
 
 #[test]
 fn the_parts_of_a_plan_take_effect_together_and_only_once() {
-    let (mut east, mut west) = (Datacenter::new("east", 1), copier());
+    let mut east = Datacenter::new("east", 1);
+    let mut west = copier();
     let scope = CopyScope::Keys("app/".into());
     for key in ["app/a", "app/b"] {
         east.set(key, &"x".repeat(200 << 10));
@@ -114,7 +117,8 @@ fn the_parts_of_a_plan_take_effect_together_and_only_once() {
 
 #[test]
 fn only_a_purge_moves_the_write_that_an_erasure_waits_for() {
-    let (mut east, mut west) = (Datacenter::new("east", 1), copier());
+    let mut east = Datacenter::new("east", 1);
+    let mut west = copier();
     let has_erased = |east: &Datacenter, west: &Datacenter| {
         let seen = west.view.copies().seen(&CopyScope::Keys("app/".into()));
         seen.knows(&RowId::Key("app/secret".into()), east.view.last_erasure())

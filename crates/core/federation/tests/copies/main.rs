@@ -81,7 +81,9 @@ impl Datacenter {
     }
 
     fn site(&self) -> Site<'_> {
-        let (settings, view, random) = (&self.settings, &self.view, self.view.chain());
+        let settings = &self.settings;
+        let view = &self.view;
+        let random = self.view.chain();
         Site {
             settings,
             view,
@@ -159,7 +161,8 @@ impl Datacenter {
     }
 
     fn obey(&mut self, primary: &str) {
-        let (primary, is_taking_over) = (primary.to_owned(), false);
+        let primary = primary.to_owned();
+        let is_taking_over = false;
         let ownership = Ownership {
             primary,
             is_taking_over,
@@ -203,7 +206,8 @@ impl Datacenter {
             .view
             .backup_rows()
             .for_each(|row| row.put(&mut bytes));
-        let (id, length) = (self.view.chain(), bytes.len() as u64);
+        let id = self.view.chain();
+        let length = bytes.len() as u64;
         let scope = RestoreScope::All(backup.view.index());
         let part = BackupCommand::Part {
             id,
@@ -220,7 +224,11 @@ impl Datacenter {
 
     fn conflicts(&self) -> Vec<ConflictKind> {
         let of = |scope: CopyScope| {
-            Vec::from_iter(self.view.copies().conflicts(&scope).map(|(_, it)| it.kind))
+            self.view
+                .copies()
+                .conflicts(&scope)
+                .map(|(_, it)| it.kind)
+                .collect::<Vec<_>>()
         };
         RowFamily::ALL
             .into_iter()
@@ -238,7 +246,8 @@ impl Datacenter {
 
 /// A primary with token 1 and role 2, and a datacenter that has copied them.
 fn pair() -> (Datacenter, Datacenter) {
-    let (mut east, mut west) = (Datacenter::new("east", 1), Datacenter::new("west", 2));
+    let mut east = Datacenter::new("east", 1);
+    let mut west = Datacenter::new("west", 2);
     east.create(token(1));
     east.create(role(2, "ops"));
     west.copy(&east);

@@ -213,7 +213,8 @@ fn a_planned_promotion_waits_until_the_differences_are_known() {
 
 #[test]
 fn catching_up_without_a_lineage_does_not_make_own_rows_pass_for_copies() {
-    let (east, mut north) = (pair().0, Datacenter::new("north", 3));
+    let east = pair().0;
+    let mut north = Datacenter::new("north", 3);
     north.create(role(3, "ops"));
     north.obey("east");
     for _ in 0..2 {

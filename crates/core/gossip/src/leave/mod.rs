@@ -47,7 +47,8 @@ pub(crate) fn advance(state: &mut State) {
     let is_sent = |id: Option<BroadcastId>| id.is_none_or(|id| !state.broadcasts.contains(id));
     match state.local.stage {
         Stage::SendingIntent(id) if is_over || is_sent(id) => {
-            let (incarnation, name) = (state.local.incarnation, state.local.name.clone());
+            let incarnation = state.local.incarnation;
+            let name = state.local.name.clone();
             let accusation = Accusation {
                 incarnation,
                 node: &name,

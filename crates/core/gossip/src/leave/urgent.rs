@@ -49,7 +49,8 @@ pub(crate) fn continue_absence(state: &mut State) {
         replace_tags(state, tags);
         return announce(state);
     };
-    let (incarnation, name) = (state.local.incarnation, state.local.name.clone());
+    let incarnation = state.local.incarnation;
+    let name = state.local.name.clone();
     let failure = Message::Dead(Accusation {
         incarnation,
         node: &name,

@@ -38,7 +38,8 @@ fn an_answer_that_waited_during_a_pause_counts() {
     };
     // Other packets wait before the answer.
     (0..10).for_each(|_| receive(Message::Nack(0)));
-    let (address, versions) = (address(1), state::VERSIONS);
+    let address = address(1);
+    let versions = state::VERSIONS;
     receive(Message::Alive(message::Alive {
         incarnation: 9,
         node: "n1",

@@ -185,7 +185,8 @@ fn a_flood_of_nodes_stays_within_the_limits() {
         let state = &mut node.pool.state;
         for number in 0..NODES_MAX {
             let name = format!("{round}-{number}-{}", "x".repeat(200));
-            let (address, versions) = (address(7), state::VERSIONS);
+            let address = address(7);
+            let versions = state::VERSIONS;
             let meta = &[0; 512];
             let alive = Alive {
                 incarnation: 1,

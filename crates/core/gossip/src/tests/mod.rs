@@ -762,7 +762,8 @@ fn an_event_reaches_each_other_node_once() {
         let mut world = World::new(seed);
         for number in 0..12 {
             // The largest event has the least room here.
-            let (label, key) = ("x".repeat(LABEL_BYTES_MAX), GossipKey::new(&[7; 16]));
+            let label = "x".repeat(LABEL_BYTES_MAX);
+            let key = GossipKey::new(&[7; 16]);
             let pool = world.pool(PoolConfig {
                 label,
                 keyring: key.into(),
@@ -773,7 +774,8 @@ fn an_event_reaches_each_other_node_once() {
         }
         world.run_until(seconds(5.0), |world| world.is_converged(12));
         world.network.loss = 10;
-        let (name, payload) = ("deploy".to_owned(), vec![7; EVENT_BYTES_MAX - 6]);
+        let name = "deploy".to_owned();
+        let payload = vec![7; EVENT_BYTES_MAX - 6];
         world.step(
             3,
             Input::SendEvent {
@@ -885,7 +887,8 @@ fn after_any_faults_all_agree() {
         let mut processes: Vec<Option<usize>> = (0..6).map(Some).collect();
         let mut next_address = 10;
         for _ in 0..40 {
-            let (node, action) = (world.random(6), world.random(9));
+            let node = world.random(6);
+            let action = world.random(9);
             match (processes[node], action) {
                 (Some(at), 0 | 1) => {
                     world.kill(at);
@@ -899,13 +902,17 @@ fn after_any_faults_all_agree() {
                         at,
                         Input::ForceLeave {
                             name,
-                            prune: node % 2 == 0,
+                            prune: node.is_multiple_of(2),
                         },
                     );
                 }
                 (None, 0..=6) => {
                     // Every other time with a new address.
-                    let at_address = if action % 2 == 0 { node } else { next_address };
+                    let at_address = if action.is_multiple_of(2) {
+                        node
+                    } else {
+                        next_address
+                    };
                     next_address += 1;
                     let moved = PoolConfig {
                         address: address(at_address),

@@ -95,12 +95,14 @@ fn measure_a_large_pool() {
         assert!(world.all_see(&name(failed), Some(MemberStatus::Failed)));
     }
     times.sort();
-    let (median, longest) = (times[FAILURES / 2], times[FAILURES - 1]);
+    let median = times[FAILURES / 2];
+    let longest = times[FAILURES - 1];
     say(&format!(
         "a node fails: all know it after {median:?}, at most {longest:?}"
     ));
 
-    let (old, joined) = (count - FAILURES, world.count(MemberEvent::Joined));
+    let old = count - FAILURES;
+    let joined = world.count(MemberEvent::Joined);
     for number in count..count + STARTS {
         let pool = world.pool(agent(number));
         world.add(pool, address(number));

@@ -132,7 +132,8 @@ impl World {
                  tags,
                  ..
              }| {
-                let (meta, versions) = (tags.meta(), state::VERSIONS);
+                let meta = tags.meta();
+                let versions = state::VERSIONS;
                 let node = Alive {
                     incarnation: 1,
                     node: name,

@@ -234,7 +234,8 @@ fn decompress(plain: Cow<'_, [u8]>, bytes_max: usize) -> Result<Cow<'_, [u8]>, W
     let [tag::COMPRESSED, record @ ..] = &plain[..] else {
         return Ok(plain);
     };
-    let (mut algorithm, mut packed) = (0u8, &[][..]);
+    let mut algorithm = 0u8;
+    let mut packed = &[][..];
     Reader::new(record).record(|key, value| {
         match key {
             "Algo" => algorithm = value.unsigned()?,
@@ -248,7 +249,8 @@ fn decompress(plain: Cow<'_, [u8]>, bytes_max: usize) -> Result<Cow<'_, [u8]>, W
     }
     let bytes_max = bytes_max.min(PACKET_BYTES_MAX + packed.len() * COMPRESSION_MAX);
     let mut decoder = Decoder::new(BitOrder::Lsb, 8);
-    let (mut out, mut chunk) = (Vec::new(), [0; 4096]);
+    let mut out = Vec::new();
+    let mut chunk = [0; 4096];
     loop {
         let progress = decoder.decode_bytes(packed, &mut chunk);
         packed = packed.get(progress.consumed_in..).unwrap_or_default();

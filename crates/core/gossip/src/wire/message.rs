@@ -136,7 +136,8 @@ impl<'a> Ping<'a> {
             source: None,
             source_node: "",
         };
-        let (mut ip, mut port) = (None, 0);
+        let mut ip = None;
+        let mut port = 0;
         reader.record(|key, value| {
             match key {
                 "SeqNo" => ping.sequence = value.unsigned()?,
@@ -172,7 +173,9 @@ impl<'a> Ping<'a> {
 impl<'a> IndirectPing<'a> {
     fn read(reader: &mut Reader<'a>) -> Result<Self, WireError> {
         let ping = Ping::read(&mut reader.clone())?;
-        let (mut ip, mut port, mut wants_nack) = (None, 0, false);
+        let mut ip = None;
+        let mut port = 0;
+        let mut wants_nack = false;
         reader.record(|key, value| {
             match key {
                 "Target" => ip = optional_ip(value.bytes()?)?,
@@ -242,8 +245,13 @@ impl<'a> Accusation<'a> {
 impl<'a> Alive<'a> {
     /// Reads a node from a packet, where it has no state, or from a push/pull exchange.
     pub(super) fn read(reader: &mut Reader<'a>) -> Result<(Self, u8), WireError> {
-        let (mut incarnation, mut node, mut meta, mut state) = (0, "", &[][..], 0);
-        let (mut ip, mut port, mut versions) = (None, 0, Versions::default());
+        let mut incarnation = 0;
+        let mut node = "";
+        let mut meta = &[][..];
+        let mut state = 0;
+        let mut ip = None;
+        let mut port = 0;
+        let mut versions = Versions::default();
         reader.record(|key, value| {
             match key {
                 "Incarnation" => incarnation = value.unsigned()?,

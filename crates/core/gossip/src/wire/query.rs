@@ -77,8 +77,12 @@ impl<'a> QueryMessage<'a> {
             address: None,
             relay_factor: 0,
         };
-        let (mut ip, mut port, mut flags, mut filters) = (None, 0, 0u32, 0);
-        let (mut name, mut payload) = ("", &[][..]);
+        let mut ip = None;
+        let mut port = 0;
+        let mut flags = 0u32;
+        let mut filters = 0;
+        let mut name = "";
+        let mut payload = &[][..];
         reader.record(|key, value| {
             match key {
                 "LTime" => asker.time = value.unsigned()?,
@@ -98,7 +102,8 @@ impl<'a> QueryMessage<'a> {
             Ok(())
         })?;
         asker.address = ip.map(|ip| SocketAddr::new(ip, port));
-        let (is_passed_on, has_filters) = (flags & NOT_PASSED_ON == 0, filters > 0);
+        let is_passed_on = flags & NOT_PASSED_ON == 0;
+        let has_filters = filters > 0;
         Ok(QueryMessage {
             asker,
             is_passed_on,
@@ -184,7 +189,9 @@ impl KeyAnswer {
     /// Reads the payload of a response.
     pub(crate) fn decode(payload: &[u8]) -> Result<KeyAnswer, WireError> {
         let record = payload.strip_prefix(&[KEY_RESPONSE]);
-        let (mut answer, mut is_success, mut message) = (KeyAnswer::default(), false, "");
+        let mut answer = KeyAnswer::default();
+        let mut is_success = false;
+        let mut message = "";
         Reader::new(record.ok_or(WireError::Malformed("no keys"))?).record(|key, value| {
             match key {
                 "Result" => is_success = value.boolean()?,

@@ -75,8 +75,11 @@ impl<'a> SerfMessage<'a> {
             LEAVE | JOIN | EVENT => {}
             _ => return Err(WireError::UnknownType(kind)),
         }
-        let (mut time, mut node, mut prune) = (0, "", false);
-        let (mut name, mut payload) = ("", &[][..]);
+        let mut time = 0;
+        let mut node = "";
+        let mut prune = false;
+        let mut name = "";
+        let mut payload = &[][..];
         reader.record(|key, value| {
             match key {
                 "LTime" => time = value.unsigned()?,
@@ -227,7 +230,8 @@ fn limited(members: usize) -> Result<usize, WireError> {
 }
 
 fn relay<'a>(reader: &mut Reader<'a>) -> Result<SerfMessage<'a>, WireError> {
-    let (mut ip, mut port) = (None, 0);
+    let mut ip = None;
+    let mut port = 0;
     reader.record(|key, value| match key {
         "DestAddr" => value.record(|key, value| {
             match key {

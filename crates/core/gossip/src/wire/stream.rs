@@ -228,7 +228,8 @@ impl MessageEnd {
             }
             [tag::PUSH_PULL | tag::USER] => {
                 let header = Header::read(&mut reader)?;
-                (self.values, self.user_bytes) = (header.nodes, header.user_bytes);
+                self.values = header.nodes;
+                self.user_bytes = header.user_bytes;
             }
             [PING | ACK | tag::ERROR | tag::COMPRESSED] => self.values = 1,
             other => return Err(WireError::UnknownType(other.first().copied().unwrap_or(0))),

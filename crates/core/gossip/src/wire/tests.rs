@@ -101,10 +101,8 @@ fn packets_are_read_and_written_like_those_of_serf() {
 
 #[test]
 fn a_direct_ack_has_a_coordinate() {
-    let (bytes, origin) = (
-        recorded("ack-with-coordinate"),
-        crate::Coordinate::default(),
-    );
+    let bytes = recorded("ack-with-coordinate");
+    let origin = crate::Coordinate::default();
     let payload = origin.encode();
     assert_eq!(Message::decode(&bytes), Ok(Message::Ack(1, &payload)));
     assert_eq!(Message::Ack(1, &payload).encode(), bytes);

@@ -71,7 +71,8 @@ pub fn boot(
         }
         None => RestoredState::default(),
     };
-    let (hard_state, mut entries) = (recovered.hard_state, recovered.entries);
+    let hard_state = recovered.hard_state;
+    let mut entries = recovered.entries;
     upgrade(has_snapshot.then_some(restored.format), &mut entries)?;
     Ok(Replica::new(config, now, restored, hard_state, entries)?)
 }
@@ -93,7 +94,8 @@ pub fn write_snapshot(
     disk: &mut dyn Disk,
     order: &SnapshotOrder,
 ) -> Result<(Input, Option<SnapshotError>), SnapshotError> {
-    let (index, extra) = (order.index, order.members.encode());
+    let index = order.index;
+    let extra = order.members.encode();
     let meta = SnapshotMeta {
         index,
         term: order.term,

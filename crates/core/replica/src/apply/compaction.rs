@@ -95,14 +95,15 @@ impl Compaction {
         if cannot || now < self.not_before || grown == 0 {
             return false;
         }
-        let bytes_max = match self.is_restoring {
-            true => config
+        let bytes_max = if self.is_restoring {
+            config
                 .snapshot_bytes
                 .saturating_mul(RESTORE_FACTOR)
-                .max(self.snapshot_bytes),
-            false => (self.snapshot_bytes / 2)
+                .max(self.snapshot_bytes)
+        } else {
+            (self.snapshot_bytes / 2)
                 .max(LOG_BYTES_MIN)
-                .min(config.snapshot_bytes),
+                .min(config.snapshot_bytes)
         };
         let slow_changes_max = config
             .snapshot_entries
@@ -167,7 +168,8 @@ mod tests {
     const NOW: Duration = Duration::from_secs(100);
 
     fn is_due(compaction: &mut Compaction, now: Duration, applied: u64, disk: DiskSpace) -> bool {
-        let (snapshot_entries, snapshot_bytes) = (1_000_000, 256 << 20);
+        let snapshot_entries = 1_000_000;
+        let snapshot_bytes = 256 << 20;
         let config = ReplicaConfig {
             snapshot_entries,
             snapshot_bytes,
@@ -253,7 +255,8 @@ mod tests {
 
     #[test]
     fn a_larger_state_waits_for_more_changes_of_other_rows() {
-        let (snapshot_entries, snapshot_bytes) = (16_384, 256 << 20);
+        let snapshot_entries = 16_384;
+        let snapshot_bytes = 256 << 20;
         let config = ReplicaConfig {
             snapshot_entries,
             snapshot_bytes,

@@ -115,7 +115,8 @@ mod tests {
 
     #[test]
     fn another_server_learns_the_rest_of_each_lock_delay() {
-        let (mut leader, mut follower) = (LockDelays::default(), LockDelays::default());
+        let mut leader = LockDelays::default();
+        let mut follower = LockDelays::default();
         let delay = |key: &str, left_ms| LockDelay {
             key: key.into(),
             left_ms,

@@ -133,7 +133,8 @@ impl OwnCluster {
         if self.earlier.is_none() || self.id.is_some_and(may_return) {
             self.earlier = self.id;
         }
-        (self.id, self.size) = (Some(successor), 0);
+        self.id = Some(successor);
+        self.size = 0;
         self.update(members, datacenter);
     }
 
@@ -296,8 +297,10 @@ struct PoolServer {
 impl PoolServer {
     fn of(member: &Member, datacenter: &str) -> Option<PoolServer> {
         let address = server_address(member).filter(|_| is_of(member, datacenter))?;
-        let (name, tag) = (member.name.to_string(), ClusterTag::of(member));
-        let (status, disk) = (status(member), DiskHealth::of(member));
+        let name = member.name.to_string();
+        let tag = ClusterTag::of(member);
+        let status = status(member);
+        let disk = DiskHealth::of(member);
         let is_old = tag == ClusterTag::Unknown && member.tags.get(PORT_VERSION).is_none();
         Some(PoolServer {
             name,
@@ -510,7 +513,8 @@ mod tests {
 
         /// Its cluster after a change of the pool.
         fn cluster(&mut self, seconds: u64, agents: &[(&str, &str)]) -> String {
-            let (now, members) = (Duration::from_secs(seconds), pool(agents));
+            let now = Duration::from_secs(seconds);
+            let members = pool(agents);
             self.replacement.update(now, &mut self.own, &members, "dc1");
             self.own.id().map_or(String::new(), |id| id.to_string())
         }
@@ -521,7 +525,8 @@ mod tests {
         let mut agent = Agent::default();
         agent.replacement.joined("s0");
         assert_eq!(agent.cluster(0, &[("s0", A)]), A);
-        let (begins, works) = ([("S0", A), ("s1", "none")], [("S0", A), ("s1", B)]);
+        let begins = [("S0", A), ("s1", "none")];
+        let works = [("S0", A), ("s1", B)];
         for seconds in [1, 60] {
             agent.replacement.joined("c1");
             assert_eq!(
@@ -625,7 +630,8 @@ mod tests {
 
     #[test]
     fn servers_with_data_from_before_a_recovery_are_not_used() {
-        let (mut own_cluster, recovered) = (OwnCluster::default(), format!("{A} 1"));
+        let mut own_cluster = OwnCluster::default();
+        let recovered = format!("{A} 1");
         assert_eq!(
             used(&mut own_cluster, &[("s0", A), ("s1", A), ("s2", A)]),
             [0, 1, 2]
@@ -645,10 +651,8 @@ mod tests {
 
     #[test]
     fn a_cluster_in_memory_is_forgotten_with_its_servers() {
-        let (mut own_cluster, [first, second]) = (
-            OwnCluster::default(),
-            [A, B].map(|id| id.to_owned() + " dev"),
-        );
+        let mut own_cluster = OwnCluster::default();
+        let [first, second] = [A, B].map(|id| id.to_owned() + " dev");
         assert_eq!(used(&mut own_cluster, &[("s0", &first)]), [0]);
         assert_eq!(used(&mut own_cluster, &[("s0", &second)]), [0]);
         // Other agents never choose it.

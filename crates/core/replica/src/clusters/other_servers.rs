@@ -82,9 +82,11 @@ impl OtherServers {
             // Two clusters that have never served have nothing to settle.
             && (first.claim > own || own > Claim::Reserved)
         {
-            (found.winner, found.preferred) = (Some(id), first.servers);
+            found.winner = Some(id);
+            found.preferred = first.servers;
         } else if let Some(id) = found.awaited {
-            (found.winner, found.preferred) = (Some(id), [id.to_string()].into());
+            found.winner = Some(id);
+            found.preferred = [id.to_string()].into();
         }
         found
     }

@@ -50,7 +50,8 @@ impl Lease {
 
     /// Ends the lease, when leadership is lost or after a gap in time.
     pub fn revoke(&mut self) {
-        (self.until, self.renewal) = (Duration::ZERO, None);
+        self.until = Duration::ZERO;
+        self.renewal = None;
     }
 
     /// The end of the lease, as time since the node started.

@@ -156,7 +156,8 @@ impl RaftMessage {
         };
         if kind == MessageKind::Snapshot {
             let metadata = message.get_snapshot().get_metadata();
-            (raft.index, raft.log_term) = (metadata.index, metadata.term);
+            raft.index = metadata.index;
+            raft.log_term = metadata.term;
             raft.context = Members::from(metadata.get_conf_state()).encode().into();
         }
         let body = match kind {
@@ -166,7 +167,8 @@ impl RaftMessage {
             })),
             _ => MessageBody::Raft(raft),
         };
-        let (from, to) = (message.from, message.to);
+        let from = message.from;
+        let to = message.to;
         // The replica sets the process.
         Some(ServerMessage {
             from,
@@ -200,9 +202,11 @@ impl RaftMessage {
             let members = Members::decode(&message.context)
                 .map(|(_, members)| members)
                 .unwrap_or_default();
-            let (index, term) = (message.index, message.log_term);
+            let index = message.index;
+            let term = message.log_term;
             let metadata = message.mut_snapshot().mut_metadata();
-            (metadata.index, metadata.term) = (index, term);
+            metadata.index = index;
+            metadata.term = term;
             metadata.set_conf_state(ConfState::from(&members));
         }
         message

@@ -159,7 +159,9 @@ impl Reads {
         let due = self.confirmed.iter_mut().filter(|(_, read)| is_due(read));
         let requests = due.map(|((at, request), read)| {
             read.ask_at = now + QUERY_WAIT;
-            let (process, number, query) = (self.process, request.0, read.query.clone());
+            let process = self.process;
+            let number = request.0;
+            let query = read.query.clone();
             QueryRequest {
                 process,
                 number,

@@ -36,7 +36,7 @@ fn sent(leader: &mut Consensus) -> Vec<(u64, usize)> {
         MessageBody::Raft(raft) => (message.to, raft.entries.len()),
         _ => panic!("a snapshot"),
     };
-    let mut sent = Vec::from_iter(leader.poll(0).messages.into_iter().map(describe));
+    let mut sent: Vec<_> = leader.poll(0).messages.into_iter().map(describe).collect();
     sent.sort_unstable();
     sent
 }

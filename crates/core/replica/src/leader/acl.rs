@@ -36,7 +36,8 @@ impl AclTasks {
         settings: &AclSettings,
         ids: &mut Admission,
     ) -> Vec<Command> {
-        let (mut commands, tables) = (Vec::new(), view.acl());
+        let mut commands = Vec::new();
+        let tables = view.acl();
         if !std::mem::replace(&mut self.has_built_ins, true) {
             let mut settings = settings.clone();
             // A promotion must not turn a forgotten secret into a token of all datacenters.
@@ -65,7 +66,8 @@ impl AclTasks {
 
     /// The counts for one token. Once half of a message is full, only new rules are added.
     pub fn usage(&self, accessor: &str) -> Vec<UsageReport> {
-        let (mut bytes, mut rules) = (0, SortedSet::new());
+        let mut bytes = 0;
+        let mut rules = SortedSet::new();
         let by_node: SortedMap<_, _> = self
             .reports
             .values()

@@ -133,7 +133,8 @@ impl Admission {
             .address
             .filter(|_| author.is_none())
             .map_or(source, Source::Client);
-        let (wall_ms, reason) = (self.wall_ms, note.reason);
+        let wall_ms = self.wall_ms;
+        let reason = note.reason;
         let stamp = Stamp {
             wall_ms,
             author,

@@ -38,7 +38,9 @@ impl ReportedTokens {
         let bytes = size_of::<(NodeName, TokenReport)>()
             + 2 * node.as_str().len()
             + size_of_val(fingerprints);
-        let (node, round, fingerprints) = (node.folded(), self.round, fingerprints.to_vec());
+        let node = node.folded();
+        let round = self.round;
+        let fingerprints = fingerprints.to_vec();
         self.reports.insert(
             node.clone(),
             TokenReport {

@@ -39,10 +39,8 @@ pub(crate) fn works_without(
     raft_id: u64,
 ) -> Result<(), Refusal> {
     let others = members.voters.iter().filter(|id| **id != raft_id);
-    let (voters, running) = (
-        others.clone().count(),
-        others.filter(|id| running.contains(id)).count(),
-    );
+    let voters = others.clone().count();
+    let running = others.filter(|id| running.contains(id)).count();
     if running > voters / 2 {
         return Ok(());
     }

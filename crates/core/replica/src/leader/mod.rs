@@ -129,7 +129,8 @@ impl Leader {
             // The tasks will propose their commands again later.
             return;
         }
-        let (now, view) = (context.now, context.apply.view());
+        let now = context.now;
+        let view = context.apply.view();
         let serves = self.duty().accepts_writes();
         if serves && self.was_in_standby {
             self.resume(now, view);
@@ -222,7 +223,8 @@ impl Leader {
             consensus,
             apply,
         } = context;
-        let (leader_state, rivals) = (&mut self.state, self.pool.rivals());
+        let leader_state = &mut self.state;
+        let rivals = self.pool.rivals();
         (
             &mut self.writes,
             WriteContext {

@@ -356,7 +356,8 @@ fn rename(view: &View, datacenter: &str) -> Vec<CatalogCommand> {
             datacenter: datacenter.to_owned(),
             ..NodeRow::clone(node)
         };
-        let (service, checks) = (None, Vec::new());
+        let service = None;
+        let checks = Vec::new();
         let register = Register {
             node,
             skip_node_update: false,
@@ -544,9 +545,12 @@ mod tests {
 
         /// Changes the pool without telling the leader.
         fn insert_member(&mut self, name: &str, id: &str, status: PoolStatus) {
-            let (node_id, address) = (id.to_owned(), [10, 0, 0, 1].into());
+            let node_id = id.to_owned();
+            let address = [10, 0, 0, 1].into();
             let name = NodeName::from(name);
-            let (is_server, cluster, disk) = (false, ClusterTag::Unknown, DiskHealth::Good);
+            let is_server = false;
+            let cluster = ClusterTag::Unknown;
+            let disk = DiskHealth::Good;
             let member = PoolMember {
                 certificate_end: None,
                 program: Program::Tribune,
@@ -565,13 +569,11 @@ mod tests {
 
         /// Runs ticks until nothing is due. Returns their number.
         fn run_until_idle(&mut self) -> usize {
-            let (mut ticks, own_node) = (
-                0,
-                NodeRow {
-                    node: "Leader".into(),
-                    ..NodeRow::default()
-                },
-            );
+            let mut ticks = 0;
+            let own_node = NodeRow {
+                node: "Leader".into(),
+                ..NodeRow::default()
+            };
             while let Some(command) = self.nodes.tick(self.now, &self.store.view(), &own_node) {
                 ticks += 1;
                 assert!(ticks < 100, "the leader writes forever");
@@ -593,7 +595,8 @@ mod tests {
 
         /// The id of a node, and whether it is alive.
         fn node(&self, name: &str) -> Option<(String, Option<bool>)> {
-            let (view, name) = (self.store.view(), name.into());
+            let view = self.store.view();
+            let name = name.into();
             let is_alive = health(&view, &name).map(|health| *health == CheckStatus::Passing);
             view.catalog()
                 .node(&name)
@@ -679,7 +682,8 @@ mod tests {
         let mut leader = Leader::default();
         for number in 0..NODES_PER_TICK_MAX + 10 {
             let name = format!("n{number}").as_str().into();
-            let (address, datacenter) = ("1.1.1.1".to_owned(), "dc1".to_owned());
+            let address = "1.1.1.1".to_owned();
+            let datacenter = "dc1".to_owned();
             let node = NodeRow {
                 node: name,
                 address,

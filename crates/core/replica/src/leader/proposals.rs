@@ -111,7 +111,8 @@ impl Proposals {
 
     /// Removes and returns all writes: those in the log, and those in the queue.
     pub fn drain(&mut self) -> (Vec<LoggedWrite>, Vec<PendingWrite>) {
-        (self.in_log_bytes, self.queue_bytes) = (0, 0);
+        self.in_log_bytes = 0;
+        self.queue_bytes = 0;
         let queued = std::mem::take(&mut self.queue)
             .into_iter()
             .map(|(_, write)| write);

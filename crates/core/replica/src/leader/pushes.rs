@@ -65,7 +65,8 @@ impl Pushes {
     /// Keeps a report. False asks for it again soon: the state does not have its prefixes yet, or a
     /// rollout needs to know that the node still runs.
     pub fn keep(&mut self, now: Duration, view: &View, report: &NodeReport) -> bool {
-        let (node, mut kept) = (report.node.folded(), report.clone());
+        let node = report.node.folded();
+        let mut kept = report.clone();
         let earlier = self.reports.remove(&node);
         self.bytes -= earlier.as_ref().map_or(0, |earlier| earlier.bytes);
         if self.bytes > REPORTS_BYTES_MAX / 2 {
@@ -111,7 +112,8 @@ impl Pushes {
         prefix: &Key,
         after: &NodeName,
     ) -> (Vec<HeldReport>, Option<NodeName>) {
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         for (node, held) in self.reports.iter_from(Excluded(after)) {
             let mut shown = held.at(now);
             if shown.keep(prefix, &RowFilter::new(&Rights::All)) {
@@ -128,13 +130,13 @@ impl Pushes {
     /// The reports with an error, reduced to that, as far as they fit in one page.
     pub fn failures(&self, now: Duration) -> Vec<HeldReport> {
         let failed = |held: &Held| {
-            let syncs = Vec::from_iter(
-                held.report
-                    .syncs
-                    .iter()
-                    .filter(|it| it.failed.is_some())
-                    .cloned(),
-            );
+            let syncs: Vec<_> = held
+                .report
+                .syncs
+                .iter()
+                .filter(|it| it.failed.is_some())
+                .cloned()
+                .collect();
             let report = NodeReport {
                 node: held.report.node.clone(),
                 syncs,
@@ -167,7 +169,8 @@ impl Pushes {
             .reports
             .remove_if(|_, held| now > held.came_at + 3 * REPORT_INTERVAL);
         self.bytes -= old.map(|(_, held)| held.bytes).sum::<usize>();
-        let (mut commands, mut steps) = (Vec::from_iter(self.follow()), SortedMap::new());
+        let mut commands = Vec::from_iter(self.follow());
+        let mut steps = SortedMap::new();
         for rollout in view.pushes().running() {
             let step = (rollout.id, rollout.begun.len());
             let new = StepTimes {
@@ -180,7 +183,8 @@ impl Pushes {
                 && let Some(verdict) = self.judge(now, view, rollout, &mut times)
             {
                 times.decided_at = Some(now);
-                let (id, prefix) = (rollout.id, rollout.prefix.clone());
+                let id = rollout.id;
+                let prefix = rollout.prefix.clone();
                 commands.push(match verdict {
                     Ok(()) => PushCommand::Pass {
                         id,
@@ -201,7 +205,8 @@ impl Pushes {
 
     /// One entry for all nodes that have begun or ended to apply a prefix.
     fn follow(&mut self) -> Option<PushCommand> {
-        let (mut nodes, mut bytes) = (Vec::new(), 0);
+        let mut nodes = Vec::new();
+        let mut bytes = 0;
         while bytes < PAGE_BYTES
             && let Some(node) = self.changed.pop_first()
         {

@@ -43,7 +43,8 @@ impl OwnRegistration {
         }
         self.checked_at = now;
         let registration = self.own.as_ref()?;
-        let (catalog, node) = (view.catalog(), &registration.node.node);
+        let catalog = view.catalog();
+        let node = &registration.node.node;
         let has_service = registration
             .service
             .as_ref()
@@ -182,7 +183,8 @@ mod tests {
             id: "c".into(),
             ..CheckRow::default()
         };
-        let (service, checks) = (Some(service), vec![check]);
+        let service = Some(service);
+        let checks = vec![check];
         let own_rows = Register {
             node,
             skip_node_update: false,

@@ -103,7 +103,8 @@ mod tests {
 
     #[test]
     fn only_the_node_fetches_and_answers_and_only_the_caller_gets_the_answer() {
-        let (mut relays, asked) = (Relays::default(), request(1, NodeWork::LoadBalancers));
+        let mut relays = Relays::default();
+        let asked = request(1, NodeWork::LoadBalancers);
         assert_eq!(
             [relays.ask(NOW, &asked), relays.ask(NOW, &asked)],
             [None, None]

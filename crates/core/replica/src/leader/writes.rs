@@ -132,7 +132,8 @@ impl Writes {
             // The same request has come before, and will get an answer.
             return;
         }
-        let (requester, origin) = (write.requester, write.origin);
+        let requester = write.requester;
+        let origin = write.origin;
         // An earlier leader may have written it. Then it must not be refused now.
         let done = origin.and_then(|origin| context.apply.view().result_of(&origin));
         if let Some(outcome) = done {
@@ -175,7 +176,8 @@ impl Writes {
             && log_accepts(context, bytes)
             && let Some(write) = self.proposals.next()
         {
-            let (requester, origin) = (write.requester, write.origin);
+            let requester = write.requester;
+            let origin = write.origin;
             if let Err(error) = self.admit_and_append(context, write) {
                 self.answer(requester, origin, Err(error));
             }
@@ -184,7 +186,10 @@ impl Writes {
 
     /// Proposes a command of the leader itself, to which no limits apply.
     pub fn propose_own(&mut self, context: &mut WriteContext<'_>, command: Command) {
-        let (requester, options, origin, deadline) = (None, Write::of_server(), None, None);
+        let requester = None;
+        let options = Write::of_server();
+        let origin = None;
+        let deadline = None;
         let write = PendingWrite {
             requester,
             command,
@@ -232,7 +237,8 @@ impl Writes {
         context: &mut WriteContext<'_>,
         write: PendingWrite,
     ) -> Result<(), ClusterError> {
-        let (requester, origin) = (write.requester, write.origin);
+        let requester = write.requester;
+        let origin = write.origin;
         let caller = write.options.caller.clone();
         match self.admit(context, write) {
             AdmissionResult::Failed(error) => return Err(error),
@@ -332,7 +338,8 @@ impl Writes {
         now: Duration,
         takeover_until: Duration,
     ) {
-        (self.disk_space, self.takeover_until) = (disk_space, takeover_until);
+        self.disk_space = disk_space;
+        self.takeover_until = takeover_until;
         if disk_space != DiskSpace::Ample && now >= takeover_until {
             self.refuse_queued(|write| disk_space.admits(&write.command));
         }
@@ -523,7 +530,8 @@ mod tests {
         ));
         writes.set_disk_space(DiskSpace::Low, Duration::ZERO, Duration::ZERO);
         for (origin, is_done) in [(origin, true), (None, false)] {
-            let (requester, options) = (Some(Requester::Server(2)), Write::default());
+            let requester = Some(Requester::Server(2));
+            let options = Write::default();
             writes.propose(
                 &mut context,
                 PendingWrite {
@@ -557,7 +565,8 @@ mod tests {
                 answered: 0,
             });
             let deadline = (number < 3).then(|| Duration::from_secs(number));
-            let (command, options) = (command.clone(), Write::default());
+            let command = command.clone();
+            let options = Write::default();
             writes.proposals.queue(
                 PendingWrite {
                     requester,

@@ -374,9 +374,11 @@ mod tests {
     #[test]
     fn the_refusal_for_a_running_server_ends_if_it_is_not_repeated() {
         let mut membership = Membership::new(Some(Hello::default()));
-        let (view, members) = (Store::default().view(), Members::default());
+        let view = Store::default().view();
+        let members = Members::default();
         let why = Refusal::in_use(&ServerRow::default(), &ServerRow::default());
-        (membership.refused_by, membership.refused_at) = (Some(why.clone()), GONE_AFTER);
+        membership.refused_by = Some(why.clone());
+        membership.refused_at = GONE_AFTER;
         for (now, expected) in [(GONE_AFTER * 2, Some(why)), (GONE_AFTER * 3, None)] {
             membership.tick(now, &view, &members, false, WantedCluster::default());
             assert_eq!(membership.refused_by, expected);

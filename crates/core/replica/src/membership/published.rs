@@ -59,7 +59,8 @@ impl DriverState {
         let is_changed = self.no_leader != *cause;
         if is_changed {
             self.no_leader.clone_from(cause);
-            (self.no_leader_since, self.is_no_leader_reported) = (now, false);
+            self.no_leader_since = now;
+            self.is_no_leader_reported = false;
         }
         let is_due = cause.is_some() && now >= self.no_leader_since + REPORT_NO_LEADER_AFTER;
         let is_new = is_due && !std::mem::replace(&mut self.is_no_leader_reported, is_due);
@@ -112,10 +113,8 @@ mod tests {
         let mut store = Store::default();
         for raft_id in 1..=3 {
             let address = format!("node{raft_id}");
-            let (name, node_id) = (
-                address.as_str().into(),
-                uuid::Uuid::from_u128(raft_id.into()),
-            );
+            let name = address.as_str().into();
+            let node_id = uuid::Uuid::from_u128(raft_id.into());
             let row = ServerRow {
                 raft_id,
                 name,
@@ -130,7 +129,8 @@ mod tests {
                 command,
             });
         }
-        let (mut driver, view) = (DriverState::default(), store.view());
+        let mut driver = DriverState::default();
+        let view = store.view();
         let after = Members::of_voters(&[1, 2, 3]);
         let during = Members {
             old_voters: vec![1],

@@ -30,7 +30,8 @@ struct RefusedServer {
 impl RefusedServers {
     /// Records that a server was refused. True if the operator does not know it yet.
     pub fn record(&mut self, hello: &Hello, why: &Refusal, now: Duration) -> bool {
-        let (id, process) = (hello.server.raft_id, hello.process);
+        let id = hello.server.raft_id;
+        let process = hello.process;
         let known = self.by_id.get(&id);
         let is_new = known.is_none_or(|known| known.process != process || known.why != *why);
         if self.by_id.len() < OTHERS_MAX || known.is_some() {

@@ -45,7 +45,8 @@ pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster
             is_joining: false,
         };
     }
-    let (leader, now) = (replica.log.consensus.leader(), replica.clock.now());
+    let leader = replica.log.consensus.leader();
+    let now = replica.clock.now();
     let id = replica.membership.cluster_to_name(leader, members, now);
     WantedCluster {
         id,
@@ -66,7 +67,8 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
     let system = view.system();
     if !system.cluster_id.is_nil() {
         let recoveries = u32::try_from(system.recoveries.len()).unwrap_or(u32::MAX);
-        let (id, is_temporary) = (system.cluster_id, replica.config.is_temporary);
+        let id = system.cluster_id;
+        let is_temporary = replica.config.is_temporary;
         let cluster = ClusterId {
             id,
             recoveries,
@@ -90,7 +92,8 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
 /// True if nobody can miss the cluster: it has just begun, and has no data of users.
 fn may_end(replica: &ReplicaState) -> bool {
     let moving = || knows_larger_cluster(replica).then_some(replica.config.id);
-    let (view, automatic) = (replica.log.view(), &replica.config.automatic_entries);
+    let view = replica.log.view();
+    let automatic = &replica.config.automatic_entries;
     is_young(replica)
         && !has_user_data(view, moving())
         && view
@@ -101,7 +104,8 @@ fn may_end(replica: &ReplicaState) -> bool {
 }
 
 fn is_young(replica: &ReplicaState) -> bool {
-    let (roots, clock) = (replica.log.view().connect().roots(), &replica.clock);
+    let roots = replica.log.view().connect().roots();
+    let clock = &replica.clock;
     let is_young = |began_s| bootstrap::is_young(began_s, clock.wall_ms, clock.now());
     roots
         .first()
@@ -112,7 +116,8 @@ fn is_young(replica: &ReplicaState) -> bool {
 /// pool, or asks for standby. It does not matter whether the other servers still run: they have the
 /// data, and may come back.
 pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
-    let (tasks, view) = (&replica.leadership.tasks, replica.log.view());
+    let tasks = &replica.leadership.tasks;
+    let view = replica.log.view();
     if !replica.leads() || tasks.state.mode.is_some() {
         return;
     }
@@ -120,9 +125,10 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     // In a young cluster, the entries may come from `config_entries.bootstrap`.
     let is_unused =
         || !has_user_data(view, None) && (is_young(replica) || view.entries().count() == 0);
-    let is_due = match tasks.pool.has_met_servers(cluster) {
-        true => is_young(replica) || is_unused(),
-        false => tasks.pool.asks_for_standby(cluster) && is_unused(),
+    let is_due = if tasks.pool.has_met_servers(cluster) {
+        is_young(replica) || is_unused()
+    } else {
+        tasks.pool.asks_for_standby(cluster) && is_unused()
     };
     if is_due && autopilot::level(replica) >= LEVEL_STANDBY {
         let (leader, context) = replica.leader_context();
@@ -135,10 +141,8 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
 
 /// True if this server is alone in its cluster, and the pool has a lasting one of several servers.
 fn knows_larger_cluster(replica: &ReplicaState) -> bool {
-    let (pool, id) = (
-        replica.leadership.tasks.pool.members(),
-        replica.log.view().system().cluster_id,
-    );
+    let pool = replica.leadership.tasks.pool.members();
+    let id = replica.log.view().system().cluster_id;
     let hello = replica
         .membership
         .hello()
@@ -200,7 +204,8 @@ pub(super) fn give_way(
     members: &Members,
     tag: ClusterTag,
 ) -> Result<(), Fatal> {
-    let (own_id, consensus) = (replica.config.id, &replica.log.consensus);
+    let own_id = replica.config.id;
+    let consensus = &replica.log.consensus;
     // Without another voter, nobody else counts on the entries of this server, or adds some.
     let is_alone = members.voters == [own_id] && !members.is_changing() && consensus.is_elected();
     let decides = is_alone || members.learners.contains(&own_id);
@@ -231,7 +236,8 @@ pub(super) fn give_way(
 /// # Errors
 /// If it must stop. It then joins the other cluster without its data.
 pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Result<(), Fatal> {
-    let (log, membership) = (&replica.log, &replica.membership);
+    let log = &replica.log;
+    let membership = &replica.membership;
     if !log.view().system().cluster_id.is_nil() || replica.role.is_leader {
         return Ok(());
     }
@@ -267,7 +273,8 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
 /// data may have joined another cluster instead.
 pub(super) fn own_servers(replica: &ReplicaState) -> usize {
     let members = replica.log.members();
-    let (view, pool) = (replica.log.view(), replica.leadership.tasks.pool.members());
+    let view = replica.log.view();
+    let pool = replica.leadership.tasks.pool.members();
     let stays = |id: &&u64| {
         let member = view
             .server(**id)

@@ -58,7 +58,8 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     {
         return;
     }
-    let (leader, supported) = (replica.log.consensus.leader(), leader_level(replica));
+    let leader = replica.log.consensus.leader();
+    let supported = leader_level(replica);
     for mut request in replica.requests.forwarding.take_unsent(now) {
         if let Some(result) = refusal(replica, supported, &request.work) {
             let response = LeaderResponse {
@@ -224,7 +225,8 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
 /// Otherwise that server asks again.
 pub(super) fn query(replica: &ReplicaState, from: u64, request: QueryRequest) -> Option<Effect> {
     let can_answer = request.remaining_ms > 0 && request.at <= replica.log.apply.at();
-    let (own_id, own_process) = (replica.config.id, replica.requests.forwarding.process());
+    let own_id = replica.config.id;
+    let own_process = replica.requests.forwarding.process();
     can_answer.then(|| {
         Effect::AnswerQuery(RemoteQuery {
             own: own_id,
@@ -314,7 +316,8 @@ fn carry_out_signal(
             SignalOutcome::TokenReports(state.tokens.reports(agents))
         }
         Signal::Election => {
-            let (now, succession) = (replica.clock.now(), &replica.leadership.succession);
+            let now = replica.clock.now();
+            let succession = &replica.leadership.succession;
             SignalOutcome::Election(succession.election(now, replica.config.id, replica.log.view()))
         }
         Signal::Members { .. } => SignalOutcome::Members(members::status(replica)),

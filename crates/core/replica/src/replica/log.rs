@@ -68,8 +68,8 @@ impl ReplicatedLog {
             });
         }
         let mut entries = entries.into_iter().peekable();
-        let (mut changes, mut lock_delays) =
-            (Vec::new(), LockDelays::saved(&store.view(), config.wall_ms));
+        let mut changes = Vec::new();
+        let mut lock_delays = LockDelays::saved(&store.view(), config.wall_ms);
         while let Some(entry) = entries.next_if(|entry| entry.index <= hard_state.commit) {
             let events = apply::replay(&mut store, &entry)?;
             compaction.changed(1, &events);
@@ -105,7 +105,8 @@ impl ReplicatedLog {
         let mut apply = Apply::new(store);
         apply.lock_delays = lock_delays;
         apply.recovered_index = consensus.last_index();
-        let (snapshots, disk) = (Snapshots::new(compaction), DiskWatch::default());
+        let snapshots = Snapshots::new(compaction);
+        let disk = DiskWatch::default();
         Ok(ReplicatedLog {
             consensus,
             apply,
@@ -138,7 +139,8 @@ impl ReplicatedLog {
         if output.messages.is_empty() {
             return output;
         }
-        let (state, members) = (self.apply.hash(), self.consensus.members());
+        let state = self.apply.hash();
+        let members = self.consensus.members();
         self.apply
             .chain_check
             .add_state(&mut output.messages, state, members, now);

@@ -78,8 +78,10 @@ pub(super) fn receive(
     let Some(own_hello) = replica.membership.hello() else {
         return Ok(());
     };
-    let (id, leader) = (hello.server.raft_id, replica.log.consensus.leader());
-    let (is_direct, now) = (from == id, replica.clock.now());
+    let id = hello.server.raft_id;
+    let leader = replica.log.consensus.leader();
+    let is_direct = from == id;
+    let now = replica.clock.now();
     if id == own_hello.server.raft_id {
         let address = own_hello.server.address.clone();
         if is_direct && hello.process != own_hello.process {
@@ -202,7 +204,8 @@ fn judge(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
 /// If the `raft` crate refuses to start a cluster.
 pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
     let now = replica.clock.now();
-    let (view, members) = (replica.log.view().clone(), replica.log.members().clone());
+    let view = replica.log.view().clone();
+    let members = replica.log.members().clone();
     let from = replica.config.id;
     judge(replica, now, effects);
     let has_leader = replica.log.consensus.leader() != 0;
@@ -211,7 +214,8 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
         .membership
         .tick(now, &view, &members, has_leader, wanted)
     {
-        let (process, body) = (hello.process, MessageBody::Hello(Box::new(hello.clone())));
+        let process = hello.process;
+        let body = MessageBody::Hello(Box::new(hello.clone()));
         effects.push(Effect::Introduce(ServerMessage {
             from,
             process,
@@ -277,16 +281,16 @@ pub(super) fn status(replica: &ReplicaState) -> Vec<MemberStatus> {
         clock,
         ..
     } = replica;
-    let (apply, consensus) = (&log.apply, &log.consensus);
-    let (members, now) = (consensus.members(), clock.now());
+    let apply = &log.apply;
+    let consensus = &log.consensus;
+    let members = consensus.members();
+    let now = clock.now();
     // The state of a new cluster does not have this server yet.
     let own_row = membership.hello().map(|hello| &hello.server);
     let status = |id: &u64| {
         let id = *id;
-        let (is_own, is_alive) = (
-            id == replica.config.id,
-            autopilot::answers(replica, id, now),
-        );
+        let is_own = id == replica.config.id;
+        let is_alive = autopilot::answers(replica, id, now);
         let contact_at = if is_own {
             Some(now)
         } else {
@@ -351,7 +355,8 @@ fn change_members(
     let mut rows = changed_rows(replica, members, &view);
     let mut refused = Vec::new();
     if !replica.log.consensus.is_changing_members() {
-        let (mut changes, mut added) = (autopilot::promotions(replica, members, now), Vec::new());
+        let mut changes = autopilot::promotions(replica, members, now);
+        let mut added = Vec::new();
         let level = autopilot::level(replica);
         for hello in replica.membership.newcomers(members) {
             let row = &hello.server;

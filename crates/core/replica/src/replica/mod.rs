@@ -79,7 +79,8 @@ impl Replica {
         let mut entropy = ChaCha12Rng::seed_from_u64(config.seed);
         let log = ReplicatedLog::restore(&config, restored, hard_state, entries, &mut entropy)?;
         let clock = Clock::new(now, config.raft_multiplier);
-        let (process, reads) = (entropy.next_u64(), Reads::new(entropy.next_u64()));
+        let process = entropy.next_u64();
+        let reads = Reads::new(entropy.next_u64());
         let early = early_requests::EarlyRequests::default();
         let hello = config.hello.clone().map(|hello| Hello { process, ..hello });
         let writes = Writes::new(Admission::new(entropy, config.wall_ms, config.acl.clone()));
@@ -258,7 +259,8 @@ fn receive(
         MessageBody::Raft(raft)
             if raft.kind.is_vote_request() && members::is_removed(replica, message.from) =>
         {
-            let (process, why) = (message.process, Refusal::Removed);
+            let process = message.process;
+            let why = Refusal::Removed;
             replica
                 .outbox
                 .send(message.from, MessageBody::Refuse { process, why });

@@ -93,7 +93,8 @@ fn cause(replica: &ReplicaState, members: &Members, obstacle: Option<Obstacle>) 
 /// Names the voters that do not answer, if the others are not a majority. While the voters change,
 /// the earlier ones are needed too.
 fn missing(replica: &ReplicaState, members: &Members) -> Option<MissingVoters> {
-    let (view, now) = (replica.log.view(), replica.clock.now());
+    let view = replica.log.view();
+    let now = replica.clock.now();
     let is_unwritable = |id: u64| match view.server(id) {
         _ if id == replica.config.id => replica.log.disk.health() == DiskHealth::Unwritable,
         row => {
@@ -113,7 +114,9 @@ fn missing(replica: &ReplicaState, members: &Members) -> Option<MissingVoters> {
             .newcomers(members)
             .any(|hello| row.conflicts(&hello.server))
     };
-    let (mut silent, mut unwritable, mut empty) = (Vec::new(), Vec::new(), Vec::new());
+    let mut silent = Vec::new();
+    let mut unwritable = Vec::new();
+    let mut empty = Vec::new();
     let mut gossiping = Vec::new();
     for id in voters.iter().copied().filter(is_missing) {
         match view.server(*id) {

@@ -66,10 +66,8 @@ pub(super) fn order(
     {
         return None;
     }
-    let (term, members) = (
-        consensus.term_of(index).unwrap_or_default(),
-        consensus.members(),
-    );
+    let term = consensus.term_of(index).unwrap_or_default();
+    let members = consensus.members();
     snapshots.ordered = Some(SnapshotSource {
         index,
         term,
@@ -143,7 +141,8 @@ pub(super) fn install(log: &mut ReplicatedLog, effects: &mut Vec<Effect>) -> Res
     if log.snapshots.fetched.is_none() || log.consensus.is_writing() {
         return Ok(());
     }
-    let (fetched, offer) = (log.snapshots.fetched.take(), log.snapshots.offer.take());
+    let fetched = log.snapshots.fetched.take();
+    let offer = log.snapshots.offer.take();
     let Some((restored, (from, offer))) = fetched.zip(offer) else {
         return Ok(());
     };
@@ -165,7 +164,8 @@ pub(super) fn install(log: &mut ReplicatedLog, effects: &mut Vec<Effect>) -> Res
         let lock_delays = std::mem::take(&mut log.apply.lock_delays);
         log.apply = Apply::new(store);
         log.apply.lock_delays = lock_delays;
-        let (view, events) = (log.apply.view().clone(), vec![Event::Reset]);
+        let view = log.apply.view().clone();
+        let events = vec![Event::Reset];
         effects.push(Effect::Publish(StateUpdate { view, events }));
     }
     log.consensus.receive(from, offer);

@@ -58,7 +58,8 @@ impl Succession {
             _ if self.last_leader == 0 => ElectionCause::Start,
             _ => ElectionCause::Silence,
         };
-        (self.elected, self.own_reason) = ((self.last_leader, cause, now), None);
+        self.elected = (self.last_leader, cause, now);
+        self.own_reason = None;
     }
 
     pub fn election(&self, now: Duration, own_id: u64, view: &View) -> Election {

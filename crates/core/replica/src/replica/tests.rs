@@ -130,7 +130,8 @@ impl Network {
     fn round(&mut self) {
         self.now += ROUND;
         for id in 1..=3 {
-            let (now, server) = (self.now, self.server(id));
+            let now = self.now;
+            let server = self.server(id);
             for effect in server
                 .replica
                 .step(now, 1, std::mem::take(&mut server.inputs))
@@ -250,7 +251,8 @@ impl Server {
             value: bytes::Bytes::new(),
             flags: 0,
         };
-        let (request, command) = (RequestId(1), Command::Kv(KvCommand::Set(set)));
+        let request = RequestId(1);
+        let command = Command::Kv(KvCommand::Set(set));
         let proposal = Proposal {
             request,
             command,
@@ -283,13 +285,15 @@ fn name(id: u64) -> NodeName {
 }
 
 fn load(order: &SnapshotOrder) -> Box<RestoredState> {
-    let (mut records, mut restore) = (Vec::new(), Restore::default());
+    let mut records = Vec::new();
+    let mut restore = Restore::default();
     order
         .view
         .records()
         .for_each(|record| record.put(&mut records));
     restore.load(&records).expect("a snapshot");
-    let (store, members) = (restore.finish().expect("complete"), order.members.clone());
+    let store = restore.finish().expect("complete");
+    let members = order.members.clone();
     Box::new(RestoredState {
         store,
         term: order.term,
@@ -391,7 +395,8 @@ fn no_server_answers_a_read_before_its_new_cluster_is_in_standby() {
     network.connect();
     for number in 1..=300 {
         for server in network.servers.values_mut() {
-            let (request, query) = (RequestId(number), bytes::Bytes::new());
+            let request = RequestId(number);
+            let query = bytes::Bytes::new();
             server.inputs.push(Input::Read { request, query });
         }
         network.round();

@@ -127,7 +127,8 @@ mod tests {
                 },
             )
         };
-        let (get, list) = (KvQuery::Get("a".into()), KvQuery::List("a".into()));
+        let get = KvQuery::Get("a".into());
+        let list = KvQuery::List("a".into());
         let set = KvSet {
             key: "a".into(),
             value: b"1".to_vec().into(),
@@ -163,7 +164,8 @@ mod tests {
     #[test]
     fn renewals_checks_and_deregistrations_are_never_refused() {
         let id = SessionId(uuid::Uuid::nil());
-        let (node, service) = (NodeRow::default(), None);
+        let node = NodeRow::default();
+        let service = None;
         let register = Register {
             node,
             skip_node_update: false,

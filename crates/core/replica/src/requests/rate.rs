@@ -111,7 +111,8 @@ impl<K: Ord> Shares<K> {
         let new = RateLimit::new(per_s, per_s / 2.0).filter(|_| count <= SHARES_MAX)?;
         let burst = new.burst;
         let share = self.by_holder.entry(holder).or_insert(new);
-        (share.per_s, share.burst) = (per_s, burst);
+        share.per_s = per_s;
+        share.burst = burst;
         share.refill(now);
         Some(share)
     }
@@ -231,10 +232,8 @@ mod tests {
     /// The requests per second that each sender gets of 100, after two seconds. A sender has a
     /// token (0 for none), an address, and the milliseconds between its requests.
     fn rates<const N: usize>(senders: [(u8, u8, u64); N]) -> [u32; N] {
-        let (mut limits, mut counts) = (
-            RequestLimits::new(LimitMode::Enforcing, 100.0, -1.0),
-            [0; N],
-        );
+        let mut limits = RequestLimits::new(LimitMode::Enforcing, 100.0, -1.0);
+        let mut counts = [0; N];
         for ms in 0..22_000 {
             for (&(token, host, pause_ms), count) in senders.iter().zip(&mut counts) {
                 let accessor = (token > 0).then(|| token.to_string());
@@ -285,7 +284,8 @@ mod tests {
             [1, 2, 3]
                 .map(|_| limits.check(is_write, RequestSender::default(), Duration::from_secs(5)))
         };
-        let (within, exceeded) = (RateVerdict::Within, RateVerdict::Exceeded);
+        let within = RateVerdict::Within;
+        let exceeded = RateVerdict::Exceeded;
         assert_eq!(verdicts(LimitMode::Disabled, false), [within; 3]);
         assert_eq!(
             verdicts(LimitMode::Permissive, false),

@@ -297,7 +297,8 @@ impl ReadRequest {
 /// The state of this server, for stale reads that must not wait. None if others have a newer one: a
 /// [`ReadRequest`] gets the answer from them.
 pub fn current_view<S: ServerAccess>(server: &S) -> Option<Arc<View>> {
-    let (role, view) = (server.role(), server.view());
+    let role = server.role();
+    let view = server.view();
     let has_just_started = !role.caught_up && server.now() < server.leader_wait();
     (!has_just_started && !role.leader_has_newer(&view)).then_some(view)
 }

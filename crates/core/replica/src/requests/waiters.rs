@@ -211,7 +211,8 @@ impl<W> Waiters<W> {
         let mut touched = Vec::new();
         for number in self.affected_numbers(events) {
             if let Some(Group { query, rights, .. }) = self.groups.get(&number) {
-                let (query, rights) = (query.clone(), rights.clone());
+                let query = query.clone();
+                let rights = rights.clone();
                 touched.push(AffectedGroup {
                     group: number,
                     query,
@@ -456,7 +457,8 @@ mod tests {
 
     #[test]
     fn waiting_queries_are_bounded_in_bytes() {
-        let (view, mut waiters) = (Store::default().view(), Waiters::default());
+        let view = Store::default().view();
+        let mut waiters = Waiters::default();
         let name_bytes = 60_000;
         let mut register = |n: usize| {
             let digits = n.to_string();

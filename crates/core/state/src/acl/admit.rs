@@ -137,8 +137,9 @@ pub(crate) fn refused_ops(
 
 /// The operations of a transaction that are not allowed, by their number.
 pub fn op_denials(tables: &CatalogTables, rights: &Rights, ops: &[TxnOp]) -> Vec<(usize, Denial)> {
-    let (catalog, mut written, mut errors) =
-        (CatalogWrite { tables, rights }, Vec::new(), Vec::new());
+    let catalog = CatalogWrite { tables, rights };
+    let mut written = Vec::new();
+    let mut errors = Vec::new();
     for (number, op) in ops.iter().enumerate() {
         let result = match op {
             TxnOp::Kv(KvOp::Write(command)) => kv(rights, command),

@@ -104,10 +104,13 @@ fn may_ask_history(
         HistoryQuery::Versions { target, .. }
         | HistoryQuery::VersionsAfter { target, .. }
         | HistoryQuery::At(target, _)
-        | HistoryQuery::Diff { target, .. } => match target.is_prefix {
-            true => keys_below(settings, rights, &target.key).map(|need| rights.count(need)),
-            false => rights.require(Key.read(&target.key)),
-        },
+        | HistoryQuery::Diff { target, .. } => {
+            if target.is_prefix {
+                keys_below(settings, rights, &target.key).map(|need| rights.count(need))
+            } else {
+                rights.require(Key.read(&target.key))
+            }
+        }
         HistoryQuery::Trial(trial) => rights.require(trial.target().need(Access::Write)),
         // Its rows are filtered, and `acl suggest` must not count them as a need of the caller.
         HistoryQuery::SessionDeletions { .. } => Ok(()),

@@ -221,8 +221,9 @@ fn with_details(row: &AclRow, token: TokenDetails, hash: Base64) -> wire::Token 
 
 impl From<&AclRow> for Value {
     fn from(row: &AclRow) -> Value {
-        let (create_index, modify_index, hash) =
-            (row.create_index.0, row.modify_index.0, content_hash(row));
+        let create_index = row.create_index.0;
+        let modify_index = row.modify_index.0;
+        let hash = content_hash(row);
         let AclRow {
             id,
             name,

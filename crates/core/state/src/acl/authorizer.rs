@@ -44,10 +44,8 @@ impl Authorizer {
         let mut merged = SortedMap::new();
         for NamedRules { name, rules } in policies {
             for rule in rules.iter() {
-                let (key, value) = (
-                    (rule.resource, &rule.name, rule.is_prefix),
-                    (rule.access, name),
-                );
+                let key = (rule.resource, &rule.name, rule.is_prefix);
+                let value = (rule.access, name);
                 let known = merged.entry(key).or_insert(value);
                 *known = value.max(*known);
             }
@@ -132,9 +130,10 @@ impl Authorizer {
         }
         let covers = |outer: &Rule, place: &Rule| {
             outer.resource == place.resource
-                && match outer.is_prefix {
-                    true => place.name.starts_with(&outer.name),
-                    false => !place.is_prefix && place.name == outer.name,
+                && if outer.is_prefix {
+                    place.name.starts_with(&outer.name)
+                } else {
+                    !place.is_prefix && place.name == outer.name
                 }
         };
         let mut rules: Vec<Rule> = Vec::new();

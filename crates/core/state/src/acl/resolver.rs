@@ -119,7 +119,8 @@ impl Resolver {
             all().insert(digest, new.clone(), ENTRY_BYTES + new.bytes());
             new
         });
-        let (caller, usage) = (caller.clone(), self.usage.clone());
+        let caller = caller.clone();
+        let usage = self.usage.clone();
         Rights::Of(Arc::new(TokenRights {
             caller,
             rules,

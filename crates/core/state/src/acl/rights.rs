@@ -63,7 +63,8 @@ impl Rights {
 
     /// The refusal for a permission that is missing.
     pub fn denial(&self, need: Need<'_>) -> Denial {
-        let (accessor, reason) = (self.accessor().to_owned(), self.reason(need));
+        let accessor = self.accessor().to_owned();
+        let reason = self.reason(need);
         Denial::Missing(Box::new(MissingRight {
             accessor,
             need: need.rule(),

@@ -70,9 +70,10 @@ impl<'a> RowFilter<'a> {
 
     /// Outside the catalog's lists, the right for a service suffices for its checks.
     pub fn uses_check(&self, row: &CheckRow) -> bool {
-        match row.service_id.is_empty() {
-            true => self.uses(Node, &row.node),
-            false => self.uses(Service, &row.service_name),
+        if row.service_id.is_empty() {
+            self.uses(Node, &row.node)
+        } else {
+            self.uses(Service, &row.service_name)
         }
     }
 

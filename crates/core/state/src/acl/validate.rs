@@ -209,15 +209,17 @@ fn keep_token(token: &mut TokenDetails, old: &TokenDetails) -> Result<(), AclWri
 
 fn complete_grant(tables: &AclTables, grant: &mut Grant) -> Result<(), AclWriteError> {
     if let Grant::Link { kind, id, name } = grant {
-        let (kind, name) = (*kind, std::mem::take(name));
-        let row = match id.is_empty() {
-            true => tables
+        let kind = *kind;
+        let name = std::mem::take(name);
+        let row = if id.is_empty() {
+            tables
                 .named(kind, &name)
-                .ok_or(AclWriteError::UnknownLinkName { kind, name }),
-            false => tables.get(kind, id).ok_or(AclWriteError::UnknownLinkId {
+                .ok_or(AclWriteError::UnknownLinkName { kind, name })
+        } else {
+            tables.get(kind, id).ok_or(AclWriteError::UnknownLinkId {
                 kind,
                 id: id.clone(),
-            }),
+            })
         };
         id.clone_from(&row?.id);
     }

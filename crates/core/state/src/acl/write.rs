@@ -107,7 +107,8 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &AclCommand) -> Outcome {
 }
 
 fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, AclWriteError> {
-    let (tables, now_ms) = (&mut writer.tables.acl, writer.tables.system.stamp_ms);
+    let tables = &mut writer.tables.acl;
+    let now_ms = writer.tables.system.stamp_ms;
     Ok(match command {
         AclCommand::Create(row) => create(writer, row)?,
         AclCommand::Update(row) => {
@@ -189,7 +190,8 @@ pub(crate) fn copy(writer: &mut Writer<'_>, change: &CopyChange) {
         CopyChange::Put(row) => AclRow::clone(row),
         CopyChange::Delete(kind, id) => return remove(writer, *kind, id),
     };
-    let (tables, kind) = (&mut writer.tables.acl, row.kind());
+    let tables = &mut writer.tables.acl;
+    let kind = row.kind();
     if let Some(rival) = tables.rival(&row).cloned() {
         tables.remove(kind, &rival.id);
         writer.global_rows.push(RowId::acl(kind, &rival.id));

@@ -75,7 +75,8 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
             tables.connect.reconcile_after_restore(&replaced, index);
         }
     }
-    (tables.coordinates, tables.prepared) = (staged.coordinates, staged.prepared);
+    tables.coordinates = staged.coordinates;
+    tables.prepared = staged.prepared;
     tables.settings.autopilot = staged
         .settings
         .autopilot
@@ -84,11 +85,9 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
         .settings
         .feature_gates
         .or(tables.settings.feature_gates.take());
-    (
-        tables.kv.index,
-        tables.sessions.index,
-        tables.coordinates.index,
-    ) = (index, index, index);
+    tables.kv.index = index;
+    tables.sessions.index = index;
+    tables.coordinates.index = index;
     tables.catalog.indexes.all = TableIndexes {
         nodes: index,
         services: index,
@@ -173,7 +172,8 @@ pub(super) fn keys(writer: &mut Writer<'_>, staged: &KvTables, prefix: &Key) {
         }
     }
     for row in staged.under(prefix) {
-        let (key, flags) = (row.key_owned(), row.flags());
+        let key = row.key_owned();
+        let flags = row.flags();
         let is_same = |now: &Arc<KvRow>| (now.value(), now.flags()) == (row.value(), flags);
         if !earlier.get(&key).is_some_and(is_same) && !push::locks::is_held(writer.tables, &key.0) {
             kv::replace(writer, &key, Some(row));

@@ -99,8 +99,8 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Res
                     });
                 }
                 RestoreScope::All(saved_at) | RestoreScope::Acl(saved_at) => {
-                    let (lineage, has_tokens) =
-                        (tables.copies.clone(), finish::has_tokens(&tables.acl));
+                    let lineage = tables.copies.clone();
+                    let has_tokens = finish::has_tokens(&tables.acl);
                     let highest = highest.max(*saved_at);
                     let mut families = Vec::from_iter(has_tokens.then_some(RowFamily::Access));
                     if matches!(scope, RestoreScope::All(_)) {

@@ -183,7 +183,8 @@ impl RowDecoder {
         mut visit: impl FnMut(Row) -> Result<(), E>,
     ) -> Result<Result<(), E>, RowError> {
         self.rest.extend_from_slice(part);
-        let (mut rest, mut visited) = (self.rest.as_slice(), Ok(()));
+        let mut rest = self.rest.as_slice();
+        let mut visited = Ok(());
         while let Some((length, after)) = rest.split_first_chunk() {
             let length = u32::from_le_bytes(*length) as usize;
             if length > ROW_BYTES_MAX {

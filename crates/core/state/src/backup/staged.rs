@@ -60,7 +60,9 @@ impl StagedRestore {
             ..
         } = self.tables.catalog.clone();
         let mut catalog = CatalogTables::default();
-        (catalog.nodes, catalog.services, catalog.checks) = (nodes, services, checks);
+        catalog.nodes = nodes;
+        catalog.services = services;
+        catalog.checks = checks;
         let tables = Tables {
             catalog,
             ..self.tables.clone()
@@ -143,9 +145,10 @@ impl StagedRestore {
                 }
             }
             Row::Check(row) => {
-                let has_owner = match row.service_id.is_empty() {
-                    true => catalog.node(&row.node).is_some(),
-                    false => catalog.service(&row.node, &row.service_id).is_some(),
+                let has_owner = if row.service_id.is_empty() {
+                    catalog.node(&row.node).is_some()
+                } else {
+                    catalog.service(&row.node, &row.service_id).is_some()
                 };
                 if !has_owner || catalog.check(&row.node, &row.id).is_some() {
                     return Err(RestoreError::MisplacedCheck(row.id.clone()));

@@ -114,10 +114,8 @@ fn need(
     let Some(token) = row.token() else {
         return TokenNeed::Never;
     };
-    let (fingerprint, usable) = (
-        fingerprint(token.secret.expose()),
-        usable_version((present, row), restored),
-    );
+    let fingerprint = fingerprint(token.secret.expose());
+    let usable = usable_version((present, row), restored);
     if usable.is_some_and(|old| covers((restored, old), (present, row))) {
         TokenNeed::Never
     } else if fingerprint == usage.of_caller
@@ -259,7 +257,8 @@ fn keep(
         token.grants = grants.into_iter().collect();
     }
     if let Some(old) = same_token(restored, row) {
-        (kept.id, kept.create_index) = (old.id.clone(), old.create_index);
+        kept.id = old.id.clone();
+        kept.create_index = old.create_index;
     }
     kept.modify_index = old.map_or(kept.modify_index, |old| old.modify_index);
     restored.put(Arc::new(kept));
@@ -268,7 +267,8 @@ fn keep(
 /// The indexes of another cluster's row may be lower.
 fn written_after(row: &AclRow, saved_at: Index) -> AclRow {
     let after = |index: Index| index.max(Index(saved_at.0.saturating_add(1)));
-    let (create_index, modify_index) = (after(row.create_index), after(row.modify_index));
+    let create_index = after(row.create_index);
+    let modify_index = after(row.modify_index);
     AclRow {
         create_index,
         modify_index,
@@ -373,7 +373,8 @@ mod tests {
         };
         let method = Arc::new(AclRow::new("ci", Details::Method(method)));
         present.put(method.clone());
-        let (of_caller, copied) = (fingerprint("operator"), ["copy".to_owned()].into());
+        let of_caller = fingerprint("operator");
+        let copied = ["copy".to_owned()].into();
         let usage = TokenUse {
             of_caller,
             copied,

@@ -69,7 +69,8 @@ pub fn panic_threshold(service: &ServiceRow) -> Option<&str> {
 
 fn reason(check: &CheckRow) -> Reason {
     let notes = || check.notes.to_string();
-    let (check_id, status) = (check.id.to_string(), check.status.as_str().to_owned());
+    let check_id = check.id.to_string();
+    let status = check.status.as_str().to_owned();
     match check.id.as_str() {
         NODE_MAINTENANCE_CHECK => Reason::NodeMaintenance { notes: notes() },
         id if id.starts_with(SERVICE_MAINTENANCE_CHECK) => {

@@ -17,7 +17,8 @@ pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
         events,
         ..
     } = writer;
-    let (catalog, index) = (&mut tables.catalog, *index);
+    let catalog = &mut tables.catalog;
+    let index = *index;
     if catalog.first_instance(&row.service).is_some() {
         catalog.indexes.set_service(&row.service, index);
     } else {

@@ -396,7 +396,8 @@ impl Reading<'_> {
         let is_wanted = |row: &&Arc<CheckRow>| is_in(row, state) && self.wants_node(&row.node);
         let includes_passing =
             state == STATE_ANY || state.eq_ignore_ascii_case(CheckStatus::Passing.as_str());
-        let (tables, nodes) = (self.tables, self.nodes_of_filter());
+        let tables = self.tables;
+        let nodes = self.nodes_of_filter();
         let rows = match (&nodes, includes_passing) {
             (Some(nodes), true) => section(nodes.iter().flat_map(|node| tables.checks_on(node))),
             (Some(nodes), false) => section(nodes.iter().flat_map(|node| tables.failing_on(node))),

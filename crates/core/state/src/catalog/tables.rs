@@ -230,19 +230,15 @@ impl CatalogTables {
 
     /// The instances on a node, by id.
     pub fn services_on(&self, node: &NodeName) -> impl Iterator<Item = &Arc<ServiceRow>> + use<'_> {
-        let (rows, node) = (
-            self.services.starting_at((Folded(node.as_str()), "")),
-            node.clone(),
-        );
+        let rows = self.services.starting_at((Folded(node.as_str()), ""));
+        let node = node.clone();
         rows.take_while(move |row| Folded(row.node.as_str()) == Folded(node.as_str()))
     }
 
     /// The node checks and service checks on a node, by id.
     pub fn checks_on(&self, node: &NodeName) -> impl Iterator<Item = &Arc<CheckRow>> + use<'_> {
-        let (rows, node) = (
-            self.checks.starting_at((Folded(node.as_str()), "")),
-            node.clone(),
-        );
+        let rows = self.checks.starting_at((Folded(node.as_str()), ""));
+        let node = node.clone();
         rows.take_while(move |row| Folded(row.node.as_str()) == Folded(node.as_str()))
     }
 
@@ -255,7 +251,8 @@ impl CatalogTables {
         let rows = self
             .checks_of
             .starting_at((Folded(node.as_str()), id.as_str(), ""));
-        let (node, id) = (node.clone(), id.clone());
+        let node = node.clone();
+        let id = id.clone();
         rows.take_while(move |row| {
             row.service_id == id && Folded(row.node.as_str()) == Folded(node.as_str())
         })
@@ -302,7 +299,11 @@ impl CatalogTables {
         }
         served.order();
         served.dedup();
-        let mut rows = Vec::from_iter(wanted.services.iter().flat_map(|name| self.instances(name)));
+        let mut rows: Vec<_> = wanted
+            .services
+            .iter()
+            .flat_map(|name| self.instances(name))
+            .collect();
         rows.extend(served.into_iter().flat_map(|name| self.endpoints(name)));
         rows.order_by_key(|&row| ByService::key(row));
         rows.dedup_by(|one, other| Arc::ptr_eq(one, other));

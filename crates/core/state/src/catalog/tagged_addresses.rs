@@ -40,7 +40,8 @@ impl TaggedAddresses {
             Ok(at) => (at, at + 1),
             Err(at) => (at, at),
         };
-        let (before, after) = (self.0.iter().take(start), self.0.iter().skip(end));
+        let before = self.0.iter().take(start);
+        let after = self.0.iter().skip(end);
         let new = (Text::from(tag), address);
         *self = TaggedAddresses::of_ascending(before.chain([&new]).chain(after).cloned());
     }

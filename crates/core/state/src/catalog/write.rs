@@ -71,9 +71,10 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &CatalogCommand) -> Outcom
     match command {
         CatalogCommand::Register(register) => {
             // Only a check without an id is refused after rows have changed.
-            let result = match register.checks.iter().any(|it| check_id_of(it).is_empty()) {
-                true => writer.all_or_nothing(|writer| apply_register(writer, register)),
-                false => apply_register(writer, register),
+            let result = if register.checks.iter().any(|it| check_id_of(it).is_empty()) {
+                writer.all_or_nothing(|writer| apply_register(writer, register))
+            } else {
+                apply_register(writer, register)
             };
             match result {
                 Ok(()) => Outcome::Flag(true),
@@ -203,7 +204,8 @@ pub(crate) fn put_service(
 }
 
 fn service_event(row: &ServiceRow, service: &ServiceName, removed: bool) -> Event {
-    let (node, id) = (row.node.clone(), row.id.clone());
+    let node = row.node.clone();
+    let id = row.id.clone();
     Event::Service {
         node,
         id,

@@ -413,8 +413,14 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
 }
 
 fn records_of_mesh(tables: &Tables) -> Vec<Record> {
-    let (entries, ca) = (&tables.connect.mesh.entries, &tables.connect.mesh.ca);
-    let mut records = Vec::from_iter(entries.list("").into_iter().cloned().map(Record::Entry));
+    let entries = &tables.connect.mesh.entries;
+    let ca = &tables.connect.mesh.ca;
+    let mut records: Vec<_> = entries
+        .list("")
+        .into_iter()
+        .cloned()
+        .map(Record::Entry)
+        .collect();
     records.extend((entries.indexes.all.0 > 0).then_some(Record::EntryIndexes(entries.indexes)));
     records.extend((*ca != MeshCa::default()).then(|| Record::MeshCa(ca.clone().into())));
     let ledger = tables.connect.ledger();

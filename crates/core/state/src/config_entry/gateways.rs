@@ -70,7 +70,8 @@ fn dependencies(tables: &Tables, query: &CatalogQuery) -> Option<Vec<ServiceName
 
 /// The lowest index of the answer.
 pub(crate) fn index(tables: &Tables, query: &CatalogQuery) -> Index {
-    let (entries, catalog) = (tables.connect.mesh.entries.indexes, &tables.catalog.indexes);
+    let entries = tables.connect.mesh.entries.indexes;
+    let catalog = &tables.catalog.indexes;
     match (&query.what, dependencies(tables, query)) {
         (Catalog::VirtualAddress(_), _) => entries.all,
         (what, Some(names)) => {

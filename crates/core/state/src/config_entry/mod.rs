@@ -35,7 +35,8 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &EntryCommand) -> Outcome 
     for row in &command.put {
         let old = writer.tables.connect.mesh.entries.get(&row.kind, &row.name);
         let create_index = old.map_or(writer.index, |old| old.create_index);
-        let (modify_index, addresses) = (writer.index, Vec::new());
+        let modify_index = writer.index;
+        let addresses = Vec::new();
         addressed.append(&mut remove(writer.tables, &row.key()));
         insert(
             writer.tables,
@@ -103,7 +104,8 @@ fn remove(tables: &mut Tables, key: &EntryKey) -> Vec<ServiceName> {
 }
 
 fn release_unused(tables: &mut Tables, service: &ServiceName) {
-    let (entries, catalog) = (&tables.connect.mesh.entries, &mut tables.catalog);
+    let entries = &tables.connect.mesh.entries;
+    let catalog = &mut tables.catalog;
     if tables.system.level >= LEVEL_ADDRESSES {
         catalog.virtuals.unpin(service);
     } else {

@@ -171,7 +171,9 @@ fn of_destinations<'a>(entries: &'a EntryTables, names: &[String]) -> Vec<&'a Ar
 }
 
 fn of_chains<'a>(entries: &'a EntryTables, services: &[String]) -> Vec<&'a Arc<EntryRow>> {
-    let (mut open, mut seen, mut rows) = (services.to_vec(), BTreeSet::new(), Vec::new());
+    let mut open = services.to_vec();
+    let mut seen = BTreeSet::new();
+    let mut rows = Vec::new();
     rows.extend(entries.get(kind::PROXY_DEFAULTS, kind::GLOBAL));
     rows.extend(entries.get(kind::MESH, kind::MESH));
     while let Some(service) = open.pop() {

@@ -59,11 +59,10 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
         events,
         ..
     } = writer;
-    let (connect, index) = (&mut tables.connect, *index);
-    let (count, active) = (
-        connect.roots.len(),
-        connect.active().map(|root| root.id.clone()),
-    );
+    let connect = &mut tables.connect;
+    let index = *index;
+    let count = connect.roots.len();
+    let active = connect.active().map(|root| root.id.clone());
     let mut has_changed = false;
     match command {
         ConnectCommand::Change(change) if change.checked_at == connect.index => {
@@ -121,8 +120,9 @@ fn add(connect: &mut ConnectTables, root: &CaRoot, index: Index) {
         .filter(|old| old.active)
         .map(Arc::make_mut)
     {
-        (old.active, old.signing_key, old.modify_index) =
-            (false, Secret::new(String::new()), index);
+        old.active = false;
+        old.signing_key = Secret::new(String::new());
+        old.modify_index = index;
     }
     let root = CaRoot {
         create_index: index,

@@ -122,9 +122,12 @@ pub fn refuse_copied_keys(
             PushCommand::Part { edits, .. }
             | PushCommand::Finish { edits, .. }
             | PushCommand::FinishIf { edits, .. },
-        ) => edits.iter().all(|edit| match edit.is_delete {
-            true => may_delete(edit.row.key()),
-            false => !is_copied(edit.row.key()),
+        ) => edits.iter().all(|edit| {
+            if edit.is_delete {
+                may_delete(edit.row.key())
+            } else {
+                !is_copied(edit.row.key())
+            }
         }),
         Command::History(HistoryCommand::Undo { target, .. }) => !target.overlaps(prefix),
         Command::Backup(BackupCommand::Finish {

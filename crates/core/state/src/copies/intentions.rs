@@ -28,7 +28,9 @@ pub(crate) fn write_entries(
         .map(EntryRow::key)
         .chain(command.delete.iter().cloned());
     let has_begun = writer.tables.copies.has_begun();
-    let keys = Vec::from_iter(keys.filter(|key| has_begun && key.kind == kind::INTENTIONS));
+    let keys: Vec<_> = keys
+        .filter(|key| has_begun && key.kind == kind::INTENTIONS)
+        .collect();
     let before = intentions(writer, &keys);
     let outcome = config_entry::apply(writer, command);
     let after = intentions(writer, &keys);
@@ -57,7 +59,8 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
         .lines
         .of_mut(RowFamily::Entries)
         .log;
-    (log.floor, log.last) = (writer.index, writer.index);
+    log.floor = writer.index;
+    log.last = writer.index;
     writer.events.push(Event::Copies);
     true
 }
@@ -131,7 +134,8 @@ fn intentions(writer: &Writer<'_>, keys: &[EntryKey]) -> SortedSet<IntentionId> 
             .flatten()
         {
             let text = |name| source.get(name).and_then(Value::as_str).unwrap_or_default();
-            let (caller, peer) = (text("Name").to_owned(), text("Peer").to_owned());
+            let caller = text("Name").to_owned();
+            let peer = text("Peer").to_owned();
             ids.insert(IntentionId {
                 entry: row.key(),
                 caller,

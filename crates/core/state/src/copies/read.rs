@@ -43,9 +43,10 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, rights: &Rights) -> (Index,
         (Some(ids), Some(after)) => !ids.is_empty() || has_moved(view, query, &head, after),
         _ => true,
     };
-    let index = match has_news && !is_behind {
-        true => head.position.index.max(Index(waits_on.0.saturating_add(1))),
-        false => waits_on,
+    let index = if has_news && !is_behind {
+        head.position.index.max(Index(waits_on.0.saturating_add(1)))
+    } else {
+        waits_on
     };
     let mut changes = SourceChanges {
         head,
@@ -77,7 +78,8 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, rights: &Rights) -> (Index,
 }
 
 fn head(view: &View, scope: &CopyScope) -> SourceHead {
-    let (tables, family) = (view.copies(), scope.family());
+    let tables = view.copies();
+    let family = scope.family();
     let line = tables.lines.of(family);
     // The lineage ends with the last write of these rows, and not with the last entry. The entry of
     // an election moves to the new epoch only when `BeginEpoch` is applied.
@@ -109,7 +111,12 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
         lineage: tables.lineage(scope, last_write),
         epochs: line.epochs.first_of_each_era(),
         origins: match family {
-            RowFamily::Access => Vec::from_iter(view.acl().origin().map(|it| it.to_string())),
+            RowFamily::Access => view
+                .acl()
+                .origin()
+                .map(|it| it.to_string())
+                .into_iter()
+                .collect::<Vec<_>>(),
             RowFamily::Entries => view
                 .trust()
                 .roots

@@ -113,7 +113,8 @@ pub(crate) fn load_record(tables: &mut CopyTables, record: CopyRecord) {
             last,
         } => {
             let log = &mut tables.lines.of_mut(family).log;
-            (log.floor, log.last) = (floor, last);
+            log.floor = floor;
+            log.last = last;
         }
         CopyRecord::Changed(id, index) => tables.lines.of_mut(id.family()).log.add(id, index),
         CopyRecord::Conflict(id, conflict) => drop(tables.conflicts.insert(id, conflict)),
@@ -133,7 +134,8 @@ pub(crate) fn load_record(tables: &mut CopyTables, record: CopyRecord) {
             configured,
             index,
         } => {
-            (tables.ownership, tables.configured) = (ownership, configured);
+            tables.ownership = ownership;
+            tables.configured = configured;
             tables.arranged_at = index;
         }
     }

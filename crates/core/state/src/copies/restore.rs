@@ -20,7 +20,8 @@ pub(crate) fn restore(
     if !writer.tables.copies.has_begun() {
         return;
     }
-    let (tables, index) = (Arc::make_mut(&mut writer.tables.copies), writer.index);
+    let tables = Arc::make_mut(&mut writer.tables.copies);
+    let index = writer.index;
     let line = tables.lines.of_mut(family);
     line.epochs = backup.lines.of(family).epochs.clone();
     // Nobody knows the writes of a backup without lineage.
@@ -29,7 +30,8 @@ pub(crate) fn restore(
     }
     line.epochs.begin(restore_id, Index(saved_at.0 + 1));
     line.log = ChangeLog::default();
-    (line.log.floor, line.log.last) = (index, index);
+    line.log.floor = index;
+    line.log.last = index;
     tables.learned.forget(family);
     tables
         .learned
@@ -74,7 +76,7 @@ fn repeat_revocations(writer: &mut Writer<'_>) {
     let gone = copies
         .revoked()
         .filter(|id| find_row(writer.tables, id).is_none());
-    let gone = Vec::from_iter(gone.cloned());
+    let gone: Vec<_> = gone.cloned().collect();
     let log = &mut Arc::make_mut(&mut writer.tables.copies)
         .lines
         .of_mut(RowFamily::Access)
@@ -91,6 +93,7 @@ pub(crate) fn recover(tables: &mut CopyTables, epoch: u64, last: Index, next: In
     for family in RowFamily::ALL {
         let line = tables.lines.of_mut(family);
         line.epochs.begin(epoch, Index(last.0 + 1));
-        (line.log.floor, line.log.last) = (next, next);
+        line.log.floor = next;
+        line.log.last = next;
     }
 }

@@ -102,7 +102,9 @@ pub struct Stream {
 impl Stream {
     /// Its rows have changed behind its back.
     pub(super) fn lose_cursor(&mut self, index: Index) {
-        (self.cursor, self.next_part, self.revision) = (None, None, index);
+        self.cursor = None;
+        self.next_part = None;
+        self.revision = index;
     }
 }
 
@@ -240,13 +242,15 @@ impl CopyTables {
 
     pub fn with_version(&self, row: CopiedRow) -> VersionedRow {
         let id = row.id();
-        let (epochs, stored) = (&self.lines.of(id.family()).epochs, self.versions.get(&id));
+        let epochs = &self.lines.of(id.family()).epochs;
+        let stored = self.versions.get(&id);
         let copied = |index| {
             stored
                 .filter(|(_, at)| index <= *at)
                 .map(|(version, _)| version)
         };
-        let (created, changed) = (row.create_index(), row.modify_index());
+        let created = row.create_index();
+        let changed = row.modify_index();
         let version = RowVersion {
             created: copied(created).map_or(epochs.write_at(created), |copied| copied.created),
             changed: copied(changed).map_or(epochs.write_at(changed), |copied| copied.changed),
@@ -262,15 +266,14 @@ impl CopyTables {
 
     /// True if an intention was deleted here, and a source with this lineage may not know that.
     pub fn has_unseen_deletion(&self, id: &IntentionId, source: &Lineage) -> bool {
-        self.deleted_intentions
-            .get(id)
-            .is_some_and(|deletion| match deletion.is_own {
-                true => {
-                    let write = self.own_write(RowFamily::Entries, deletion.index);
-                    !source.knows(&RowId::Entry(id.entry.clone()), write)
-                }
-                false => !source.covers(&self.learned.within(&CopyScope::Entries)),
-            })
+        self.deleted_intentions.get(id).is_some_and(|deletion| {
+            if deletion.is_own {
+                let write = self.own_write(RowFamily::Entries, deletion.index);
+                !source.knows(&RowId::Entry(id.entry.clone()), write)
+            } else {
+                !source.covers(&self.learned.within(&CopyScope::Entries))
+            }
+        })
     }
 
     /// True for the last tokens that were deleted here. The lineage alone misses one that returns
@@ -285,7 +288,7 @@ impl CopyTables {
     }
 
     pub(super) fn forget_conflicts(&mut self, scope: &CopyScope) {
-        let ids = Vec::from_iter(self.conflicts(scope).map(|(id, _)| id.clone()));
+        let ids: Vec<_> = self.conflicts(scope).map(|(id, _)| id.clone()).collect();
         ids.iter().for_each(|id| drop(self.conflicts.remove(id)));
     }
 }

@@ -65,7 +65,8 @@ fn begin(writer: &mut Writer<'_>) {
             .lines
             .of_mut(family);
         line.epochs.begin(epoch, Index(0));
-        (line.log.floor, line.log.last) = (writer.index, writer.index);
+        line.log.floor = writer.index;
+        line.log.last = writer.index;
     }
     writer.events.push(Event::Copies);
 }
@@ -108,7 +109,8 @@ fn note(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     let is_copied = stream
         .map(|(_, stream)| stream.lose_cursor(index))
         .is_some();
-    let (family, is_revocation) = (id.family(), tables.was_revoked(&id));
+    let family = id.family();
+    let is_revocation = tables.was_revoked(&id);
     let log = &mut tables.lines.of_mut(family).log;
     let is_first = log.last.max(log.floor) != index;
     match family {

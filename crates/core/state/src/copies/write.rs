@@ -224,7 +224,8 @@ fn store_part(writer: &mut Writer<'_>, part: &PlanPart) -> bool {
     }
     let index = writer.index;
     if let Some(stream) = tables(writer).streams.get_mut(scope) {
-        (stream.revision, stream.next_part) = (index, Some((*plan, number + 1)));
+        stream.revision = index;
+        stream.next_part = Some((*plan, number + 1));
     }
     true
 }
@@ -235,12 +236,14 @@ fn store<'a>(
     changes: impl Iterator<Item = &'a RowChange>,
     progress: Option<&CopyProgress>,
 ) {
-    let (index, mut has_changed) = (writer.index, false);
+    let index = writer.index;
+    let mut has_changed = false;
     let learned = progress.and_then(|progress| progress.learned.as_ref());
     if let Some(stream) = tables(writer).streams.get_mut(scope) {
         stream.lose_cursor(index);
         if let Some(progress) = progress {
-            (stream.cursor, stream.is_foreign) = (progress.cursor, learned.is_none());
+            stream.cursor = progress.cursor;
+            stream.is_foreign = learned.is_none();
             stream.upstream.clone_from(&progress.upstream);
         }
     }
@@ -279,7 +282,8 @@ fn store_token(writer: &mut Writer<'_>, token: &VersionedRow, position: EpochInd
     if stream.is_foreign || !stream.cursor.is_some_and(is_open) {
         return false;
     }
-    (stream.revision, stream.next_part) = (index, None);
+    stream.revision = index;
+    stream.next_part = None;
     change_row(writer, &RowChange::Put(token.row.clone(), token.version));
     tables(writer).lines.of_mut(RowFamily::Access).log.floor = index;
     writer.events.push(Event::Copies);
@@ -343,7 +347,8 @@ fn adopt(writer: &mut Writer<'_>, rows: &[CopiedRow], ids: &[RowId]) -> Result<(
             && let Some(rival) = writer.tables.acl.rival(row)
             && !later.contains(&RowId::acl(rival.kind(), &rival.id))
         {
-            let (noun, name) = (row.kind().noun(), &row.name);
+            let noun = row.kind().noun();
+            let name = &row.name;
             return Err(Refusal::Conflict(format!(
                 "another {noun} has the name {name:?} there: rename or delete that one first"
             )));

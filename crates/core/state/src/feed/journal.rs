@@ -142,7 +142,8 @@ impl Sort {
     }
 
     fn may_be(self, other: Sort) -> bool {
-        let (any, pair) = (Sort::Instance(None), [self, other]);
+        let any = Sort::Instance(None);
+        let pair = [self, other];
         self == other
             || matches!(pair, [Sort::Instance(_), Sort::Instance(_)]) && pair.contains(&any)
     }
@@ -195,7 +196,8 @@ impl FeedJournal {
         self.bytes_since_turn += entry_bytes;
         let turns = is_lost || self.bytes_since_turn > JOURNAL_BYTES_MAX / 2;
         if turns {
-            (self.turned, self.bytes_since_turn) = (index, 0);
+            self.turned = index;
+            self.bytes_since_turn = 0;
         }
         turns
     }
@@ -203,7 +205,8 @@ impl FeedJournal {
     /// Forgets all changes up to an index, and turns.
     pub fn clear(&mut self, index: Index) {
         let session_deletions = std::mem::take(&mut self.session_deletions);
-        let (floor, turned) = (Some(index), index);
+        let floor = Some(index);
+        let turned = index;
         *self = FeedJournal {
             floor,
             turned,
@@ -247,7 +250,7 @@ impl FeedJournal {
 
     /// The changes after a position that may be of these topics, the newest first.
     pub fn after(&self, position: Position, topics: &[FeedTopic]) -> impl Iterator<Item = &Change> {
-        let sorts = Vec::from_iter(topics.iter().map(Sort::of_topic));
+        let sorts: Vec<_> = topics.iter().map(Sort::of_topic).collect();
         let pages = once(&self.last_page).chain(self.full_pages.newest_first());
         let is_new = move |slot: &&Slot| slot.change.index > position.whole_index();
         let pages =
@@ -297,7 +300,8 @@ fn catalog_changes(
     catalogs: [&CatalogTables; 2],
     events: &[Event],
 ) -> impl Iterator<Item = [Option<Row>; 2]> {
-    let (mut nodes, mut checks) = (BTreeSet::new(), BTreeSet::new());
+    let mut nodes = BTreeSet::new();
+    let mut checks = BTreeSet::new();
     let mut instances: BTreeSet<InstanceKey> = BTreeSet::new();
     // Each instance has its node, and the checks of its node.
     let mut whole_nodes = BTreeSet::new();
@@ -314,9 +318,10 @@ fn catalog_changes(
             .iter()
             .filter_map(|catalog| catalog.check(node, id))
         {
-            match check.service_id.is_empty() {
-                true => whole_nodes.insert(node.clone()),
-                false => instances.insert((node.clone(), check.service_id.clone())),
+            if check.service_id.is_empty() {
+                whole_nodes.insert(node.clone())
+            } else {
+                instances.insert((node.clone(), check.service_id.clone()))
             };
         }
     }

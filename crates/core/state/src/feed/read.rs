@@ -143,7 +143,9 @@ struct Reading<'a> {
 
 impl Reading<'_> {
     fn snapshot(&self, cause: ResetCause, batch: Batch) -> Option<(Index, Batch)> {
-        let (topics, mut rows, mut topic_index) = (&self.query.topics, Vec::new(), None);
+        let topics = &self.query.topics;
+        let mut rows = Vec::new();
+        let mut topic_index = None;
         for (number, topic) in topics.iter().enumerate() {
             let answer = self.view.answer(&topic.query(), self.rights);
             let is_new = |row: &Row| !topics.iter().take(number).any(|earlier| earlier.has(row));
@@ -188,7 +190,8 @@ impl Reading<'_> {
         if !is_reaped && topics.iter().all(is_quiet) {
             return (journal.turned, batch);
         }
-        let (filter, mut has_changed) = (RowFilter::new(self.rights), false);
+        let filter = RowFilter::new(self.rights);
+        let mut has_changed = false;
         let mut shown = |row: &Option<Row>| {
             let row = row
                 .as_ref()
@@ -197,7 +200,8 @@ impl Reading<'_> {
             row.is_shown(&filter).then(|| row.clone())
         };
         let changes = journal.after(after, topics).filter_map(|change| {
-            let (before, after) = (shown(&change.before), shown(&change.after));
+            let before = shown(&change.before);
+            let after = shown(&change.after);
             let before = before.filter(|_| !is_for_view || after.is_none());
             (before.is_some() || after.is_some()).then_some(Change {
                 before,
@@ -205,7 +209,9 @@ impl Reading<'_> {
                 ..*change
             })
         });
-        let mut changes = Vec::from_iter(changes.filter_map(|it| self.without_old_value(it)));
+        let mut changes: Vec<_> = changes
+            .filter_map(|it| self.without_old_value(it))
+            .collect();
         changes.reverse();
         let topic = topics.first().filter(|_| *is_for_view);
         let topic = topic.filter(|topic| has_changed || self.moves_alone(topic, since));

@@ -212,7 +212,8 @@ fn coerced<T>(
     test: &Test,
     read: impl Fn(&str) -> Result<T, CoercionError>,
 ) -> Result<T, FilterError> {
-    let (value, selector) = (&test.value, test.selector.join("."));
+    let value = &test.value;
+    let selector = test.selector.join(".");
     read(value).map_err(|(function, why)| {
         FilterError::Invalid(format!(
             "Failed to coerce value {value:?} for selector {selector:?}: \

@@ -71,7 +71,8 @@ impl<'a> Groups<'a> {
 
     /// The expression in which only the groups of one batch capture.
     fn source_for(&self, batch: usize) -> String {
-        let (mut source, mut copied) = (String::new(), 0);
+        let mut source = String::new();
+        let mut copied = 0;
         for (position, opening) in self.openings.iter().enumerate() {
             if position / BATCH_GROUPS != batch {
                 source.extend([

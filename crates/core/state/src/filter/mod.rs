@@ -63,7 +63,8 @@ impl Filter {
     /// The fields that it compares, each as its path. `key in map` counts as `map.key`, for the
     /// maps at the top with these names.
     pub fn selectors(&self, maps: &[&str]) -> Vec<Vec<String>> {
-        let (mut open, mut found) = (Vec::from_iter(parse::parse(&self.0.text)), Vec::new());
+        let mut open = Vec::from_iter(parse::parse(&self.0.text));
+        let mut found = Vec::new();
         while let Some(expression) = open.pop() {
             match expression {
                 Expression::Or(all) | Expression::And(all) => open.extend(all),

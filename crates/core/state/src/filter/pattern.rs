@@ -126,7 +126,8 @@ pub(super) fn depth_max() -> u32 {
 
 /// What the compiler gets for the expression of a client.
 pub(super) fn source_of(text: &str) -> Result<String, FilterError> {
-    let (mut classes, mut bytes) = (0, text.bytes());
+    let mut classes = 0;
+    let mut bytes = text.bytes();
     while let Some(byte) = bytes.next() {
         let is_class = match byte {
             b'\\' => bytes
@@ -149,7 +150,8 @@ pub(super) fn source_of(text: &str) -> Result<String, FilterError> {
 /// In Go, `\d`, `\s` and `\w` match only ASCII. With all of Unicode, `\w{20}` would be too large.
 /// Source: Go's documentation of `regexp/syntax`, "Perl character classes".
 fn with_ascii_classes(text: &str) -> String {
-    let (mut source, mut characters) = (String::new(), text.chars());
+    let mut source = String::new();
+    let mut characters = text.chars();
     while let Some(character) = characters.next() {
         let escaped = if character == '\\' {
             characters.next()
@@ -258,8 +260,10 @@ mod tests {
 
     #[test]
     fn only_the_compiled_size_limits_groups_and_length() {
-        let groups = Vec::from_iter((0..700).map(|number| format!("(/p{number})")));
-        let paths = Vec::from_iter((0..900).map(|number| format!("/api/v1/customers/{number}")));
+        let groups: Vec<_> = (0..700).map(|number| format!("(/p{number})")).collect();
+        let paths: Vec<_> = (0..900)
+            .map(|number| format!("/api/v1/customers/{number}"))
+            .collect();
         for (parts, text) in [(groups, "/p699"), (paths, "/api/v1/customers/899")] {
             assert!(
                 Pattern::whole(&parts.join("|"))
@@ -277,7 +281,8 @@ mod tests {
             (r"^[^\d\s]\D\S\W$", "aééé", "1ééé"),
             (r"^\\d$", r"\d", r"\1"),
         ] {
-            let (pattern, budget) = (Pattern::new(expression).unwrap(), Budget::default());
+            let pattern = Pattern::new(expression).unwrap();
+            let budget = Budget::default();
             let found = [matched, other].map(|text| pattern.is_match(text, &budget));
             assert_eq!(found, [true, false], "{expression}");
         }
@@ -298,7 +303,8 @@ mod tests {
     #[test]
     fn an_expression_is_not_run_once_the_budget_is_exceeded() {
         let pattern = Pattern::new("^x{1000}").unwrap();
-        let (budget, text) = (Budget::default(), "x".repeat(1 << 10));
+        let budget = Budget::default();
+        let text = "x".repeat(1 << 10);
         let matched = (0..100)
             .filter(|_| pattern.is_match(&text, &budget))
             .count();

@@ -72,13 +72,11 @@ impl From<Kv> for KvRow {
             create_index,
             modify_index,
         } = old;
-        let (key, lock) = (
-            key.as_bytes(),
-            Lock {
-                session,
-                lock_index,
-            },
-        );
+        let key = key.as_bytes();
+        let lock = Lock {
+            session,
+            lock_index,
+        };
         let mut row = KvRow::new(Tenancy::default(), key, &value, flags, lock, modify_index);
         row.create_index = create_index;
         row
@@ -130,7 +128,8 @@ fn upgrade(record: Record) -> Result<Item, CodecError> {
     Ok(Item::Record(match record {
         Record::Header(at, chain, records) => codec::Record::Header(Header { at, chain, records }),
         Record::System(cluster_id, level, index_base, index, stamp_ms) => {
-            let (level, recoveries) = (Level(level), Vec::new());
+            let level = Level(level);
+            let recoveries = Vec::new();
             let age_clock = None;
             let system = System {
                 cluster_id,

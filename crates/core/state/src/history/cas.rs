@@ -45,7 +45,8 @@ pub(crate) fn require_unchanged(
 ) -> Result<(), Refusal> {
     let newest = newest_change(target, tables, counts).max(tables.backup.history.restored);
     if newest > cas {
-        let (key, newest) = (target.key.to_string(), newest.0);
+        let key = target.key.to_string();
+        let newest = newest.0;
         return Err(Refusal::Conflict(format!(
             "{key:?} has changed at index {newest}"
         )));

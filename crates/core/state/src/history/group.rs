@@ -210,7 +210,11 @@ mod tests {
 
     fn content(history: &HistoryTables, kv: &KvTables) -> String {
         assert_eq!(history.rows().count(), history.row_count());
-        let groups = Vec::from_iter(history.groups.iter().map(|it| (&it.rule, it.bytes)));
+        let groups: Vec<_> = history
+            .groups
+            .iter()
+            .map(|it| (&it.rule, it.bytes))
+            .collect();
         format!(
             "{groups:?} {:?}",
             Vec::from_iter(history.of(kv, &KeyOrPrefix::prefix("")))
@@ -222,13 +226,13 @@ mod tests {
         let mut kv = KvTables::default();
         let mut history = HistoryTables::default().emptied(Index(0));
         let mut write_all = |kv: &mut KvTables, value: u8| {
-            let writes = Vec::from_iter((0..1000).map(|key| (key.to_string(), value)));
+            let writes: Vec<_> = (0..1000).map(|key| (key.to_string(), value)).collect();
             let index = Index(value.into());
             let keys = write(kv, index, &writes);
             history.record(kv, (index, 0), None, Default::default(), &keys);
         };
         write_all(&mut kv, 1);
-        let old = Vec::from_iter(kv.under(&Key::default()).map(Arc::downgrade));
+        let old: Vec<_> = kv.under(&Key::default()).map(Arc::downgrade).collect();
         let alive = || old.iter().filter(|row| row.strong_count() > 0).count();
         write_all(&mut kv, 2);
         assert_eq!(alive(), 1000);

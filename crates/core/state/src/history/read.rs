@@ -40,9 +40,12 @@ pub(crate) fn answer(
         };
         HistoryBody::Versions(search.versions(journal, now, has_values))
     };
-    let past = |index: Index| match index > now {
-        true => Err(HistoryError::InFuture { index, newest: now }),
-        false => Ok(index),
+    let past = |index: Index| {
+        if index > now {
+            Err(HistoryError::InFuture { index, newest: now })
+        } else {
+            Ok(index)
+        }
     };
     match query {
         HistoryQuery::Versions {
@@ -81,9 +84,12 @@ pub(crate) fn answer(
         }
         HistoryQuery::Rules => {
             let groups = tables.history.groups.iter();
-            let used = |rule: &Rule, bytes| match rule.prefix.is_empty() {
-                true => tables.history.bytes(),
-                false => bytes,
+            let used = |rule: &Rule, bytes| {
+                if rule.prefix.is_empty() {
+                    tables.history.bytes()
+                } else {
+                    bytes
+                }
             };
             let rules = groups.map(|group| (group.rule.clone(), used(&group.rule, group.bytes)));
             HistoryBody::Rules(rules.collect())

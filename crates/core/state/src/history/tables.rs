@@ -127,10 +127,8 @@ impl HistoryTables {
             if let Some(by) = by.take().filter(|by| self.last_by.as_deref() != Some(by)) {
                 self.last_by = Some(Arc::new(by));
             }
-            let (by, before) = (
-                self.last_by.clone().unwrap_or_default(),
-                before.clone().into(),
-            );
+            let by = self.last_by.clone().unwrap_or_default();
+            let before = before.clone().into();
             changes.push(Change {
                 index,
                 previous,
@@ -343,7 +341,11 @@ impl HistoryTables {
 
     /// Turns the history off wherever it is off in `earlier`.
     pub fn keep_off(&mut self, index: Index, earlier: &Self) {
-        let own = Vec::from_iter(self.groups.iter().map(|it| it.rule.prefix.clone()));
+        let own: Vec<_> = self
+            .groups
+            .iter()
+            .map(|it| it.rule.prefix.clone())
+            .collect();
         for prefix in earlier
             .prefixes_off()
             .chain(own.iter().filter(|it| earlier.is_off(&it.0)))

@@ -46,7 +46,8 @@ impl<'a> Search<'a> {
         let mut versions: Vec<_> = keys.iter().flat_map(|it| versions_of(tables, it)).collect();
         if !target.is_prefix && keys.is_empty() {
             versions.extend(tables.kv.get(&target.key).map(|row| {
-                let (key, value) = (target.key.clone(), Before::Row(row.clone()));
+                let key = target.key.clone();
+                let value = Before::Row(row.clone());
                 Version {
                     key,
                     index: row.modify_index,
@@ -156,7 +157,8 @@ fn replaced(change: &Change) -> Option<(Index, Before)> {
 }
 
 fn versions_of(tables: &Tables, history: &KeyHistory<'_>) -> Vec<Version> {
-    let (key, mut versions) = (Key::from(history.key), Vec::<Version>::new());
+    let key = Key::from(history.key);
+    let mut versions = Vec::<Version>::new();
     for change in history.changes.iter() {
         match (versions.last_mut(), replaced(change)) {
             (Some(last), Some((index, value))) if last.index == index => last.value = value,
@@ -170,7 +172,8 @@ fn versions_of(tables: &Tables, history: &KeyHistory<'_>) -> Vec<Version> {
             }
             (_, None) => {}
         }
-        let (index, made) = (change.index, Some((change.wall_ms, change.by.clone())));
+        let index = change.index;
+        let made = Some((change.wall_ms, change.by.clone()));
         versions.push(Version {
             key: key.clone(),
             index,

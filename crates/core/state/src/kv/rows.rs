@@ -203,7 +203,8 @@ impl Serialize for KvRow {
                 serializer.serialize_bytes(self.0)
             }
         }
-        let (key, value) = (Plain(self.key()), Plain(self.value()));
+        let key = Plain(self.key());
+        let value = Plain(self.value());
         let indexes = (self.create_index, self.modify_index);
         let lock = Some(self.lock()).filter(|lock| *lock != Lock::default());
         (key, value, self.flags(), lock, indexes).serialize(serializer)
@@ -418,7 +419,8 @@ impl KvTables {
         let old = self.rows.insert(KvItem(row.clone())).map(|old| old.0);
         self.backup_bytes.add(&row);
         self.backup_bytes.remove(old.as_ref());
-        let (before, after) = (old.as_ref().and_then(|old| old.session()), row.session());
+        let before = old.as_ref().and_then(|old| old.session());
+        let after = row.session();
         if before == after {
             return old;
         }

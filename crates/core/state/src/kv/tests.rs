@@ -161,7 +161,7 @@ fn replaced_and_deleted_rows_are_freed() {
     for n in 0..1000 {
         apply(&mut kv, &KvCommand::Set(set(&n.to_string(), "old")), 1);
     }
-    let old = Vec::from_iter(kv.under(&Key::default()).map(Arc::downgrade));
+    let old: Vec<_> = kv.under(&Key::default()).map(Arc::downgrade).collect();
     for n in 0..1000 {
         let set = set(&n.to_string(), "new");
         let command = if n % 3 == 0 {

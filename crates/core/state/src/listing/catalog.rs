@@ -69,7 +69,8 @@ impl<'a> Listing<'a> {
             *worst = worse(worst, row);
         }
         let shows_all = rights.shows_whole_catalog();
-        let (search, budget) = (Search::new(&query.search), Budget::default());
+        let search = Search::new(&query.search);
+        let budget = Budget::default();
         Listing {
             tables,
             query,
@@ -102,7 +103,8 @@ impl<'a> Listing<'a> {
 
     /// Counts the failing check of each sidecar as one of its instance.
     fn add_failing_sidecars(&mut self) {
-        let (tables, rights) = (self.tables, self.rights);
+        let tables = self.tables;
+        let rights = self.rights;
         for (node, failing) in &mut self.failing {
             let rows = failing
                 .values()
@@ -396,7 +398,8 @@ impl<'a> Listing<'a> {
         found: impl Iterator<Item = Found<T>>,
         convert: impl Fn(T, Health) -> R,
     ) -> Option<Page<R>> {
-        let (mut total, mut counts) = (0, HealthCounts::default());
+        let mut total = 0;
+        let mut counts = HealthCounts::default();
         let mut kept_by_rank: SortedMap<(bool, Health), usize> = SortedMap::new();
         let mut rows = Vec::new();
         for Found {
@@ -449,10 +452,8 @@ impl<'a> Listing<'a> {
 
     /// The instances to visit. If the filter requires certain services, all others are skipped.
     fn candidates(&self) -> Section<'a, &'a Arc<ServiceRow>> {
-        let (tables, filter) = (
-            self.tables,
-            self.query.filter.as_ref().filter(|_| self.shows_all),
-        );
+        let tables = self.tables;
+        let filter = self.query.filter.as_ref().filter(|_| self.shows_all);
         let Some(names) = filter.and_then(|filter| filter.possible_values(&["Service", "Service"]))
         else {
             return section(tables.all_instances());
@@ -552,7 +553,8 @@ impl<'a> Listing<'a> {
 
 /// Counts the instances of every service, by its exact name.
 pub(crate) fn health_counts(tables: &CatalogTables) -> BTreeMap<&str, HealthCounts> {
-    let (query, rights) = (ListQuery::of(List::Services), RowFilter::new(&Rights::All));
+    let query = ListQuery::of(List::Services);
+    let rights = RowFilter::new(&Rights::All);
     let listing = Listing::new(tables, &query, &rights);
     let mut all = BTreeMap::<_, HealthCounts>::new();
     for row in tables.services.iter() {
@@ -565,7 +567,8 @@ pub(crate) fn health_counts(tables: &CatalogTables) -> BTreeMap<&str, HealthCoun
 
 /// Sums up a client agent's copy of a service. None if the filter shows no instance.
 pub fn known_service(rows: TopicRows, filter: &RowFilter<'_>, age_ms: u64) -> Option<KnownService> {
-    let (mut name, mut instances) = (None, HealthCounts::default());
+    let mut name = None;
+    let mut instances = HealthCounts::default();
     for row in Vec::from(rows).iter().filter(|row| row.is_shown(filter)) {
         let Row::Instance(instance) = row else {
             continue;

@@ -20,7 +20,9 @@ pub(super) fn folder<'a>(
     query: &ListQuery,
 ) -> Page<ListedKey> {
     let prefix_bytes = prefix.as_bytes().len();
-    let (mut total, mut last, mut on_page) = (0, None, Vec::new());
+    let mut total = 0;
+    let mut last = None;
+    let mut on_page = Vec::new();
     for row in rows {
         let rest = row.key().get(prefix_bytes..).unwrap_or_default();
         let end = memchr::memchr(b'/', rest).map_or(rest.len(), |slash| slash + 1);
@@ -54,7 +56,9 @@ pub(super) fn matches<'a>(
     query: &ListQuery,
 ) -> Page<ListedKey> {
     let search = Search::new(&query.search);
-    let (mut total, mut by_name, mut by_value) = (0, Vec::new(), Vec::new());
+    let mut total = 0;
+    let mut by_name = Vec::new();
+    let mut by_value = Vec::new();
     for row in rows {
         let found = match search.find(row.key()) {
             Some(_) => &mut by_name,

@@ -95,7 +95,8 @@ fn validate(query: &PreparedQuery) -> Result<(), DefinitionError> {
 }
 
 fn validate_service(query: &ServiceQuery) -> Result<(), DefinitionError> {
-    let (failover, nearest) = (&query.failover, query.failover.nearest_n);
+    let failover = &query.failover;
+    let nearest = query.failover.nearest_n;
     let targets = failover.targets.as_deref().unwrap_or_default();
     let has_list = failover
         .datacenters

@@ -102,7 +102,8 @@ struct Variables<'a> {
 
 impl<'a> Variables<'a> {
     fn fill(&mut self, text: &str) -> Result<String, TemplateError> {
-        let (mut filled, mut rest) = (String::new(), text);
+        let mut filled = String::new();
+        let mut rest = text;
         while let Some((before, after)) = rest.split_once("${") {
             let unclosed = || TemplateError::Unclosed(text.to_owned());
             let (variable, after) = after.split_once('}').ok_or_else(unclosed)?;
@@ -205,7 +206,7 @@ mod tests {
     #[test]
     fn a_template_may_have_many_groups() {
         let mut template = template_with("${match(130)}");
-        let groups = Vec::from_iter((1..=130).map(|number| format!("(s{number})")));
+        let groups: Vec<_> = (1..=130).map(|number| format!("(s{number})")).collect();
         template.template.regexp = format!("^geo-(?:{})$", groups.join("|"));
         assert_eq!(
             render(&template, "geo-s130").unwrap().service.service,

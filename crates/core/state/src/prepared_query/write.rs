@@ -37,15 +37,14 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &PreparedCommand) -> Outco
 
 fn try_apply(writer: &mut Writer<'_>, command: &PreparedCommand) -> Result<(), QueryWriteError> {
     let old = replaced(&writer.tables.prepared, command)?;
-    let (create_index, modify_index) = (
-        old.map_or(writer.index, |old| old.create_index),
-        writer.index,
-    );
+    let create_index = old.map_or(writer.index, |old| old.create_index);
+    let modify_index = writer.index;
     match command {
         PreparedCommand::Create(row) | PreparedCommand::Update(row) => {
             check_fits(writer.tables, row)?;
             let mut row = PreparedRow::clone(row);
-            (row.create_index, row.modify_index) = (create_index, modify_index);
+            row.create_index = create_index;
+            row.modify_index = modify_index;
             Arc::make_mut(&mut writer.tables.prepared).put(Arc::new(row));
         }
         PreparedCommand::Delete(id) => Arc::make_mut(&mut writer.tables.prepared).remove(id),

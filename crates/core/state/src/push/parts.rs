@@ -16,14 +16,17 @@ pub fn commands(
     edits: Vec<Edit>,
     plan: Option<Arc<RolloutPlan>>,
 ) -> Vec<PushCommand> {
-    let (mut commands, mut offset) = (Vec::new(), 0);
-    let (mut part, mut bytes) = (Vec::new(), encoded_bytes(&plan));
+    let mut commands = Vec::new();
+    let mut offset = 0;
+    let mut part = Vec::new();
+    let mut bytes = encoded_bytes(&plan);
     for edit in edits.into_iter().map(Some).chain([None]) {
         let more = edit
             .as_ref()
             .map_or_else(|| encoded_bytes(&plan), encoded_bytes);
         if bytes + more > PART_BYTES && !part.is_empty() {
-            let (edits, prefix) = (std::mem::take(&mut part), prefix.clone());
+            let edits = std::mem::take(&mut part);
+            let prefix = prefix.clone();
             let next = offset + edits.len() as u64;
             commands.push(PushCommand::Part {
                 id,
@@ -31,7 +34,8 @@ pub fn commands(
                 offset,
                 edits,
             });
-            (offset, bytes) = (next, 0);
+            offset = next;
+            bytes = 0;
         }
         bytes += more;
         part.extend(edit);

@@ -47,10 +47,8 @@ impl HeldReport {
         let listeners = listeners
             .iter()
             .filter(|it| it.follows(&prefix.0, true) && filter.shows(Resource::Key, &it.key));
-        let (syncs, listeners) = (
-            Vec::from_iter(syncs.cloned()),
-            Vec::from_iter(listeners.cloned()),
-        );
+        let syncs: Vec<_> = syncs.cloned().collect();
+        let listeners: Vec<_> = listeners.cloned().collect();
         let is_kept = syncs.len() + listeners.len() > 0 && filter.shows(Resource::Node, node);
         if is_kept {
             self.report = Arc::new(NodeReport {
@@ -124,7 +122,8 @@ impl Goal {
 /// Whether a node has reached a goal with all that it applies.
 pub fn progress(follower: &Follower, held: Option<&HeldReport>, goal: Goal) -> NodeProgress {
     let age_ms = held.map_or(0, |held| held.age_ms);
-    let (node, state) = (follower.node.to_string(), NodeState::Current);
+    let node = follower.node.to_string();
+    let state = NodeState::Current;
     let mut found = NodeProgress {
         node,
         state,
@@ -165,12 +164,11 @@ pub fn progress(follower: &Follower, held: Option<&HeldReport>, goal: Goal) -> N
         }
     }
     if follower.is_down && found.state != NodeState::Current {
-        (found.state, found.error) = (NodeState::Down, "the node is down".to_owned());
+        found.state = NodeState::Down;
+        found.error = "the node is down".to_owned();
     } else if matches!(goal, Goal::Replaced(_)) && found.state == NodeState::Behind {
-        (found.state, found.error) = (
-            NodeState::Failed,
-            "a later write has replaced the values".to_owned(),
-        );
+        found.state = NodeState::Failed;
+        found.error = "a later write has replaced the values".to_owned();
     } else if found.error.is_empty() && found.state == NodeState::Silent {
         "the leader has no report of it".clone_into(&mut found.error);
     }

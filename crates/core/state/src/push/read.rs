@@ -135,7 +135,8 @@ pub(crate) fn answer(
     query: &PushQuery,
     filter: &RowFilter<'_>,
 ) -> (Index, PushBody) {
-    let (pushes, mut index) = (&tables.pushes, tables.pushes.floor);
+    let pushes = &tables.pushes;
+    let mut index = tables.pushes.floor;
     let last_index = |rollout: &Rollout| {
         rollout
             .end
@@ -151,7 +152,9 @@ pub(crate) fn answer(
             // This marks the answer as filtered by the permissions alone.
             shows(prefix);
             let found = found.filter(|rollout| shows(&rollout.prefix));
-            let found = Vec::from_iter(found.map(|it| Arc::new(errors::filtered(it, filter))));
+            let found: Vec<_> = found
+                .map(|it| Arc::new(errors::filtered(it, filter)))
+                .collect();
             index = found
                 .iter()
                 .filter_map(|it| last_index(it))
@@ -159,7 +162,8 @@ pub(crate) fn answer(
             PushBody::Rollouts(found)
         }
         PushQuery::Steps(prefix, node) => {
-            let (mut steps, node) = (NodeSteps::default(), node.folded());
+            let mut steps = NodeSteps::default();
+            let node = node.folded();
             for rollout in pushes.rollouts.values().filter(|it| it.concerns(&prefix.0)) {
                 let Some(selected_at) = rollout.selected_at(&node) else {
                     continue;

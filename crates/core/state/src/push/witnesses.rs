@@ -26,7 +26,12 @@ pub(super) fn add(tables: &Tables, rollout: &mut Rollout) {
         .keys()
         .filter(|_| rollout.written().is_some())
         .filter(applies);
-    for node in Vec::from_iter(rollout.selected().chain(others).cloned()) {
+    for node in rollout
+        .selected()
+        .chain(others)
+        .cloned()
+        .collect::<Vec<_>>()
+    {
         Arc::make_mut(&mut rollout.witnesses)
             .entry(node)
             .or_insert_with_key(|node| instances(catalog, node));

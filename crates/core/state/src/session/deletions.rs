@@ -60,7 +60,7 @@ impl RecentDeletions {
             session,
             keys: keys.to_vec(),
         };
-        let deletions = Vec::from_iter(deleted_with_sessions(events).map(deletion));
+        let deletions: Vec<_> = deleted_with_sessions(events).map(deletion).collect();
         if deletions.is_empty() {
             return;
         }

@@ -46,7 +46,8 @@ impl SavedDelays {
                 ..
             } = event
             {
-                let (end_ms, length_ms) = (now_ms.saturating_add(*length_ms), *length_ms);
+                let end_ms = now_ms.saturating_add(*length_ms);
+                let length_ms = *length_ms;
                 for key in released {
                     self.0.insert(SavedDelay {
                         end_ms,

@@ -163,10 +163,8 @@ impl Store {
     pub fn apply(&mut self, entry: &Entry) -> AppliedEntry {
         self.begin_journal();
         let is_kv = matches!(entry.command, Command::Kv(_));
-        let (before, floor) = (
-            (!is_kv).then(|| self.tables.catalog.clone()),
-            self.tables.kv.floor,
-        );
+        let before = (!is_kv).then(|| self.tables.catalog.clone());
+        let floor = self.tables.kv.floor;
         let is_of_mesh = matches!(
             entry.command,
             Command::Entries(_) | Command::Connect(_) | Command::Copies(_)
@@ -174,7 +172,8 @@ impl Store {
         let mesh_before = is_of_mesh.then(|| Box::new(self.tables.clone()));
         let (mut applied, keys) = self.run(entry, Answers::Kept);
         if !is_kv {
-            let (index, wall_ms) = (applied.index, entry.stamp.wall_ms);
+            let index = applied.index;
+            let wall_ms = entry.stamp.wall_ms;
             self.journal
                 .session_deletions
                 .record(entry.at, index, wall_ms, &applied.events);
@@ -297,7 +296,8 @@ impl Store {
         system.recoveries.push(Recovery { id, index });
         let (last, (_, epoch)) = (Index(self.at.0 + system.index_base), id.as_u64_pair());
         copies::recover(Arc::make_mut(&mut self.tables.copies), epoch, last, index);
-        (self.at, self.journal) = (LogIndex(at), FeedJournal::default());
+        self.at = LogIndex(at);
+        self.journal = FeedJournal::default();
         (index.0 < INDEX_END).then_some(())
     }
 

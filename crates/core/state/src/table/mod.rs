@@ -212,7 +212,7 @@ mod tests {
         for number in 0..1000 {
             rows.insert(&Arc::new(number));
         }
-        let old = Vec::from_iter(rows.iter().map(Arc::downgrade));
+        let old: Vec<_> = rows.iter().map(Arc::downgrade).collect();
         let alive = || old.iter().filter(|row| row.strong_count() > 0).count();
         let published = rows.clone();
         for number in 0..1000 {

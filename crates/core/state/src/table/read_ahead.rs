@@ -35,7 +35,8 @@ mod tests {
     #[test]
     fn all_rows_come_in_order_and_only_one_batch_is_read_ahead() {
         for count in [0, 1, BATCH_ROWS, BATCH_ROWS + 1, 3 * BATCH_ROWS] {
-            let (rows, reads) = (Vec::from_iter(0..count), Cell::new(0));
+            let rows = Vec::from_iter(0..count);
+            let reads = Cell::new(0);
             let scan = read_ahead(rows.iter(), |_| reads.set(reads.get() + 1));
             let scan = scan.inspect(|row| {
                 assert_eq!(

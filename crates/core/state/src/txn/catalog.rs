@@ -53,9 +53,10 @@ fn node(
         name: format!("node {:?}", desired.node),
         index: desired.modify_index,
         find: |catalog: &CatalogTables| {
-            let row = match desired.node.is_empty() {
-                true => catalog.node_by_id(&desired.id),
-                false => catalog.node(&desired.node),
+            let row = if desired.node.is_empty() {
+                catalog.node_by_id(&desired.id)
+            } else {
+                catalog.node(&desired.node)
             };
             row.map(|row| (row.modify_index, TxnResult::Node(row.clone())))
         },

@@ -133,7 +133,8 @@ pub(crate) fn answer_bytes(kv: &KvTables, ops: &[TxnOp]) -> usize {
 
 /// The number of rows and their bytes; counting stops where one answer cannot hold them.
 fn tree_size<'a>(rows: impl Iterator<Item = &'a Arc<KvRow>>) -> (usize, usize) {
-    let (mut count, mut bytes) = (0, 0);
+    let mut count = 0;
+    let mut bytes = 0;
     for row in rows {
         count += 1;
         bytes += row_bytes(row);

@@ -133,8 +133,10 @@ fn nothing_changes_before_the_last_entry_and_each_may_be_repeated() {
 
 #[test]
 fn a_lost_lock_has_its_delay_and_a_running_agent_inherits_the_sessions_of_its_name() {
-    let (mut saved, mut store) = (cluster("1", &[]), cluster("2", &[]));
-    let (kept, id) = (lock(&mut saved, "kept", 1), lock(&mut store, "lost", 2));
+    let mut saved = cluster("1", &[]);
+    let mut store = cluster("2", &[]);
+    let kept = lock(&mut saved, "kept", 1);
+    let id = lock(&mut store, "lost", 2);
     let events = restore(&mut store, &rows_of(&saved), ALL).events;
     let released = vec!["lost".into()];
     assert!(events.contains(&Event::Session {
@@ -179,13 +181,11 @@ fn a_prefix_leaves_other_keys_and_locks_alone() {
 
 #[test]
 fn a_restart_during_a_restore_keeps_its_rows_and_their_secondary_indexes() {
-    let (node, service) = (
-        NodeRow {
-            node: "n".into(),
-            ..Default::default()
-        },
-        "web".into(),
-    );
+    let node = NodeRow {
+        node: "n".into(),
+        ..Default::default()
+    };
+    let service = "web".into();
     let row = ServiceRow {
         node: "n".into(),
         id: "1".into(),
@@ -235,10 +235,8 @@ fn a_damaged_row_is_reported_before_a_refused_one_of_the_same_part() {
 #[test]
 fn a_second_restore_cancels_the_first() {
     let mut store = cluster("1", &[]);
-    let (first, second) = (
-        commands(1, &rows_of(&store), ALL),
-        commands(2, &rows_of(&store), ALL),
-    );
+    let first = commands(1, &rows_of(&store), ALL);
+    let second = commands(2, &rows_of(&store), ALL);
     write(&mut store, first[0].clone());
     write(&mut store, second[0].clone());
     assert!(matches!(
@@ -258,7 +256,8 @@ fn inconsistent_rows_change_nothing() {
         }
         .into(),
     );
-    let (service, check) = (ServiceRow::default().into(), CheckRow::default().into());
+    let service = ServiceRow::default().into();
+    let check = CheckRow::default().into();
     for rows in [
         vec![node; 2],
         vec![late],
@@ -347,7 +346,8 @@ fn the_time_follows_a_clock_that_is_set_back_and_lock_delays_go_with_it() {
 
 #[test]
 fn a_restore_brings_back_no_history_that_is_turned_off() {
-    let (mut old, mut new) = (Store::default(), Store::default());
+    let mut old = Store::default();
+    let mut new = Store::default();
     write(
         &mut old,
         Command::System(SystemCommand::Level(LEVEL_HISTORY)),
@@ -363,7 +363,8 @@ fn a_restore_brings_back_no_history_that_is_turned_off() {
     }
     let mut rows = Vec::new();
     old.view().backup_rows().for_each(|row| row.put(&mut rows));
-    let (bytes, scope) = (rows.len() as u64, RestoreScope::All(old.view().index()));
+    let bytes = rows.len() as u64;
+    let scope = RestoreScope::All(old.view().index());
     write(
         &mut new,
         Command::Backup(BackupCommand::Part {

@@ -246,8 +246,8 @@ fn a_sidecar_wakes_only_for_the_entries_of_its_plan() {
 
 #[test]
 fn a_query_about_many_services_waits_for_any_entry() {
-    let many = Vec::from_iter((0..TOPICS_MAX).map(|number| format!("s{number}")));
-    let many = Vec::from_iter(many.iter().map(String::as_str));
+    let many: Vec<_> = (0..TOPICS_MAX).map(|number| format!("s{number}")).collect();
+    let many: Vec<_> = many.iter().map(String::as_str).collect();
     let mut store = fresh();
     write(
         &mut store,

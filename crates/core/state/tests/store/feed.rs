@@ -193,7 +193,8 @@ proptest! {
 
 #[test]
 fn a_reader_goes_on_in_the_middle_of_an_entry() {
-    let (mut store, topic) = (with_cluster(), FeedTopic::Prefix("a".into()));
+    let mut store = with_cluster();
+    let topic = FeedTopic::Prefix("a".into());
     ["a1", "a2", "a3"]
         .into_iter()
         .for_each(|key| drop(put(&mut store, key, 1)));
@@ -218,7 +219,8 @@ fn a_reader_goes_on_in_the_middle_of_an_entry() {
 
 #[test]
 fn views_and_clones_of_a_store_have_only_their_own_changes() {
-    let (mut store, topic) = (with_cluster(), FeedTopic::Prefix("".into()));
+    let mut store = with_cluster();
+    let topic = FeedTopic::Prefix("".into());
     let start = read(&store, &feed(&topic, None, false)).1.end;
     let keys = |store: &Store| {
         let answer = store
@@ -231,11 +233,12 @@ fn views_and_clones_of_a_store_have_only_their_own_changes() {
             Some(Row::Key(row)) => row.key_owned().to_string(),
             other => panic!("{other:?}"),
         };
-        Vec::from_iter(batch.changes.iter().map(key))
+        batch.changes.iter().map(key).collect::<Vec<_>>()
     };
     let mut expected = Vec::new();
     for number in 0..600 {
-        let (earlier, mut other) = (store.clone(), store.clone());
+        let earlier = store.clone();
+        let mut other = store.clone();
         let mut writers = [
             (&mut store, number.to_string()),
             (&mut other, "other".to_owned()),
@@ -256,7 +259,8 @@ fn views_and_clones_of_a_store_have_only_their_own_changes() {
 
 #[test]
 fn the_journal_is_bounded_and_only_a_reader_that_missed_changes_is_reset() {
-    let (mut store, mut turns) = (with_cluster(), 0);
+    let mut store = with_cluster();
+    let mut turns = 0;
     let [quiet, busy] = ["quiet", "busy"].map(|key| FeedTopic::Key(key.into()));
     put(&mut store, "quiet", 1);
     let start = read(&store, &feed(&quiet, None, false)).1.end;
@@ -266,10 +270,8 @@ fn the_journal_is_bounded_and_only_a_reader_that_missed_changes_is_reset() {
             index: before.index(),
             ..start
         };
-        let (query, events) = (
-            feed(&quiet, Some(position), false),
-            put(&mut store, "busy", 500 << 10),
-        );
+        let query = feed(&quiet, Some(position), false);
+        let events = put(&mut store, "busy", 500 << 10);
         let is_woken =
             wakes(&events, &before.topics(&query)) && read(&store, &query).0 > position.index;
         turns += usize::from(is_woken);
@@ -310,14 +312,16 @@ fn the_journal_is_bounded_and_only_a_reader_that_missed_changes_is_reset() {
 
 #[test]
 fn a_view_follows_an_index_that_reaping_raises_below_its_position() {
-    let (mut store, topic) = (with_cluster(), FeedTopic::Prefix("a/".into()));
+    let mut store = with_cluster();
+    let topic = FeedTopic::Prefix("a/".into());
     let mut view = reader(topic.clone());
     put(&mut store, "a/1", 1);
     put(&mut store, "a/2", 1);
     apply(&mut store, Command::Kv(KvCommand::DeleteTree("a/".into())));
     put(&mut store, "b", 1);
     view.follow(&store.view(), true);
-    let (before, through) = (view.index, store.view().index());
+    let before = view.index;
+    let through = store.view().index();
 
     // Both tombstones have the same index, so only the first one raises the floor.
     for _ in 0..2 {

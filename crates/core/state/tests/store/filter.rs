@@ -301,7 +301,9 @@ fn every_model_agrees_with_its_rows() {
     let (node, service, check) = full_rows();
     agree(&NODE_SERVICE, &service);
     agree(&CHECK, &check);
-    let (node, service, check) = (Arc::new(node), Arc::new(service), Arc::new(check));
+    let node = Arc::new(node);
+    let service = Arc::new(service);
+    let check = Arc::new(check);
     let info = NodeInfo {
         node: node.clone(),
         services: vec![service.clone()],

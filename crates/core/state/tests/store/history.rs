@@ -156,7 +156,9 @@ fn quick_changes_do_not_push_out_the_value_before_them() {
     let before = cluster.set("a", "calm");
     cluster.set("a", "first");
     cluster.pause_ms = 999;
-    let indexes = Vec::from_iter((1..=30).map(|value| cluster.set("a", &value.to_string())));
+    let indexes: Vec<_> = (1..=30)
+        .map(|value| cluster.set("a", &value.to_string()))
+        .collect();
     assert_eq!(values(&cluster, "a"), "30 29 28 27 26 25 calm");
     assert_eq!(at(&cluster, "a", before), "a=calm");
     assert!(at(&cluster, "a", indexes[10]).contains("has left the history"));
@@ -283,7 +285,9 @@ fn a_page_of_versions_goes_on_past_newer_keys() {
 
 #[test]
 fn a_backup_has_the_history_and_its_limits() {
-    let (mut saved, mut cluster, mut all) = (Cluster::new(), Cluster::new(), Vec::new());
+    let mut saved = Cluster::new();
+    let mut cluster = Cluster::new();
+    let mut all = Vec::new();
     limit(
         &mut saved,
         "a",
@@ -300,7 +304,8 @@ fn a_backup_has_the_history_and_its_limits() {
         .for_each(|row| row.put(&mut all));
     assert_eq!(saved.store.view().backup_bytes(true), all.len() as u64);
     let replaced = ["3", "4", "5", "lost"].map(|value| cluster.set("a", value))[3];
-    let (bytes, scope) = (all.len() as u64, RestoreScope::All(last));
+    let bytes = all.len() as u64;
+    let scope = RestoreScope::All(last);
     cluster.run(Command::Backup(BackupCommand::Part {
         id: 1,
         offset: 0,

@@ -135,10 +135,8 @@ fn a_refusal_past_a_limit_is_told_from_others() {
 #[test]
 fn queries_beyond_the_total_size_can_only_shrink() {
     let row = |number: u128, bytes| {
-        let (id, name) = (
-            uuid::Uuid::from_u128(number).to_string(),
-            format!("q{number}"),
-        );
+        let id = uuid::Uuid::from_u128(number).to_string();
+        let name = format!("q{number}");
         let service = serde_json::from_value(json!({ "Service": "web" })).unwrap();
         let token = "t".repeat(bytes).as_str().into();
         Box::new(PreparedRow::from(PreparedQuery {
@@ -166,7 +164,8 @@ fn queries_beyond_the_total_size_can_only_shrink() {
 
 #[test]
 fn a_query_ends_with_its_session_also_after_a_snapshot_or_a_restore() {
-    let (mut store, id) = (Store::default(), SessionId(uuid::Uuid::from_u128(0xab)));
+    let mut store = Store::default();
+    let id = SessionId(uuid::Uuid::from_u128(0xab));
     let node = NodeRow {
         node: "n".into(),
         ..NodeRow::default()
@@ -197,7 +196,9 @@ fn a_query_ends_with_its_session_also_after_a_snapshot_or_a_restore() {
     )
     .unwrap();
 
-    let (mut records, mut rows, mut loading) = (Vec::new(), Vec::new(), Restore::default());
+    let mut records = Vec::new();
+    let mut rows = Vec::new();
+    let mut loading = Restore::default();
     store
         .view()
         .records()
@@ -207,7 +208,8 @@ fn a_query_ends_with_its_session_also_after_a_snapshot_or_a_restore() {
         .view()
         .backup_rows()
         .for_each(|row| row.put(&mut rows));
-    let (mut restored, bytes) = (Store::default(), rows.len() as u64);
+    let mut restored = Store::default();
+    let bytes = rows.len() as u64;
     let part = BackupCommand::Part {
         id: 1,
         offset: 0,

@@ -44,7 +44,8 @@ fn answers(view: &View, queries: &[Query]) -> Vec<(Index, ComparableBody)> {
 
 #[test]
 fn a_batch_in_a_batch_is_refused_however_deep() {
-    let (batch, one_item) = (2, 1);
+    let batch = 2;
+    let one_item = 1;
     let nested = [batch, one_item].repeat(1 << 20);
     assert!(postcard::from_bytes::<CatalogCommand>(&nested).is_err());
 }

@@ -52,7 +52,8 @@ fn finish(prefix: &str, staged: u64, edits: &[Edit], nodes: &[&str]) -> Command 
             ..RolloutPlan::default()
         })
     });
-    let (prefix, edits) = (prefix.into(), edits.to_vec());
+    let prefix = prefix.into();
+    let edits = edits.to_vec();
     Command::Push(PushCommand::Finish {
         id: 1,
         prefix,
@@ -76,7 +77,8 @@ fn stop() -> Command {
 
 #[track_caller]
 fn assert_refused(cluster: &mut Cluster, command: Command, text: &str) {
-    let (before, outcome) = (cluster.keys(), cluster.run(command));
+    let before = cluster.keys();
+    let outcome = cluster.run(command);
     let is_right = matches!(&outcome, Outcome::Refused(why) if why.to_string().contains(text));
     assert!(is_right, "{outcome:?}");
     assert_eq!(cluster.keys(), before);
@@ -163,7 +165,9 @@ fn a_refused_push_writes_nothing() {
 
 #[test]
 fn each_step_adds_its_nodes_and_the_last_writes_the_keys() {
-    let (mut cluster, old, new) = (rollout(), "a/1=old", "a/2=new");
+    let mut cluster = rollout();
+    let old = "a/1=old";
+    let new = "a/2=new";
     assert_refused(
         &mut cluster,
         finish("", 0, &[edit("b", "1")], &["n1"]),

@@ -179,7 +179,8 @@ impl Change {
             }
             return if keep { Sectors::All } else { Sectors::None };
         };
-        let (mut kept, mut lost) = (0, 0);
+        let mut kept = 0;
+        let mut lost = 0;
         let mut start = 0;
         while start < bytes.len() {
             let left = SECTOR_BYTES - (offset + start) % SECTOR_BYTES;

@@ -415,7 +415,8 @@ impl DiskState {
             name: from.to_owned(),
         })?;
         self.names.insert(to.to_owned(), file);
-        let (from, to) = (from.to_owned(), to.to_owned());
+        let from = from.to_owned();
+        let to = to.to_owned();
         self.unsynced_names
             .push(NameChange::Move { from, to, file });
         Ok(())

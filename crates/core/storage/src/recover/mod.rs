@@ -137,7 +137,8 @@ fn create_log(
     options: &WalOptions,
 ) -> Result<(LogState, RecoveredLog), OpenError> {
     let state = LogState::new(Segments::create(disk, options)?);
-    let (hard_state, report) = (HardState::default(), RecoveryReport::default());
+    let hard_state = HardState::default();
+    let report = RecoveryReport::default();
     Ok((
         state,
         RecoveredLog {

@@ -47,12 +47,14 @@ fn log_of(batches: u64, bytes: usize) -> (Wal<CrashDisk>, Vec<(String, u64)>) {
     let mut starts = Vec::new();
     let frame_bytes =
         (frame::FRAME_HEADER_BYTES + frame::body_bytes(&[entry(1, bytes)]).unwrap()) as u64;
-    let (mut file, mut offset) = (1, FRAMES_OFFSET);
+    let mut file = 1;
+    let mut offset = FRAMES_OFFSET;
     for index in 1..=batches {
         wal.append(&batch(vec![entry(index, bytes)])).unwrap();
         let files = wal.disk.list().unwrap().len() as u64;
         if files != file {
-            (file, offset) = (files, FRAMES_OFFSET);
+            file = files;
+            offset = FRAMES_OFFSET;
         }
         starts.push((segment_file::name(file), offset));
         offset += frame_bytes;

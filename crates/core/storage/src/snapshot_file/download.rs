@@ -31,7 +31,8 @@ impl SnapshotDownload {
     /// If the file is longer than [`DOWNLOAD_BYTES_MAX`].
     pub fn new(index: u64, term: u64, file_bytes: u64) -> Result<SnapshotDownload, SnapshotError> {
         if file_bytes > DOWNLOAD_BYTES_MAX {
-            let (what, bytes_max) = ("file", DOWNLOAD_BYTES_MAX);
+            let what = "file";
+            let bytes_max = DOWNLOAD_BYTES_MAX;
             return Err(SnapshotError::TooLong {
                 what,
                 bytes: file_bytes,
@@ -63,7 +64,8 @@ impl SnapshotDownload {
         offset: u64,
         bytes: &[u8],
     ) -> Result<(), SnapshotError> {
-        let (expected, len) = (self.offset, bytes.len() as u64);
+        let expected = self.offset;
+        let len = bytes.len() as u64;
         if offset != expected || len == 0 || len > self.file_bytes - expected {
             return Err(SnapshotError::WrongPart {
                 offset,

@@ -192,7 +192,8 @@ pub(crate) fn remove_before(disk: &mut dyn Disk, index: u64) -> Result<(), DiskE
     verify(disk, &newest.file).map_err(|error| match error {
         SnapshotError::Disk(error) => error,
         damage => {
-            let (name, text) = (newest.file.clone(), damage.to_string());
+            let name = newest.file.clone();
+            let text = damage.to_string();
             DiskError::Io {
                 call: "check",
                 name,
@@ -438,7 +439,8 @@ fn encode_head(meta: &SnapshotMeta) -> Result<Vec<u8>, SnapshotError> {
 /// Reads the version, the index, the term and the length of `extra`.
 fn read_fixed_head(head: &[u8]) -> Option<(u8, u64, u64, usize)> {
     let ([version, ..], mut rest) = head.strip_prefix(&MAGIC)?.split_first_chunk::<8>()?;
-    let (index, term) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
+    let index = rest.try_get_u64_le().ok()?;
+    let term = rest.try_get_u64_le().ok()?;
     let extra_bytes = to_usize(u64::from(rest.try_get_u32_le().ok()?));
     Some((*version, index, term, extra_bytes))
 }
@@ -488,7 +490,8 @@ fn length(what: &'static str, bytes: usize, bytes_max: usize) -> Result<u32, Sna
     match u32::try_from(bytes) {
         Ok(len) if bytes <= bytes_max => Ok(len),
         _ => {
-            let (bytes, bytes_max) = (bytes as u64, bytes_max as u64);
+            let bytes = bytes as u64;
+            let bytes_max = bytes_max as u64;
             Err(SnapshotError::TooLong {
                 what,
                 bytes,
@@ -504,7 +507,8 @@ fn file_name(index: u64, term: u64) -> String {
 
 fn parse_name(file: &str) -> Option<SnapshotName> {
     let (index, term) = file.strip_prefix(NAME_PREFIX)?.split_once('-')?;
-    let (index, term) = (index.parse().ok()?, term.parse().ok()?);
+    let index = index.parse().ok()?;
+    let term = term.parse().ok()?;
     (file_name(index, term) == file).then(|| SnapshotName {
         index,
         term,

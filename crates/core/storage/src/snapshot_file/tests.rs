@@ -274,7 +274,8 @@ fn apply(fault: &PartFault, parts: &mut Vec<(u64, Vec<u8>)>) {
             parts: [a, b],
             exchanges_offsets,
         } => {
-            let (a, b) = (a.index(parts.len()), b.index(parts.len()));
+            let a = a.index(parts.len());
+            let b = b.index(parts.len());
             parts.swap(a, b);
             if *exchanges_offsets {
                 (parts[a].0, parts[b].0) = (parts[b].0, parts[a].0);

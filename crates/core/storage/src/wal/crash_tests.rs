@@ -227,7 +227,8 @@ fn snapshot(wal: &mut Wal<CrashDisk>, back: u64, possible: &mut Vec<Model>) -> b
 /// Copies a snapshot of the leader, and resets the log to it with `count` entries after it.
 fn install(wal: &mut Wal<CrashDisk>, ahead: u64, count: u64, possible: &mut Vec<Model>) -> bool {
     let mut after = possible.last().unwrap().clone();
-    let (index, term) = (after.last_index() + ahead, after.hard_state.term + 1);
+    let index = after.last_index() + ahead;
+    let term = after.hard_state.term + 1;
     if index <= after.hard_state.commit {
         return true;
     }

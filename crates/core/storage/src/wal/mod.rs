@@ -118,9 +118,11 @@ impl<D: Disk> Wal<D> {
             return self.check_usable();
         }
         let mut hard_state = batch.hard_state.unwrap_or(self.state.hard_state);
-        let (mut flags, mut floor_index) = (0, self.state.floor_index);
+        let mut flags = 0;
+        let mut floor_index = self.state.floor_index;
         if let Some(index) = batch.reset {
-            (flags, floor_index) = (FLAG_RESET, index);
+            flags = FLAG_RESET;
+            floor_index = index;
             hard_state.commit = hard_state.commit.max(index);
         }
         self.check(batch, hard_state)?;
@@ -279,7 +281,8 @@ impl<D: Disk> Wal<D> {
                     "a reset to {index} drops entry {committed}, which is committed"
                 ));
             }
-            (last_index, committed) = (index, index);
+            last_index = index;
+            committed = index;
         }
         if let Some(first) = batch.entries.first() {
             if first.index > last_index + 1 {

@@ -42,7 +42,8 @@ fn check_values(case: &str, config: Value, expected: Result<&str, &str>) {
 
 #[test]
 fn a_value_replaces_its_default() {
-    let (defaults, one_day) = (Ok("72h 8760h 87600h 50/s"), Ok("24h 8760h 87600h 50/s"));
+    let defaults = Ok("72h 8760h 87600h 50/s");
+    let one_day = Ok("24h 8760h 87600h 50/s");
     check_values("nothing", json!({}), defaults);
     check_values("null", json!({ "LeafCertTTL": null }), defaults);
     check_values("an empty string", json!({ "LeafCertTTL": "" }), defaults);
@@ -152,7 +153,8 @@ fn a_shorter_lifetime_from_the_files_blocks_no_other_setting() {
 
 #[test]
 fn a_ca_outlasts_its_leaves() {
-    let (three_times, twice) = (Err("at least three times"), Err("at least twice"));
+    let three_times = Err("at least three times");
+    let twice = Err("at least twice");
     check_limits(
         "three leaves",
         json!({ "IntermediateCertTTL": "216h" }),
@@ -281,7 +283,8 @@ fn check_root(case: &str, own: &CaRoot, key: &str, root: &str, expected: Result<
 #[test]
 fn an_operator_may_bring_a_p256_key_and_a_root_of_this_cluster() {
     let own = root_of(CLUSTER);
-    let (key, root) = (own.signing_key.expose().as_str(), own.root_cert.as_str());
+    let key = own.signing_key.expose().as_str();
+    let root = own.root_cert.as_str();
     let sec1 = keys::sec1(key).unwrap();
     check_root("nothing", &own, "", "", Ok("neither"));
     check_root("a key", &own, key, "", Ok("its key"));
@@ -369,8 +372,10 @@ fn an_operator_may_bring_a_p256_key_and_a_root_of_this_cluster() {
 
 #[test]
 fn another_datacenter_learns_of_an_operators_key_but_never_gets_it() {
-    let (active, replaced) = (root_of(CLUSTER), root_of(CLUSTER));
-    let (key, root) = (active.signing_key.expose(), &active.root_cert);
+    let active = root_of(CLUSTER);
+    let replaced = root_of(CLUSTER);
+    let key = active.signing_key.expose();
+    let root = &active.root_cert;
     for (case, config, has_own_key, has_own_root) in [
         ("nothing", json!({}), false, false),
         ("a key", json!({ "PrivateKey": key }), true, false),

@@ -30,7 +30,8 @@ fn sign_for_web(root: &CaRoot, request: &[u8]) -> Result<String, CaError> {
 fn of_a_request_only_the_key_enters_the_certificate() {
     let root = root_of(CLUSTER);
     let check = |case: &str, change: fn(&mut CertificateParams)| {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let mut params = CertificateParams::default();
+        let key = KeyPair::generate().unwrap();
         change(&mut params);
         let signed = sign_for_web(&root, params.serialize_request(&key).unwrap().der()).unwrap();
 
@@ -103,7 +104,8 @@ fn a_request_must_prove_that_its_sender_has_the_key() {
 
 #[test]
 fn a_key_signs_only_under_a_ca_certificate_for_that_key() {
-    let (primary, secondary) = (root_of(CLUSTER), root_of(OTHER_CLUSTER));
+    let primary = root_of(CLUSTER);
+    let secondary = root_of(OTHER_CLUSTER);
     let request = signing_request(&secondary).unwrap();
     let spec = LeafSpec {
         used_by: LeafUse::Intermediate,
@@ -134,7 +136,8 @@ fn a_key_signs_only_under_a_ca_certificate_for_that_key() {
 
 #[test]
 fn a_promoted_root_keeps_the_trust_domain_of_the_former_primary() {
-    let (former, own) = (root_of(CLUSTER), root_of(OTHER_CLUSTER));
+    let former = root_of(CLUSTER);
+    let own = root_of(OTHER_CLUSTER);
     for (case, name, keeps_key) in [
         ("in place of an intermediate", Some("sec-1.consul.ca"), true),
         ("without an intermediate", None, false),

@@ -53,7 +53,11 @@ pub trait Word: Copy + Eq + 'static {
 
     /// All words with commas between them, for a message.
     fn listed() -> String {
-        Vec::from_iter(Self::ALL.iter().map(|word| word.as_str())).join(", ")
+        Self::ALL
+            .iter()
+            .map(|word| word.as_str())
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 }
 

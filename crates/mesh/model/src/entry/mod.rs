@@ -157,7 +157,12 @@ fn default_to_tcp(protocol: &mut Keyword<Protocol>) {
 }
 
 fn lines(mistakes: &[Mistake]) -> String {
-    Vec::from_iter(mistakes.iter().take(ERRORS_MAX).map(Mistake::to_string)).join("\n")
+    mistakes
+        .iter()
+        .take(ERRORS_MAX)
+        .map(Mistake::to_string)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 /// Several errors as Consul lists them.

@@ -46,7 +46,7 @@ fn stored_json(row: &EntryRow) -> Value {
 impl Entry {
     /// Its indexes are zero until it is stored.
     pub fn to_row(&self) -> EntryRow {
-        let mut links = Vec::from_iter(self.linked_services().into_iter().cloned());
+        let mut links: Vec<_> = self.linked_services().into_iter().cloned().collect();
         links.order();
         links.dedup();
         EntryRow {

@@ -79,7 +79,7 @@ fn any_json() -> impl Strategy<Value = Value> {
     let scalars = json!([null, "", "*", "allow", "5s", -1, 100, 0.5]);
     select(scalars.as_array().unwrap().clone()).prop_recursive(4, 12, 2, move |inner| {
         let object = vec(
-            (select(Vec::from_iter(keys.split(' '))), inner.clone()),
+            (select(keys.split(' ').collect::<Vec<_>>()), inner.clone()),
             0..3,
         );
         prop_oneof![

@@ -199,7 +199,8 @@ impl<'a> Compiler<'a> {
         let chain = self.request.service;
         let wanted = *self.protocol.get_or_insert(found);
         if found != wanted {
-            let (chain, service) = (chain.to_owned(), service.to_owned());
+            let chain = chain.to_owned();
+            let service = service.to_owned();
             return Err(ChainError::MixedProtocols {
                 chain,
                 service,
@@ -295,7 +296,8 @@ impl<'a> Compiler<'a> {
             .into_iter()
             .find(|time| time.0 > 0)
             .unwrap_or(CONNECT_TIMEOUT);
-        let (resolver, id_bytes) = (&target.resolver, target.id().len());
+        let resolver = &target.resolver;
+        let id_bytes = target.id().len();
         let filter = resolver
             .subsets
             .get(&target.subset)

@@ -142,7 +142,7 @@ fn entry_of(Versions { copy, source }: Versions<'_>, merged: Callers) -> Option<
     {
         return copy.cloned();
     }
-    let sources = Vec::from_iter(merged.into_values()).into();
+    let sources = merged.into_values().collect::<Vec<_>>().into();
     Some(
         Entry::from(ServiceIntentions {
             sources,

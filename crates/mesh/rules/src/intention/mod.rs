@@ -35,12 +35,11 @@ impl Intention {
     /// The intentions of these entries, in the order in which they decide.
     pub fn all(rows: &[Arc<EntryRow>]) -> Vec<Intention> {
         let tables = EntryTables::of(rows);
-        let mut all = Vec::from_iter(
-            tables
-                .list(kind::INTENTIONS)
-                .into_iter()
-                .flat_map(Intention::of_row),
-        );
+        let mut all: Vec<_> = tables
+            .list(kind::INTENTIONS)
+            .into_iter()
+            .flat_map(Intention::of_row)
+            .collect();
         all.order_by_cached_key(Intention::rank);
         all
     }
@@ -67,7 +66,7 @@ impl Intention {
     /// The ones for the calls of one service, in the same order.
     pub fn to(entries: &EntryTables, destination: &str) -> Vec<Intention> {
         let rows = [destination, WILDCARD].map(|name| entries.get(kind::INTENTIONS, name).cloned());
-        Intention::all(&Vec::from_iter(rows.into_iter().flatten()))
+        Intention::all(&rows.into_iter().flatten().collect::<Vec<_>>())
     }
 
     /// The one that decides for a call.

@@ -81,8 +81,9 @@ fn routes(
     let resolved = chain::compile(inputs.entries, &request)?;
     let splits = resolved.routes.iter().flat_map(|route| &route.splits);
     let found = splits.flat_map(|split| resolved.targets_of(split));
-    let own_targets =
-        Vec::from_iter(found.map(|found| routing.add(target(found, site.protocol, in_catalog()))));
+    let own_targets: Vec<_> = found
+        .map(|found| routing.add(target(found, site.protocol, in_catalog())))
+        .collect();
     if own_targets.is_empty() {
         return Err(ClosedUpstream::Peer);
     }

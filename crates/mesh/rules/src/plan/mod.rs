@@ -56,11 +56,10 @@ pub fn open_to_ipv6(plan: &mut Plan) {
         .listeners
         .iter()
         .filter_map(|listener| listener.address.parse().ok());
-    let taken = Vec::from_iter(
-        addresses
-            .filter(SocketAddr::is_ipv6)
-            .map(|address| address.port()),
-    );
+    let taken: Vec<_> = addresses
+        .filter(SocketAddr::is_ipv6)
+        .map(|address| address.port())
+        .collect();
     for listener in plan
         .listeners
         .iter_mut()

@@ -56,7 +56,10 @@ impl Way {
                 .collect(),
         };
         let names = |failover: &Vec<Target>| {
-            Vec::from_iter(failover.iter().map(|target| target.server_name.clone()))
+            failover
+                .iter()
+                .map(|target| target.server_name.clone())
+                .collect::<Vec<_>>()
         };
         choices.order_by_cached_key(names);
         choices.dedup_by_key(|failover| names(failover));

@@ -18,7 +18,9 @@ pub(super) fn service_defaults(entry: &ServiceDefaults) -> Result<(), InvalidEnt
         .map(|upstream| &upstream.protocol))
     .chain([&entry.protocol])
     .chain(upstreams.defaults.iter().map(|upstream| &upstream.protocol));
-    let mut errors = Vec::from_iter(protocols.filter_map(|name| Some(protocol(name).err()?.0)));
+    let mut errors: Vec<_> = protocols
+        .filter_map(|name| Some(protocol(name).err()?.0))
+        .collect();
     if upstreams
         .overrides
         .iter()

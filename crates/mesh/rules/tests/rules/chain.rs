@@ -30,7 +30,11 @@ fn splitter(name: &str, other: &str) -> Value {
 fn splitters_multiply_and_cannot_form_a_circle() {
     let mut entries = with_http(&[splitter("a", "b"), splitter("b", "c")]);
     let chain = compile(&entries, &request("a")).unwrap();
-    let shares = Vec::from_iter(chain.routes[0].splits.iter().map(|split| split.percent));
+    let shares: Vec<_> = chain.routes[0]
+        .splits
+        .iter()
+        .map(|split| split.percent)
+        .collect();
     assert_eq!(shares, [50.0, 25.0, 25.0]);
     let refusal = write(&mut entries, &splitter("c", "a")).unwrap_err();
     assert!(refusal.to_string().contains("c -> a -> b -> c"));
@@ -66,7 +70,7 @@ fn a_deep_chain_is_not_called_circular() {
     };
     for (link, count) in [(splitter as fn(&str, &str) -> Value, 32), (redirect, 31)] {
         let nth = |n: usize| link(&format!("s{n}"), &format!("s{}", n + 1));
-        let mut entries = with_http(&Vec::from_iter((1..=count).rev().map(nth)));
+        let mut entries = with_http(&(1..=count).rev().map(nth).collect::<Vec<_>>());
         let refusal = write(&mut entries, &nth(0)).unwrap_err();
         assert_eq!(refusal, ChainError::TooDeep("s0".into()).into());
     }

@@ -152,11 +152,12 @@ fn entries_of(model: &Model) -> EntryTables {
             "Permissions": Value::from_iter(permissions.iter().map(permission)),
         }));
     }
-    with_http(&Vec::from_iter(
-        sources
+    with_http(
+        &sources
             .into_iter()
-            .map(|(name, all)| intentions(name, all.into())),
-    ))
+            .map(|(name, all)| intentions(name, all.into()))
+            .collect::<Vec<_>>(),
+    )
 }
 
 proptest! {

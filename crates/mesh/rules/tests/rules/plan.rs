@@ -122,7 +122,7 @@ fn the_callees_are_where_routers_and_failovers_lead() {
             sidecar(json!({ "Upstreams": [upstream(protocol)] })),
             &entries,
         );
-        let mut services = Vec::from_iter(callees(&plan).iter().map(|callee| callee.service));
+        let mut services: Vec<_> = callees(&plan).iter().map(|callee| callee.service).collect();
         services.dedup();
         assert_eq!(services, expected);
     }
@@ -141,12 +141,11 @@ fn the_most_specific_host_of_a_gateway_comes_first() {
         json!({ "Kind": "ingress-gateway", "Service": "edge" }),
         &[entry],
     );
-    let hosts = Vec::from_iter(
-        plan.listeners[0].sites[0]
-            .routes
-            .iter()
-            .map(|route| &route.host),
-    );
+    let hosts: Vec<_> = plan.listeners[0].sites[0]
+        .routes
+        .iter()
+        .map(|route| &route.host)
+        .collect();
     assert_eq!(
         hosts,
         ["c.example:81", "c.example", "*.example", "b.ingress.*", "*"]
@@ -167,12 +166,12 @@ fn the_way_to_a_service_may_lead_through_one_without_instances() {
     );
     for (service, through) in [("site", None), ("shop", Some("site"))] {
         let way = Way::find(&plan, service).unwrap();
-        let names = Vec::from_iter(
-            way.choices
-                .iter()
-                .flatten()
-                .map(|target| &target.source.name),
-        );
+        let names: Vec<_> = way
+            .choices
+            .iter()
+            .flatten()
+            .map(|target| &target.source.name)
+            .collect();
         assert_eq!((way.port, way.through.as_deref()), (80, through));
         assert_eq!(names, ["shop"]);
     }
@@ -219,7 +218,11 @@ fn only_wildcards_that_other_nodes_call_are_opened_to_ipv6() {
     let mut plan = plan_of(sidecar(json!({ "Upstreams": [upstream] })), &[]);
     let mut with_sibling = plan.clone();
     open_to_ipv6(&mut plan);
-    let addresses = Vec::from_iter(plan.listeners.iter().map(|listener| &*listener.address));
+    let addresses: Vec<_> = plan
+        .listeners
+        .iter()
+        .map(|listener| &*listener.address)
+        .collect();
     assert_eq!(addresses, ["[::]:21000", "0.0.0.0:5432"]);
     assert_eq!(plan.envoy.addresses_for_both_families, ["[::]:21000"]);
 

@@ -35,7 +35,7 @@ pub(super) fn telemetry(
         "envoy_extra_stats_sinks_json",
         &config.extra_stats_sinks_json,
     )?;
-    let mut stats_sinks = Vec::from_iter(of_user.into_iter().map(OwnOrUsers::Users));
+    let mut stats_sinks: Vec<_> = of_user.into_iter().map(OwnOrUsers::Users).collect();
     for (key, url, kind) in [
         ("envoy_statsd_url", &config.statsd_url, "StatsdSink"),
         (
@@ -82,11 +82,13 @@ fn labels(service: &str, config: &ProxyConfig, options: &ProxyOptions<'_>) -> St
     ]);
     // Envoy refuses a label that is empty or comes twice. The user's comes first, and wins.
     let fixed = fixed.filter(|(label, value)| !label.is_empty() && !value.is_empty());
-    let mut stats_tags = Vec::from_iter(fixed.map(|(label, value)| StatsTag {
-        tag_name: label.to_owned(),
-        fixed_value: value.to_owned(),
-        regex: String::new(),
-    }));
+    let mut stats_tags: Vec<_> = fixed
+        .map(|(label, value)| StatsTag {
+            tag_name: label.to_owned(),
+            fixed_value: value.to_owned(),
+            regex: String::new(),
+        })
+        .collect();
     stats_tags.extend(extracted("consul.destination", CLUSTER));
     stats_tags.extend(extracted("consul.upstream", UPSTREAM));
     if options.has_deprecated_tags {

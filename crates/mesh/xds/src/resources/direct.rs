@@ -22,17 +22,15 @@ pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapsho
     let Some(direct) = &plan.direct else {
         return snapshot;
     };
-    let targets = Vec::from_iter(
-        direct
-            .own_targets
-            .iter()
-            .filter_map(|at| plan.targets.get(*at)),
-    );
-    let pools = Vec::from_iter(
-        targets
-            .iter()
-            .filter_map(|target| inputs.pool(&target.source)),
-    );
+    let targets: Vec<_> = direct
+        .own_targets
+        .iter()
+        .filter_map(|at| plan.targets.get(*at))
+        .collect();
+    let pools: Vec<_> = targets
+        .iter()
+        .filter_map(|target| inputs.pool(&target.source))
+        .collect();
     let Some(first) = targets
         .first()
         .filter(|first| inputs.pool(&first.source).is_some())

@@ -55,7 +55,8 @@ impl Endpoints {
 
     /// The pools are in the order of failover.
     pub fn of_direct(pools: &[&Pool], zone: &str) -> Endpoints {
-        let (mut all, mut addresses) = (Vec::new(), BTreeSet::new());
+        let mut all = Vec::new();
+        let mut addresses = BTreeSet::new();
         for (failover, Pool { selection, .. }) in pools.iter().enumerate() {
             for instance in selection.targets().map(|target| &target.instance) {
                 let rank = Rank {

@@ -12,7 +12,7 @@ const ANY_HOST: &str = "*";
 pub(super) fn virtual_hosts(routes: Vec<(&str, Route)>) -> Vec<VirtualHost> {
     // Envoy's own lookup knows only one wildcard in a name, and a port would need another.
     if routes.iter().any(|(pattern, _)| pattern.contains(':')) {
-        let routes = Vec::from_iter(routes.into_iter().map(with_host_condition));
+        let routes: Vec<_> = routes.into_iter().map(with_host_condition).collect();
         return vec![message!(VirtualHost {
             name: ANY_HOST,
             domains: [ANY_HOST.to_owned()],
@@ -35,7 +35,7 @@ pub(super) fn virtual_hosts(routes: Vec<(&str, Route)>) -> Vec<VirtualHost> {
             })),
         }
     }
-    let names = Vec::from_iter(hosts.iter().map(|host| host.name.clone()));
+    let names: Vec<_> = hosts.iter().map(|host| host.name.clone()).collect();
     for host in hosts
         .iter_mut()
         .filter(|host| !host.name.ends_with(['*', '.']))
@@ -49,7 +49,11 @@ pub(super) fn virtual_hosts(routes: Vec<(&str, Route)>) -> Vec<VirtualHost> {
 }
 
 fn with_host_condition((pattern, mut route): (&str, Route)) -> Route {
-    let literal = Vec::from_iter(pattern.splitn(2, '*').map(escape)).join(".*");
+    let literal = pattern
+        .splitn(2, '*')
+        .map(escape)
+        .collect::<Vec<_>>()
+        .join(".*");
     let string_match = regex(format!(r"(?i:{literal})\.*(?::[0-9]*)?"));
     if let Some(condition) = route.r#match.as_mut().filter(|_| !pattern.is_empty()) {
         condition.headers.push(message!(HeaderMatcher {
@@ -80,7 +84,7 @@ mod tests {
     #[test]
     fn a_name_also_stands_for_the_one_with_a_last_dot() {
         let hosts = hosts_of(&["a.b", "*.b", "*.b", "c", "c.", "a.ingress.*"]);
-        let domains = Vec::from_iter(hosts.iter().map(|host| host.domains.join(" ")));
+        let domains: Vec<_> = hosts.iter().map(|host| host.domains.join(" ")).collect();
         assert_eq!(domains, ["a.b a.b.", "*.b *.b.", "c", "c.", "a.ingress.*"]);
     }
 

@@ -120,10 +120,8 @@ impl Listeners<'_> {
         }
         listener.filter_chains.extend(of_trusted);
         if is_terminating(planned) {
-            let (name, typed_config) = (
-                "envoy.filters.listener.tls_inspector",
-                TlsInspector {}.packed(),
-            );
+            let name = "envoy.filters.listener.tls_inspector";
+            let typed_config = TlsInspector {}.packed();
             listener
                 .listener_filters
                 .push(message!(ListenerFilter { name, typed_config }));
@@ -190,7 +188,7 @@ impl Listeners<'_> {
                 prefix_len
             })
         };
-        let source_prefix_ranges = Vec::from_iter(networks.into_iter().map(range));
+        let source_prefix_ranges: Vec<_> = networks.into_iter().map(range).collect();
         let manager = HttpManager {
             xff_num_trusted_hops: 1,
             ..manager.clone()
@@ -427,7 +425,7 @@ fn is_terminating(listener: &Listener) -> bool {
 /// earlier port would miss every later deny.
 pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     let labels = plan.listeners.iter().map(label).chain([INBOUND.to_owned()]);
-    let mut prefixes = Vec::from_iter(labels.map(|label| label + ":"));
+    let mut prefixes: Vec<_> = labels.map(|label| label + ":").collect();
     if plan.is_draining {
         // Only a sidecar has listeners that stay open, and it has an identity in such a plan.
         prefixes.push(if plan.identities.is_empty() {

@@ -38,7 +38,12 @@ pub(super) fn headers(condition: &RequestCondition) -> Vec<HeaderMatcher> {
             invert_match: value.is_inverted,
         })
     };
-    let methods = Vec::from_iter(condition.methods.iter().map(|method| escape(method))).join("|");
+    let methods = condition
+        .methods
+        .iter()
+        .map(|method| escape(method))
+        .collect::<Vec<_>>()
+        .join("|");
     let method = (!methods.is_empty()).then(|| {
         message!(HeaderMatcher {
             name: ":method",

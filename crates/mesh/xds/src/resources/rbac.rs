@@ -81,7 +81,10 @@ fn allowed_requests(
     }: &Rule,
     is_http: bool,
 ) -> Option<Principal> {
-    let conditions = Vec::from_iter(permissions.iter().map(entry::Permission::condition));
+    let conditions: Vec<_> = permissions
+        .iter()
+        .map(entry::Permission::condition)
+        .collect();
     if conditions
         .iter()
         .any(|condition| !is_http || RequestMatch::check(condition).is_err())
@@ -120,7 +123,9 @@ fn allowed_requests(
         .chunk_by(|one, next| one.denies() == next.denies())
         .map(of_run);
     let allowed = allowed(
-        &Vec::from_iter(runs.chain(allows.then_some(Run::Allow(None)))),
+        &runs
+            .chain(allows.then_some(Run::Allow(None)))
+            .collect::<Vec<_>>(),
         not_denied,
     );
     (!allowed.is_empty()).then(|| any(allowed))

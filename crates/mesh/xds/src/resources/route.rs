@@ -31,8 +31,9 @@ pub(super) fn table(
     let mut built = Vec::new();
     for route in routes {
         let splits = route.splits.iter().filter(|split| split.weight > 0);
-        let clusters =
-            Vec::from_iter(splits.filter_map(|split| Some(weighted(split, cluster_of(split)?))));
+        let clusters: Vec<_> = splits
+            .filter_map(|split| Some(weighted(split, cluster_of(split)?)))
+            .collect();
         used.extend(clusters.iter().map(|cluster| cluster.name.clone()));
         let targets = route
             .splits
@@ -98,7 +99,8 @@ pub(super) fn refuse_hidden_routes(table: &mut RouteTable) {
             .clone()
             .filter(|condition| condition.prefix != "/")?;
         let safe_regex = Some(with_more_slashes(&condition));
-        let (prefix, path) = (String::new(), String::new());
+        let prefix = String::new();
+        let path = String::new();
         let direct_response = DirectResponse { status: 400 };
         Some(message!(Route {
             r#match: RouteMatch {

@@ -135,12 +135,11 @@ fn with_escapes(atom: &str) -> String {
             .any(|range| (range.start()..=range.end()).contains(&char::from(*byte))),
         _ => false,
     };
-    let escapes = Vec::from_iter(
-        (b'!'..=b'~')
-            .filter(u8::is_ascii_punctuation)
-            .filter(matches)
-            .map(|byte| format!("{byte:02X}")),
-    );
+    let escapes: Vec<_> = (b'!'..=b'~')
+        .filter(u8::is_ascii_punctuation)
+        .filter(matches)
+        .map(|byte| format!("{byte:02X}"))
+        .collect();
     if escapes.is_empty() {
         atom.to_owned()
     } else {
@@ -180,7 +179,8 @@ impl ast::Visitor for Rewriter<'_> {
 
     fn visit_pre(&mut self, node: &Ast) -> Result<(), Infallible> {
         use AssertionKind::{EndLine, EndText, StartLine, StartText};
-        let (start, end) = (node.span().start.offset, node.span().end.offset);
+        let start = node.span().start.offset;
+        let end = node.span().end.offset;
         let new = match node {
             Ast::Assertion(anchor)
                 if matches!(anchor.kind, StartLine | EndLine | StartText | EndText) =>

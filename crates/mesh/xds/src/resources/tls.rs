@@ -110,10 +110,8 @@ pub(super) fn identity(
     service: Option<&str>,
 ) -> StringMatcher {
     let part = |text: Option<String>| text.map_or("[^/]+".to_owned(), |text| escape(&text));
-    let (datacenter, service) = (
-        part(datacenter.map(str::to_lowercase)),
-        part(service.map(escaped_service)),
-    );
+    let datacenter = part(datacenter.map(str::to_lowercase));
+    let service = part(service.map(escaped_service));
     regex(format!(
         "spiffe://{}/ns/[^/]+/dc/{datacenter}/svc/{service}",
         escape(trust_domain)

@@ -274,13 +274,12 @@ impl Session {
             }
             _ => may_remove && !snapshot.of(kind).contains_key(name),
         };
-        let removed = Vec::from_iter(
-            subscription
-                .held
-                .keys()
-                .filter(|name| is_obsolete(name))
-                .cloned(),
-        );
+        let removed: Vec<_> = subscription
+            .held
+            .keys()
+            .filter(|name| is_obsolete(name))
+            .cloned()
+            .collect();
         let has_news = !resources.is_empty() || !removed.is_empty() || is_first && is_complete;
         // A list of all resources would delete the ones that a partial snapshot lacks.
         let would_delete = snapshot.is_partial && self.protocol.lists_all(kind);

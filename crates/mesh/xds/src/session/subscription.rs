@@ -87,12 +87,13 @@ impl Subscription {
 
     /// Takes the client's answer to the last response. `is_whole` if that must list all resources.
     pub fn settle(&mut self, rejection: Option<&String>, is_whole: bool) {
-        let sent = Vec::from_iter(
-            self.held
-                .iter_mut()
-                .filter(|(_, held)| held.status == Delivery::Sent),
-        );
-        let (count, removing) = (sent.len(), std::mem::take(&mut self.removing));
+        let sent: Vec<_> = self
+            .held
+            .iter_mut()
+            .filter(|(_, held)| held.status == Delivery::Sent)
+            .collect();
+        let count = sent.len();
+        let removing = std::mem::take(&mut self.removing);
         let isolates = rejection.is_some() && !is_whole && count > 0;
         for (name, held) in sent {
             held.status = rejection.map_or(Delivery::Accepted, |_| Delivery::Rejected);

@@ -78,7 +78,8 @@ fn answer_at(
         let names = session
             .names(kind)
             .filter(|_| session.protocol != Protocol::Delta);
-        let (subscribe, rejection) = (names.cloned().collect(), rejection.map(str::to_owned));
+        let subscribe = names.cloned().collect();
+        let rejection = rejection.map(str::to_owned);
         let request = Request {
             kind: Some(kind),
             nonce,
@@ -113,7 +114,8 @@ fn envoy(has_reconnected: bool) -> Session {
 
 #[test]
 fn a_route_moves_after_its_new_cluster_is_ready_and_before_the_old_one_goes() {
-    let (mut session, new) = (envoy(false), leading_to("b"));
+    let mut session = envoy(false);
+    let new = leading_to("b");
     assert_eq!(answer(&mut session, &new, None), "clusters +b");
     assert_eq!(answer(&mut session, &new, None), "");
     subscribe(&mut session, Endpoints, &["b"], &[]);
@@ -135,7 +137,8 @@ fn a_route_moves_after_its_new_cluster_is_ready_and_before_the_old_one_goes() {
 
 #[test]
 fn a_route_does_not_move_to_a_returning_cluster_before_its_endpoints() {
-    let (mut session, mut back) = (envoy(false), leading_to("b"));
+    let mut session = envoy(false);
+    let mut back = leading_to("b");
     assert_eq!(answer(&mut session, &back, None), "clusters +b");
     subscribe(&mut session, Endpoints, &["b"], &[]);
     let detour = leading_to("c");
@@ -168,7 +171,8 @@ fn a_route_does_not_move_to_a_returning_cluster_before_its_endpoints() {
 
 #[test]
 fn rejected_routes_keep_their_cluster_until_a_retry_succeeds() {
-    let (mut session, new) = (envoy(false), leading_to("b"));
+    let mut session = envoy(false);
+    let new = leading_to("b");
     subscribe(&mut session, Endpoints, &["b"], &[]);
     answer(&mut session, &new, None);
     assert_eq!(answer(&mut session, &new, Some("no")), "routes +r");
@@ -193,7 +197,8 @@ fn rejected_routes_keep_their_cluster_until_a_retry_succeeds() {
 
 #[test]
 fn rejected_resources_go_again_one_by_one_and_then_their_fallback() {
-    let (mut session, mut new) = (envoy(false), leading_to("a"));
+    let mut session = envoy(false);
+    let mut new = leading_to("a");
     let listener = |name: &str| Resource::from(message!(Listener { name }).packed());
     new.add(
         "bad",
@@ -243,7 +248,8 @@ fn a_changed_cluster_is_followed_by_its_endpoints() {
 
 #[test]
 fn a_client_that_reconnects_keeps_what_the_agent_does_not_know() {
-    let (mut session, mut unsure) = (envoy(true), leading_to("a"));
+    let mut session = envoy(true);
+    let mut unsure = leading_to("a");
     assert_eq!(answer(&mut session, &Snapshot::loading(), None), "");
     for body in [
         message!(Cluster { name: "a" }).packed(),
@@ -274,7 +280,8 @@ fn a_client_that_does_not_answer_gets_no_further_versions() {
 
 #[test]
 fn the_state_of_the_world_repeats_unchanged_clusters() {
-    let (mut session, mut both) = (Session::new(Protocol::StateOfTheWorld), leading_to("a"));
+    let mut session = Session::new(Protocol::StateOfTheWorld);
+    let mut both = leading_to("a");
     both.extend(&leading_to("b"));
     for (names, expected) in [
         (&["a"][..], "clusters +a"),
@@ -340,7 +347,8 @@ fn a_partial_snapshot_replaces_its_own_resources_and_removes_no_other() {
 
 #[test]
 fn the_rejection_of_a_secret_ends_when_nothing_needs_it() {
-    let (mut session, mut snapshot) = (envoy(false), leading_to("a"));
+    let mut session = envoy(false);
+    let mut snapshot = leading_to("a");
     snapshot.add("s", message!(Secret { name: "s" }).packed().into());
     subscribe(&mut session, Secrets, &["s"], &[]);
     assert_eq!(
@@ -355,7 +363,8 @@ fn the_rejection_of_a_secret_ends_when_nothing_needs_it() {
 #[test]
 fn a_rejected_secret_never_comes_twice_in_the_same_bytes() {
     let secret = |name: &str| Resource::from(message!(Secret { name }).packed());
-    let (mut session, mut snapshot) = (envoy(false), leading_to("a"));
+    let mut session = envoy(false);
+    let mut snapshot = leading_to("a");
     let respelled = Resource {
         version: secret("s").version,
         ..secret("./s")

@@ -22,7 +22,8 @@ pub(crate) async fn open(
     transport: &Transport,
     session: &str,
 ) -> Result<Versioned<Account>, AcmeError> {
-    let (config, key) = (&shared.config, shared.config.keys.account());
+    let config = &shared.config;
+    let key = shared.config.keys.account();
     let Versioned {
         value: mut secret,
         index,
@@ -39,7 +40,8 @@ pub(crate) async fn open(
     let private_key = KeyPair::from_pem(&secret.key)
         .map_err(damaged)?
         .serialize_der();
-    let (url, directory) = (secret.url.clone(), config.directory.clone());
+    let url = secret.url.clone();
+    let directory = config.directory.clone();
     let account = transport
         .builder()
         .from_parts(url, private_key.into(), directory)
@@ -92,7 +94,8 @@ async fn create_alone(
     transport: &Transport,
     session: &str,
 ) -> Result<(), AcmeError> {
-    let (keys, cluster) = (&shared.config.keys, &shared.cluster);
+    let keys = &shared.config.keys;
+    let cluster = &shared.cluster;
     shared.require_no_history(&keys.account()).await?;
     match cluster
         .commit(&[lock(&keys.account_lock(), Vec::new(), session)])
@@ -128,7 +131,8 @@ async fn create_alone(
 }
 
 async fn create(shared: &Shared, transport: &Transport) -> Result<AccountSecret, AcmeError> {
-    let (config, contact) = (&shared.config, contact(shared));
+    let config = &shared.config;
+    let contact = contact(shared);
     let contact = contact.as_deref();
     let new = NewAccount {
         contact: contact.as_slice(),
@@ -143,7 +147,8 @@ async fn create(shared: &Shared, transport: &Transport) -> Result<AccountSecret,
     let (account, credentials) = created.map_err(|error| transport.explain(error))?;
     let key = KeyPair::try_from(credentials.private_key())
         .map_err(|error| AcmeError::Outage(error.to_string()))?;
-    let (url, email) = (account.id().to_owned(), config.email.clone());
+    let url = account.id().to_owned();
+    let email = config.email.clone();
     Ok(AccountSecret {
         url,
         email,

@@ -31,7 +31,8 @@ pub(crate) async fn place(
 ) -> Result<Order, AcmeError> {
     let identifiers = [Identifier::Dns(name.to_owned())];
     if let Some((authority, serial)) = replaced.and_then(|id| id.split_once('.')) {
-        let (authority_key_identifier, serial) = (authority.into(), serial.into());
+        let authority_key_identifier = authority.into();
+        let serial = serial.into();
         let replaced = CertificateIdentifier {
             authority_key_identifier,
             serial,

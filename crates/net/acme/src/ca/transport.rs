@@ -147,13 +147,12 @@ fn kind(problem: &Problem) -> &str {
 
 pub(super) fn detail(problem: &Problem) -> String {
     let parts = problem.subproblems.iter().map(|part| &part.detail);
-    let details = Vec::from_iter(
-        [&problem.detail]
-            .into_iter()
-            .chain(parts)
-            .flatten()
-            .cloned(),
-    );
+    let details: Vec<_> = [&problem.detail]
+        .into_iter()
+        .chain(parts)
+        .flatten()
+        .cloned()
+        .collect();
     shorten(&format!("{} ({})", details.join(": "), kind(problem)))
 }
 

@@ -112,7 +112,9 @@ struct Holder {
 
 impl Holder {
     async fn run(self, mut values: watch::Receiver<Option<Vec<u8>>>) {
-        let (mut session, mut written, mut failures) = (None, None, 0_u32);
+        let mut session = None;
+        let mut written = None;
+        let mut failures = 0_u32;
         loop {
             let value = values.borrow_and_update().clone();
             let Some(value) = value else {
@@ -166,7 +168,8 @@ impl Holder {
         let id = match session.clone() {
             Some(id) if self.renew(&id).await? => id,
             _ => {
-                (*session, is_written) = (None, false);
+                *session = None;
+                is_written = false;
                 session.insert(self.create().await?).clone()
             }
         };

@@ -182,7 +182,8 @@ impl fmt::Display for Consistency {
 pub(crate) fn lock(key: &str, value: Vec<u8>, session: &str) -> TxnOp {
     let mut op = txn::set(key, value);
     if let Some(kv) = &mut op.kv {
-        (kv.verb, kv.session) = ("lock".to_owned(), session.to_owned());
+        kv.verb = "lock".to_owned();
+        kv.session = session.to_owned();
     }
     op
 }

@@ -94,7 +94,8 @@ impl NameRecord {
         let own_pause_ms = match error {
             AcmeError::Refusal(_) | AcmeError::Validation { .. } => {
                 let earlier = self.refusals;
-                (self.refusals, self.outages) = (earlier.saturating_add(1), 0);
+                self.refusals = earlier.saturating_add(1);
+                self.outages = 0;
                 pause_ms(REFUSAL_PAUSES_MS, earlier)
             }
             _ => pause_ms(OUTAGE_PAUSES_MS, self.outages.saturating_sub(1)),

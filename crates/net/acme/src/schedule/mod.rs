@@ -91,9 +91,12 @@ pub(crate) fn plan<'a>(situation: &Situation<'a>, now_ms: u64) -> Plan<'a> {
         observations,
     } = *situation;
     let mut plan = Plan::default();
-    let mut add = |step, name: &'a String, due_ms: u64| match due_ms <= now_ms {
-        true => plan.steps.push((step, name)),
-        false => plan.wake_ms = Some(plan.wake_ms.map_or(due_ms, |wake_ms| wake_ms.min(due_ms))),
+    let mut add = |step, name: &'a String, due_ms: u64| {
+        if due_ms <= now_ms {
+            plan.steps.push((step, name))
+        } else {
+            plan.wake_ms = Some(plan.wake_ms.map_or(due_ms, |wake_ms| wake_ms.min(due_ms)))
+        }
     };
     for (name, _) in snapshot
         .orders

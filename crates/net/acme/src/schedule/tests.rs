@@ -140,7 +140,9 @@ fn a_name_that_nobody_wants_is_not_renewed_and_is_forgotten_long_after_its_end()
 #[test]
 fn a_name_that_never_validates_stays_within_the_limits_and_tries_both_challenges() {
     let allowed = [ChallengeKind::Http01, ChallengeKind::TlsAlpn01];
-    let (mut record, mut times_ms, mut used) = (NameRecord::default(), Vec::new(), Vec::new());
+    let mut record = NameRecord::default();
+    let mut times_ms = Vec::new();
+    let mut used = Vec::new();
     for _ in 0..40 {
         let now_ms = record.retry_ms.max(START_MS);
         let challenge = record.order_challenges(&allowed)[0];
@@ -162,7 +164,8 @@ fn a_name_that_never_validates_stays_within_the_limits_and_tries_both_challenges
 
 #[test]
 fn balancers_that_crash_in_every_attempt_back_off_too() {
-    let (mut record, mut attempts) = (NameRecord::default(), 0);
+    let mut record = NameRecord::default();
+    let mut attempts = 0;
     while record.retry_ms < START_MS + HOUR_MS {
         record.begin(record.retry_ms.max(START_MS));
         attempts += 1;
@@ -191,7 +194,9 @@ fn retry_after_lengthens_a_pause_but_never_shortens_it() {
 
 #[test]
 fn any_number_of_names_stays_within_the_shared_limits() {
-    let (mut ledger, mut orders_ms, mut names_ms) = (Ledger::default(), Vec::new(), Vec::new());
+    let mut ledger = Ledger::default();
+    let mut orders_ms = Vec::new();
+    let mut names_ms = Vec::new();
     for now_ms in (START_MS..START_MS + 8 * HOUR_MS).step_by(20_000) {
         orders_ms.extend(
             ledger

@@ -84,7 +84,7 @@ fn readings(path: &str) -> BTreeSet<String> {
     ];
     let mut all = BTreeSet::from([canonical(path)]);
     for step in steps {
-        all.extend(Vec::from_iter(all.iter().map(|reading| step(reading))));
+        all.extend(all.iter().map(|reading| step(reading)).collect::<Vec<_>>());
     }
     all
 }
@@ -106,7 +106,8 @@ fn is_unreserved(byte: u8) -> bool {
 /// What may not stand in a path is escaped. So is a stray `%`, so that decoding cannot complete a
 /// new escape.
 fn unescaped(path: &str, decodes: fn(u8) -> bool) -> String {
-    let (mut text, mut rest) = (String::new(), path.as_bytes());
+    let mut text = String::new();
+    let mut rest = path.as_bytes();
     let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
     while let [byte, after @ ..] = rest {
         if let [b'%', high, low, after @ ..] = rest
@@ -114,16 +115,18 @@ fn unescaped(path: &str, decodes: fn(u8) -> bool) -> String {
                 .zip(digit(low))
                 .map(|(high, low)| high << 4 | low)
         {
-            match decodes(value) {
-                true => text.push(value.into()),
-                false => text.extend([byte, high, low].map(|byte| char::from(*byte))),
+            if decodes(value) {
+                text.push(value.into())
+            } else {
+                text.extend([byte, high, low].map(|byte| char::from(*byte)))
             }
             rest = after;
             continue;
         }
-        match byte.is_ascii_graphic() && *byte != b'%' {
-            true => text.push((*byte).into()),
-            false => text += &format!("%{byte:02X}"),
+        if byte.is_ascii_graphic() && *byte != b'%' {
+            text.push((*byte).into())
+        } else {
+            text += &format!("%{byte:02X}")
         }
         rest = after;
     }
@@ -138,7 +141,8 @@ fn without_parameters(path: &str) -> String {
 }
 
 fn without_dots(path: &str) -> String {
-    let (mut kept, mut ends_with_dots) = (Vec::new(), false);
+    let mut kept = Vec::new();
+    let mut ends_with_dots = false;
     for segment in path
         .strip_prefix(['/', '\\'])
         .unwrap_or(path)

@@ -39,7 +39,8 @@ impl Group {
 
     /// Of two random targets, the one with fewer requests in proportion to its weight.
     pub fn less_busy(&self, random: &mut u64) -> Option<&Target> {
-        let (one, other) = (self.at(next(random))?, self.at(next(random))?);
+        let one = self.at(next(random))?;
+        let other = self.at(next(random))?;
         // In proportion to the weight, without a division.
         let load = |target: &Target, other: &Target| {
             u64::from(target.open()) * u64::from(other.instance.weight)

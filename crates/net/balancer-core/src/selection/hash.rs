@@ -13,7 +13,8 @@ pub fn hash_of(bytes: &[u8], seed: u64) -> u64 {
 /// The position that a random number or a hash chooses, in proportion to the weights. None if all
 /// are zero.
 pub fn by_weight<I: Iterator<Item = u64>>(random: u64, weights: impl Fn() -> I) -> Option<usize> {
-    let (point, mut end) = (random.checked_rem(weights().sum())?, 0);
+    let point = random.checked_rem(weights().sum())?;
+    let mut end = 0;
     weights().position(|weight| {
         end += weight;
         point < end

@@ -135,8 +135,10 @@ impl Selection {
             .copied()
             .partition(|row| ignores_checks && !is_in_maintenance(row));
         let healthy = checked.iter().copied().filter_map(Instance::of);
-        let healthy = Vec::from_iter(healthy.chain(kept.into_iter().map(Instance::of_any)));
-        let out = Vec::from_iter(checked.into_iter().filter_map(Instance::critical));
+        let healthy: Vec<_> = healthy
+            .chain(kept.into_iter().map(Instance::of_any))
+            .collect();
+        let out: Vec<_> = checked.into_iter().filter_map(Instance::critical).collect();
         let until = self.away_until.unwrap_or(now + AWAY_TIME_MAX);
         if !healthy.is_empty() || now >= until {
             return self.update_all(healthy, out, now);
@@ -221,7 +223,7 @@ impl Selection {
         };
         let out = out.into_iter().map(take_out).collect();
         let turn = AtomicU64::new(self.turn.load(Relaxed));
-        let mut groups = Vec::from_iter(groups.into_values());
+        let mut groups: Vec<_> = groups.into_values().collect();
         groups.iter_mut().for_each(Group::shrink_to_fit);
         groups.shrink_to_fit();
         Selection {
@@ -238,7 +240,8 @@ impl Selection {
     /// The instances of another selection, with the settings of this one.
     #[must_use]
     pub fn take_over(&self, earlier: &Selection, now: Duration) -> Selection {
-        let (settings, groups) = (self.settings.clone(), earlier.groups.clone());
+        let settings = self.settings.clone();
+        let groups = earlier.groups.clone();
         let known = Selection {
             settings,
             groups,

@@ -8,7 +8,8 @@ use crate::target::RequestResult;
 const NOW: Duration = Duration::from_secs(100);
 
 fn instance(id: usize, weight: u32, zone: &str) -> Instance {
-    let (region, zone) = ("r".to_owned(), zone.to_owned());
+    let region = "r".to_owned();
+    let zone = zone.to_owned();
     Instance {
         id: id.to_string(),
         node: format!("n{id}"),
@@ -73,7 +74,8 @@ fn every_policy_respects_the_weights() {
 
 fn row(node: &str, checks: &[(&str, &str)]) -> CheckServiceNode {
     let check = |(id, output): &(&str, &str)| {
-        let (id, output) = (id.to_string(), output.to_string());
+        let id = id.to_string();
+        let output = output.to_string();
         HealthCheck {
             check_id: id,
             status: "critical".into(),
@@ -82,7 +84,8 @@ fn row(node: &str, checks: &[(&str, &str)]) -> CheckServiceNode {
         }
     };
     let mut row = CheckServiceNode::default();
-    (row.node.node, row.service.id) = (node.into(), "web".into());
+    row.node.node = node.into();
+    row.service.id = "web".into();
     row.checks = checks.iter().map(check).collect();
     if row
         .checks
@@ -127,17 +130,17 @@ fn an_instance_that_was_deregistered_on_purpose_does_not_stay() {
 
 #[test]
 fn below_the_panic_threshold_only_maintenance_takes_an_instance_out() {
-    let (failed, stopped) = (&[("http", "refused")][..], &[("_node_maintenance", "")][..]);
+    let failed = &[("http", "refused")][..];
+    let stopped = &[("_node_maintenance", "")][..];
     for (checks, expected) in [
         ([&[][..], &[], failed, stopped], 2),
         ([&[], failed, failed, stopped], 3),
     ] {
-        let mut rows = Vec::from_iter(
-            ["a", "b", "c", "d"]
-                .iter()
-                .zip(checks)
-                .map(|(node, checks)| row(node, checks)),
-        );
+        let mut rows: Vec<_> = ["a", "b", "c", "d"]
+            .iter()
+            .zip(checks)
+            .map(|(node, checks)| row(node, checks))
+            .collect();
         rows[0].service.meta = Some([(PANIC_THRESHOLD.to_owned(), "50".to_owned())].into());
         let selection = Selection::default().follow(&rows, &BTreeSet::new(), NOW);
         assert_eq!(
@@ -305,7 +308,8 @@ fn only_the_keys_of_a_missing_instance_move() {
         selection.select(&request).unwrap().instance.id.clone()
     };
     for key in 0..1000 {
-        let (whole, part) = (select(key, &[]), select(key, &["1".to_owned()]));
+        let whole = select(key, &[]);
+        let part = select(key, &["1".to_owned()]);
         assert!(whole == part || whole == "1", "{key}");
     }
 }

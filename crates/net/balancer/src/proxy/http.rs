@@ -78,7 +78,8 @@ impl Worker {
     pub fn new(shared: Arc<Shared>, connections: TaskTracker) -> Worker {
         let mut changes = shared.rules.subscribe();
         let current = RefCell::new(Current::new(changes.borrow_and_update().clone()));
-        let (clients, changes) = (Clients::default(), RefCell::new(changes));
+        let clients = Clients::default();
+        let changes = RefCell::new(changes);
         Worker {
             shared,
             clients,
@@ -124,12 +125,11 @@ impl Worker {
         way: Way<'_>,
     ) -> Answer {
         let (mut parts, body) = request.into_parts();
-        let (interim, is_connect) = (
-            Interim::new(way, &mut parts),
-            parts.method == hyper::Method::CONNECT,
-        );
+        let interim = Interim::new(way, &mut parts);
+        let is_connect = parts.method == hyper::Method::CONNECT;
         let is_http2 = parts.version == Version::HTTP_2;
-        let (exchange, mut deadline) = (OnceCell::new(), None);
+        let exchange = OnceCell::new();
+        let mut deadline = None;
         let request = Request::from_parts(parts, body.clone());
         let asks_for_body = async {
             if interim.awaits_continue() {
@@ -220,7 +220,8 @@ impl Worker {
                 route
             }
             Decider::Director(_, decides) => {
-                let (settings, routed) = (&current.rules.settings, &self.routed);
+                let settings = &current.rules.settings;
+                let routed = &self.routed;
                 let dispatch = Dispatch {
                     routed,
                     client,
@@ -294,9 +295,11 @@ impl Worker {
         };
         let open = lease.open;
         let tunnel = async move {
-            let (revoked, probe) = (client.revoked(), client.probe.clone());
+            let revoked = client.revoked();
+            let probe = client.probe.clone();
             if let Ok(client) = of_client.await {
-                let (stream, exchange) = (TokioIo::new(client), exchange.as_deref());
+                let stream = TokioIo::new(client);
+                let exchange = exchange.as_deref();
                 tokio::select! {
                     () = instance.tunnel((MeteredClient { stream, exchange }, probe)) => {}
                     () = revoked => {}

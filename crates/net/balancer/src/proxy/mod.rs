@@ -89,7 +89,8 @@ impl Proxy {
     pub fn start(rules: Rules, listener: &TcpListener, threads: usize) -> io::Result<Proxy> {
         listener.set_nonblocking(true)?;
         tribune_os::net::tcp::lengthen_backlog(listener)?;
-        let (room, stop) = (Arc::<Room>::default(), CancellationToken::new());
+        let room = Arc::<Room>::default();
+        let stop = CancellationToken::new();
         room.resize(rules.settings.limits.max_connections);
         let shared = Arc::new(Shared {
             rules: watch::Sender::new(Arc::new(rules)),
@@ -101,7 +102,8 @@ impl Proxy {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?;
-            let (listener, shared) = (listener.try_clone()?, shared.clone());
+            let listener = listener.try_clone()?;
+            let shared = shared.clone();
             let thread = std::thread::Builder::new().name(format!("balancer{number}"));
             thread.spawn(move || {
                 // The tasks that are left at the end need it too, while they are dropped.
@@ -245,10 +247,8 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
 /// Serves a connection by a task of its own.
 fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Permit) {
     let (worker, rules) = (worker.clone(), worker.shared.rules());
-    let (limits, local) = (
-        &rules.settings.limits,
-        stream.local_addr().unwrap_or(client),
-    );
+    let limits = &rules.settings.limits;
+    let local = stream.local_addr().unwrap_or(client);
     // A listener for both families shows IPv4 addresses in the form of IPv6.
     let [client, local] =
         [client, local].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
@@ -257,7 +257,8 @@ fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Per
         limits.dead_peer_timeout,
         Some(permit.pause_limit(limits)),
     );
-    let (addresses, handshake_time_max) = (Addresses { client, local }, limits.handshake_timeout);
+    let addresses = Addresses { client, local };
+    let handshake_time_max = limits.handshake_timeout;
     worker.connections.clone().spawn_local(async move {
         if let Some(router) = rules.router.clone() {
             // They would keep all that the owner had when the client came.
@@ -275,9 +276,10 @@ fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Per
             else {
                 return;
             };
-            return match session.is_http() {
-                true => connection::serve(worker, stream, addresses, permit, Some(session)).await,
-                false => router::serve_tcp(session, stream, addresses).await,
+            return if session.is_http() {
+                connection::serve(worker, stream, addresses, permit, Some(session)).await
+            } else {
+                router::serve_tcp(session, stream, addresses).await
             };
         }
         let stream = match &rules.tls {

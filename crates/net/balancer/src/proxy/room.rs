@@ -136,7 +136,8 @@ mod tests {
 
     #[test]
     fn a_pause_has_no_end_unless_the_room_is_full_or_a_timeout_is_set() {
-        let (room, hour) = (Arc::<Room>::default(), Duration::from_secs(3600));
+        let room = Arc::<Room>::default();
+        let hour = Duration::from_secs(3600);
         room.resize(1);
         let pause_limit = PauseLimit {
             room: room.clone(),

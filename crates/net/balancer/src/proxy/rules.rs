@@ -53,7 +53,8 @@ impl Rules {
         {
             route.path = path::canonical_prefix(&route.path);
         }
-        let (by_host, routes) = (settings.service == BY_HOST, settings.routes.len());
+        let by_host = settings.service == BY_HOST;
+        let routes = settings.routes.len();
         let (services, followed) = Services::new(settings.selection(own_place), by_host, routes);
         // Their instances are known before the first request.
         let of_routes = settings.routes.iter().map(|route| &route.service);
@@ -63,7 +64,8 @@ impl Rules {
         {
             services.get(name);
         }
-        let (protocol, name) = (settings.protocol, &*settings.instance_server_name);
+        let protocol = settings.protocol;
+        let name = &*settings.instance_server_name;
         let of_instances = tls.of_instances.as_ref();
         let instance_tls = of_instances.map(|config| InstanceTls::new(config, protocol, name));
         let rules = Rules {
@@ -117,7 +119,8 @@ impl Rules {
     /// long without a server.
     pub(super) fn inherit(&self, earlier: &Rules) {
         let selects_same = |name: &str| {
-            let (new, old) = (&self.settings, &earlier.settings);
+            let new = &self.settings;
+            let old = &earlier.settings;
             new.selected(name) == old.selected(name) && new.datacenter == old.datacenter
         };
         self.services.inherit(&earlier.services, selects_same);
@@ -125,8 +128,8 @@ impl Rules {
 
     /// How it connects to instances.
     pub(super) fn dialer(&self) -> Dialer {
-        let (connect_timeout, limits) =
-            (self.settings.connect_timeout.to_std(), self.settings.limits);
+        let connect_timeout = self.settings.connect_timeout.to_std();
+        let limits = self.settings.limits;
         Dialer {
             tls: self.instance_tls.clone(),
             connect_timeout,

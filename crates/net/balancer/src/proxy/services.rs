@@ -174,7 +174,8 @@ impl Services {
     pub fn status(&self, listen: SocketAddr) -> Vec<BalancedService> {
         let status = |service: &Arc<Service>| {
             let instances = service.selection.borrow().clone().status(now());
-            let (listen, service) = (listen.to_string(), service.name.clone());
+            let listen = listen.to_string();
+            let service = service.name.clone();
             BalancedService {
                 listen,
                 service,
@@ -238,7 +239,8 @@ impl Service {
 
 impl Instances {
     pub(super) fn of(service: &Arc<Service>, by_host: bool) -> Instances {
-        let (target, changes) = (Arc::downgrade(service), service.selection.subscribe());
+        let target = Arc::downgrade(service);
+        let changes = service.selection.subscribe();
         Instances {
             service: service.name.clone(),
             target,
@@ -370,7 +372,7 @@ mod tests {
     #[test]
     fn every_service_of_the_routes_is_followed() {
         let route = |number| serde_json::json!({ "host": "a", "service": format!("s{number}") });
-        let routes = Vec::from_iter((0..SERVICES_MAX * 3).map(route));
+        let routes: Vec<_> = (0..SERVICES_MAX * 3).map(route).collect();
         let block = serde_json::json!({ "listen": ":80", "routes": routes });
         let settings = crate::LoadBalancer::parse(&block).unwrap();
         let tls = crate::proxy::TlsConfigs {

@@ -56,7 +56,8 @@ impl Socket {
         let part = |parts: u32| (dead_after / parts).clamp(KEEPALIVE_MIN, KEEPALIVE_MAX);
         // If one fails, the connection may only stay longer, or be slower.
         let _ = stream.set_nodelay(true);
-        let (idle, interval) = (part(2), part(2 * KEEPALIVE_PROBES));
+        let idle = part(2);
+        let interval = part(2 * KEEPALIVE_PROBES);
         let _ = Keepalive {
             idle,
             interval,
@@ -104,7 +105,8 @@ impl Socket {
     }
 
     pub(super) fn probe(&self) -> Probe {
-        let (observer, interval) = (self.observer.clone(), self.check_interval());
+        let observer = self.observer.clone();
+        let interval = self.check_interval();
         let stage = self.lifetime.as_ref().map(LifetimeWatch::stage);
         Probe {
             observer,
@@ -126,7 +128,8 @@ impl Socket {
     fn poll_failure(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         while let Some(next_check) = &mut self.next_check {
             ready!(next_check.as_mut().poll(context));
-            let (peer, interval) = (self.observer.peer(), self.check_interval());
+            let peer = self.observer.peer();
+            let interval = self.check_interval();
             let is_stalled = |pause_limit: &PauseLimit| pause_limit.is_over(peer.since_sent);
             if peer.is_dead(self.dead_after)
                 || self.is_blocked && self.pause_limit.as_ref().is_some_and(is_stalled)

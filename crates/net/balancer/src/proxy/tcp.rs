@@ -25,7 +25,8 @@ pub(super) async fn serve(rules: Arc<Rules>, client: ClientStream, address: Sock
     // As long as somebody has them, their services are followed.
     drop((rules, service));
     if let Ok((instance, _open)) = connected {
-        let (of_client, of_instance) = (socket_of(&client).probe(), instance_probe(&instance));
+        let of_client = socket_of(&client).probe();
+        let of_instance = instance_probe(&instance);
         tunnel::carry((client, of_client), (instance, of_instance)).await;
     }
 }
@@ -46,7 +47,8 @@ pub(super) async fn connect(
     };
     let settings = &rules.settings;
     let key = settings.hash_on.hash(client, |_| None);
-    let (mut tried, mut why) = (Vec::new(), None);
+    let mut tried = Vec::new();
+    let mut why = None;
     for attempt in 0..=settings.retries {
         let selection = service.selection().await;
         let random = services::random();
@@ -71,7 +73,8 @@ pub(super) async fn connect(
                 return Ok((instance, open));
             }
             Err(error) => {
-                let (instance, reason) = (&*target.instance.id, error.to_string());
+                let instance = &*target.instance.id;
+                let reason = error.to_string();
                 tracing::debug!(instance, reason, attempt, "cannot connect to an instance");
                 if !matches!(error, ConnectError::Exhausted(_)) {
                     target.set_reason(&reason);

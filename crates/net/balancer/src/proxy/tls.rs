@@ -119,7 +119,8 @@ impl InstanceTls {
             .filter(|name| !name.is_empty())
             .map(name_of)
             .transpose()?;
-        let (http1, http2) = (connector(HTTP1), connector(HTTP2));
+        let http1 = connector(HTTP1);
+        let http2 = connector(HTTP2);
         Ok(InstanceTls {
             http1,
             http2,

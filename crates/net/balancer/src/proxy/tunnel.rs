@@ -33,7 +33,8 @@ pub async fn carry(
     (client, of_client): (impl AsyncRead + AsyncWrite, Probe),
     (instance, of_instance): (impl AsyncRead + AsyncWrite, Probe),
 ) {
-    let ((from_client, to_client), (from_instance, to_instance)) = (split(client), split(instance));
+    let (from_client, to_client) = split(client);
+    let (from_instance, to_instance) = split(instance);
     let [client, instance] = &[of_client, of_instance].map(|probe| Side {
         probe,
         has_failed: AtomicBool::new(false),
@@ -135,8 +136,10 @@ mod tests {
         const BYTES: u64 = 16 << 20;
         for last_words in [&b""[..], b"x"] {
             let (mut client, socket) = connection(Duration::from_secs(600)).await;
-            let (probe, (_peer, gone)) = (socket.probe(), connection(Duration::MAX).await);
-            let (of_gone, mut writer) = (gone.probe(), gone);
+            let probe = socket.probe();
+            let (_peer, gone) = connection(Duration::MAX).await;
+            let of_gone = gone.probe();
+            let mut writer = gone;
             // Neither data nor the end can be sent to it any more.
             writer.shutdown().await.unwrap();
             let instance = join(repeat(0).take(BYTES), writer);
@@ -152,7 +155,8 @@ mod tests {
     #[tokio::test]
     async fn a_client_that_writes_in_vain_and_reads_nothing_gets_a_reset() {
         let (mut client, socket) = connection(Duration::from_millis(100)).await;
-        let (probe, instance) = (socket.probe(), join(repeat(0), duplex(1).0));
+        let probe = socket.probe();
+        let instance = join(repeat(0), duplex(1).0);
         client.write_all(b"x").await.unwrap();
         carry((socket, probe.clone()), (instance, probe)).await;
         let read = tokio::io::copy(&mut client, &mut tokio::io::sink()).await;
@@ -182,7 +186,8 @@ mod tests {
     #[tokio::test]
     async fn an_end_without_close_notify_is_a_half_close() {
         let (mut instance, socket) = connection(Duration::from_secs(600)).await;
-        let (probe, (to_client, mut client)) = (socket.probe(), duplex(64));
+        let probe = socket.probe();
+        let (to_client, mut client) = duplex(64);
         let end = futures_util::stream::iter([Err::<&[u8], _>(ErrorKind::UnexpectedEof)]);
         let from_client = tokio_util::io::StreamReader::new(end);
         let answer = async move {

@@ -172,7 +172,8 @@ impl RequestBody {
         let Some(upload) = &self.upload else { return };
         upload.attempt.set(upload.attempt.get() + 1);
         upload.last_at.set(Instant::now());
-        (self.given_bytes, self.has_given_trailers) = (0, false);
+        self.given_bytes = 0;
+        self.has_given_trailers = false;
         self.attempt = upload.attempt.get();
     }
 

@@ -126,7 +126,8 @@ impl Families {
             ..Way::default()
         };
         let backend = logged(address, self.member(&way, address))?;
-        let (id, address) = (address.to_owned(), address.to_owned());
+        let id = address.to_owned();
+        let address = address.to_owned();
         let server = Instance {
             id,
             address,

@@ -210,7 +210,7 @@ impl Rows {
         let mut selection = match key.port.filter(|_| !key.is_mesh) {
             None => earlier.follow_borrowed(&rows, &left, now()),
             Some(port) => {
-                let mut rows = Vec::from_iter(rows.into_iter().cloned());
+                let mut rows: Vec<_> = rows.into_iter().cloned().collect();
                 rows.iter_mut()
                     .for_each(|row| row.service.port = port.into());
                 earlier.follow(&rows, &left, now())
@@ -224,9 +224,10 @@ impl Rows {
 /// True if a member of the mesh is one of these instances, by node and id, or its proxy. A proxy
 /// need not name an instance. The instances are sorted.
 fn serves(member: &CheckServiceNode, instances: &[(&str, &str)]) -> bool {
-    let id = match member.service.kind.is_empty() {
-        true => &member.service.id,
-        false => &member.service.proxy.destination_service_id,
+    let id = if member.service.kind.is_empty() {
+        &member.service.id
+    } else {
+        &member.service.proxy.destination_service_id
     };
     let wanted = (&*member.node.node, &**id);
     let first = instances.get(instances.partition_point(|instance| *instance < wanted));
@@ -274,7 +275,8 @@ mod tests {
     fn a_route_into_the_mesh_gets_the_proxies_of_the_instances_that_declare_it() {
         let row = |node: &str, id: &str, destination: Option<&str>| {
             let mut row = CheckServiceNode::default();
-            (row.node.node, row.service.id) = (node.to_owned(), id.to_owned());
+            row.node.node = node.to_owned();
+            row.service.id = id.to_owned();
             row.service.kind = destination.map_or("", |_| "connect-proxy").to_owned();
             row.service.proxy.destination_service_id = destination.unwrap_or_default().to_owned();
             row
@@ -300,7 +302,10 @@ mod tests {
             &BTreeSet::new(),
         );
         let selection = members.follow(&Selection::default(), &key, Some(declaring));
-        let ids = Vec::from_iter(selection.targets().map(|target| &target.instance.id));
+        let ids: Vec<_> = selection
+            .targets()
+            .map(|target| &target.instance.id)
+            .collect();
         assert_eq!(ids, ["a/own", "a/unnamed", "c/native"]);
     }
 }

@@ -37,7 +37,8 @@ impl Source {
             Subset::Declared(_) | Subset::All => (Vec::new(), String::new()),
             Subset::Selected { tags, filter } => (tags.clone(), filter.clone()),
         };
-        let (service, datacenter) = (key.service.clone(), datacenter.to_owned());
+        let service = key.service.clone();
+        let datacenter = datacenter.to_owned();
         Some(Source {
             service,
             datacenter,

@@ -47,14 +47,16 @@ pub(crate) fn of(
         let Some(backend) = slot.backend.load_full() else {
             continue;
         };
-        let (key, family) = (&slot.key, backend.family());
-        let services = match key.service == BY_HOST {
-            true => family.named_services(listen),
-            false => vec![BalancedService {
+        let key = &slot.key;
+        let family = backend.family();
+        let services = if key.service == BY_HOST {
+            family.named_services(listen)
+        } else {
+            vec![BalancedService {
                 service: key.service.clone(),
                 instances: backend.status(),
                 ..BalancedService::default()
-            }],
+            }]
         };
         for BalancedService {
             service, instances, ..
@@ -119,8 +121,9 @@ impl Report {
         }
         // A failure by any route is worth reporting, but not that one route prefers others.
         if instance.retry_in > known.retry_in || instance.out.is_empty() && !is_ejected(known) {
-            (known.out, known.out_for, known.retry_in) =
-                (instance.out, instance.out_for, instance.retry_in);
+            known.out = instance.out;
+            known.out_for = instance.out_for;
+            known.retry_in = instance.retry_in;
         }
     }
 }

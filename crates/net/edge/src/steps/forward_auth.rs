@@ -159,7 +159,8 @@ impl ForwardAuth {
                 .for_each(|value| set(&mut headers, name.clone(), value));
         }
         let (mut question, ()) = Request::new(()).into_parts();
-        (question.uri, question.headers) = (self.endpoint.target.clone(), headers);
+        question.uri = self.endpoint.target.clone();
+        question.headers = headers;
         question
     }
 

@@ -87,12 +87,11 @@ pub(crate) fn are_alike(one: &str, other: &str) -> bool {
 }
 
 pub(crate) fn remove_if(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
-    let unwanted = Vec::from_iter(
-        headers
-            .keys()
-            .filter(|name| is_unwanted(name.as_str()))
-            .cloned(),
-    );
+    let unwanted: Vec<_> = headers
+        .keys()
+        .filter(|name| is_unwanted(name.as_str()))
+        .cloned()
+        .collect();
     for name in unwanted {
         headers.remove(name);
     }

@@ -141,7 +141,9 @@ mod tests {
 
     #[test]
     fn a_bucket_allows_its_burst_and_then_its_rate() {
-        let (limit, buckets, ms) = (limit(10, 3), Buckets::default(), Duration::from_millis);
+        let limit = limit(10, 3);
+        let buckets = Buckets::default();
+        let ms = Duration::from_millis;
         let take = |at_ms| limit.take(&buckets, 7, ms(at_ms));
         assert_eq!(
             [0, 0, 0, 0, 40].map(take),
@@ -153,7 +155,8 @@ mod tests {
 
     #[test]
     fn a_flood_of_new_clients_does_not_reset_a_limited_one() {
-        let (limit, buckets) = (limit(1, 2), Buckets::default());
+        let limit = limit(1, 2);
+        let buckets = Buckets::default();
         let passes = |key| limit.take(&buckets, key, Duration::ZERO).is_ok();
         assert_eq!([7; 3].map(passes), [true, true, false]);
         assert!((1..100).all(|other| passes(7 + other * BUCKETS_MAX as u64)));

@@ -173,7 +173,8 @@ async fn a_service_can_authenticate_and_gets_only_the_listed_headers() {
 
 #[tokio::test]
 async fn a_pattern_of_response_headers_also_removes_those_of_the_client() {
-    let (server, web) = (Echo::start("auth").await, Echo::start("web-1").await);
+    let server = Echo::start("auth").await;
+    let web = Echo::start("web-1").await;
     let url = format!("http://{}/auth", server.address);
     let front = Front::start(json!({ "routes_from_tags": true, "allowed_auth_urls": [url] }));
     let tags = [
@@ -220,7 +221,8 @@ fn a_url_with_a_raw_sign_in_its_password_is_refused_without_showing_it() {
 
 #[tokio::test]
 async fn no_trailer_stands_in_for_a_header_that_the_front_door_decides_on() {
-    let (server, web) = (Echo::start("sso").await, Echo::start("web-1").await);
+    let server = Echo::start("sso").await;
+    let web = Echo::start("web-1").await;
     let url = format!("http://{}/auth", server.address);
     let route = json!({
         "service": "web",
@@ -244,11 +246,10 @@ async fn no_trailer_stands_in_for_a_header_that_the_front_door_decides_on() {
             &format!("1\r\na\r\n0\r\n{trailers}\r\n"),
         )
         .await;
-    let received = Vec::from_iter(
-        reply
-            .body
-            .lines()
-            .filter(|line| line.starts_with("trailer-")),
-    );
+    let received: Vec<_> = reply
+        .body
+        .lines()
+        .filter(|line| line.starts_with("trailer-"))
+        .collect();
     assert_eq!(received, ["trailer-x-sum: received"], "{reply:?}");
 }

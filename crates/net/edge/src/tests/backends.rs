@@ -27,7 +27,8 @@ fn cookie(reply: &Reply) -> String {
 
 #[tokio::test]
 async fn a_split_without_instances_leaves_its_share_to_those_that_have_one() {
-    let (old, new) = (Echo::start("old").await, Echo::start("new").await);
+    let old = Echo::start("old").await;
+    let new = Echo::start("new").await;
     let catalog = [old.row("web", &["stable"]), new.row("web", &["canary"])];
     let front = Front::start(canary_block(50));
     let feeds = front.feed(&catalog).await;
@@ -58,10 +59,8 @@ async fn a_cookie_keeps_its_instance_on_every_balancer_for_as_long_as_that_works
         other.row("web", &["canary"]),
         old.row("web", &["stable"]),
     ];
-    let (first, second) = (
-        Front::start(canary_block(100)),
-        Front::start(canary_block(1)),
-    );
+    let first = Front::start(canary_block(100));
+    let second = Front::start(canary_block(1));
     first.feed(&[new.row("web", &["canary"])]).await;
     second.feed(&catalog).await;
     let reply = first.get("a/", "cookie: seat=nonsense").await;
@@ -85,7 +84,8 @@ async fn a_cookie_keeps_its_instance_on_every_balancer_for_as_long_as_that_works
 #[tokio::test]
 async fn tags_bring_routes_with_the_instances_that_have_them() {
     let front = Front::start(json!({ "routes_from_tags": true }));
-    let (one, two) = (Echo::start("one").await, Echo::start("two").await);
+    let one = Echo::start("one").await;
+    let two = Echo::start("two").await;
     let mut rows = [
         one.row(
             "web",
@@ -103,7 +103,9 @@ async fn tags_bring_routes_with_the_instances_that_have_them() {
     );
     let status = front.edge.status(front.proxy.address());
     let instances = status.iter().flat_map(|service| &service.instances);
-    let counts = Vec::from_iter(instances.map(|instance| (&*instance.id, instance.requests)));
+    let counts: Vec<_> = instances
+        .map(|instance| (&*instance.id, instance.requests))
+        .collect();
     assert_eq!(counts, [("one", 7), ("two", 2)]);
     rows[0].checks.push(HealthCheck {
         status: "critical".into(),
@@ -123,10 +125,8 @@ async fn tags_bring_routes_with_the_instances_that_have_them() {
 
 #[tokio::test]
 async fn a_route_that_cannot_protect_is_closed_and_hides_the_next() {
-    let (front, web) = (
-        Front::start(json!({ "routes_from_tags": true })),
-        Echo::start("web").await,
-    );
+    let front = Front::start(json!({ "routes_from_tags": true }));
+    let web = Echo::start("web").await;
     front.register(
         "web",
         &[web.row("web", &["urlprefix-/", "urlprefix-/admin auth=missing"])],
@@ -168,7 +168,8 @@ fn with_agent(mut row: CheckServiceNode) -> CheckServiceNode {
 
 #[tokio::test]
 async fn a_successor_gets_all_requests_of_an_instance_whose_agent_is_away() {
-    let (old, new) = (Echo::start("old").await, Echo::start("new").await);
+    let old = Echo::start("old").await;
+    let new = Echo::start("new").await;
     let router = |name| format!("traefik.http.routers.{name}.rule=Host(`b`)");
     let front = Front::start(json!({ "routes_from_tags": true }));
     for (name, echo) in [("blue", &old), ("green", &new)] {
@@ -184,10 +185,8 @@ async fn a_successor_gets_all_requests_of_an_instance_whose_agent_is_away() {
 
 #[tokio::test]
 async fn routes_stay_while_the_agent_of_their_last_instance_is_away() {
-    let (front, web) = (
-        Front::start(json!({ "routes_from_tags": true })),
-        Echo::start("web").await,
-    );
+    let front = Front::start(json!({ "routes_from_tags": true }));
+    let web = Echo::start("web").await;
     front.register("web", &[with_agent(web.row("web", &["urlprefix-/"]))]);
     let left = BTreeSet::from(["node".to_owned()]);
     assert!(front.edge.set_service("web", Vec::new(), &left).is_some());
@@ -197,7 +196,8 @@ async fn routes_stay_while_the_agent_of_their_last_instance_is_away() {
 #[tokio::test]
 async fn connections_and_ejections_survive_changes_of_tags_and_settings() {
     let front = Front::start(json!({ "routes_from_tags": true }));
-    let (good, mut dead) = (Echo::start("good").await, Echo::start("dead").await);
+    let good = Echo::start("good").await;
+    let mut dead = Echo::start("dead").await;
     // Register it at port 1, where nothing listens. Stopping it would free its port for others.
     dead.address.set_port(1);
     let register = |tag| front.register("web", &[dead.row("web", &[tag]), good.row("web", &[tag])]);
@@ -224,7 +224,8 @@ async fn connections_and_ejections_survive_changes_of_tags_and_settings() {
 
 #[tokio::test]
 async fn routes_share_a_connection_and_may_name_another_port() {
-    let (web, admin) = (Echo::start("web").await, Echo::start("admin").await);
+    let web = Echo::start("web").await;
+    let admin = Echo::start("admin").await;
     let own = json!([{ "path": "/admin", "service": "web", "port": admin.address.port() }]);
     let front = Front::start(json!({ "routes_from_tags": true, "routes": own }));
     let rows = [web.row("web", &["urlprefix-/a", "urlprefix-/b strip=/b"])];
@@ -245,10 +246,8 @@ async fn routes_share_a_connection_and_may_name_another_port() {
 #[tokio::test]
 async fn a_feed_lasts_as_long_as_a_route_needs_its_instances() {
     let web = Echo::start("web-1").await;
-    let (catalog, front) = (
-        [web.row("web", &[])],
-        Front::start(json!({ "service": "web" })),
-    );
+    let catalog = [web.row("web", &[])];
+    let front = Front::start(json!({ "service": "web" }));
     let feed = front.feed(&catalog).await.pop().unwrap();
     front
         .edge
@@ -269,7 +268,8 @@ async fn a_feed_lasts_as_long_as_a_route_needs_its_instances() {
 
 #[tokio::test]
 async fn the_tags_of_an_instance_count_while_no_check_is_critical() {
-    let (old, new) = (Echo::start("old").await, Echo::start("new").await);
+    let old = Echo::start("old").await;
+    let new = Echo::start("new").await;
     let front = Front::start(json!({ "routes_from_tags": true }));
     for (status, expected) in [("critical", "old"), ("warning", "new"), ("critical", "old")] {
         let mut row = new.row("web", &["urlprefix-a/api"]);
@@ -288,7 +288,8 @@ async fn the_tags_of_an_instance_count_while_no_check_is_critical() {
 
 #[tokio::test]
 async fn a_panic_threshold_exposes_no_instance_whose_tags_do_not_count() {
-    let (open, alike) = (Echo::start("open").await, Echo::start("alike").await);
+    let open = Echo::start("open").await;
+    let alike = Echo::start("alike").await;
     let guarded = Echo::start("guarded").await;
     let mut rows = [
         open.row("web", &["urlprefix-a/"]),
@@ -309,7 +310,8 @@ async fn a_panic_threshold_exposes_no_instance_whose_tags_do_not_count() {
 
 #[tokio::test]
 async fn a_host_that_moves_from_a_tag_to_the_settings_is_never_without_a_route() {
-    let (ca, web) = (pki::Ca::new(&["a.test"]), Echo::start("web").await);
+    let ca = pki::Ca::new(&["a.test"]);
+    let web = Echo::start("web").await;
     let front =
         Front::start(json!({ "certificate_dir": ca.directory(), "routes_from_tags": true }));
     front.register("web", &[web.row("web", &["urlprefix-a.test/"])]);

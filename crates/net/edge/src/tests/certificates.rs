@@ -19,11 +19,13 @@ fn with_protocol(config: &ClientConfig, protocol: &str) -> Arc<ClientConfig> {
 
 #[tokio::test]
 async fn each_name_gets_its_certificate_and_a_session_outlasts_a_reload() {
-    let (ca, web) = (Ca::new(&["a.test", "*.b.test"]), Echo::start("web-1").await);
+    let ca = Ca::new(&["a.test", "*.b.test"]);
+    let web = Echo::start("web-1").await;
     let block = json!({ "certificate_dir": ca.directory(), "service": "web" });
     let front = Front::start(block.clone());
     let _feeds = front.feed(&[web.row("web", &[])]).await;
-    let (client, address) = (ca.client(None), front.proxy.address());
+    let client = ca.client(None);
+    let address = front.proxy.address();
     for (name, kind) in [
         ("a.test", HandshakeKind::Full),
         ("www.b.test", HandshakeKind::Full),
@@ -56,7 +58,9 @@ async fn each_name_gets_its_certificate_and_a_session_outlasts_a_reload() {
 
 #[tokio::test]
 async fn a_route_checks_the_client_certificate_for_each_request() {
-    let (ca, clients, others) = (Ca::new(&["*.a.test", "b.test"]), Ca::new(&[]), Ca::new(&[]));
+    let ca = Ca::new(&["*.a.test", "b.test"]);
+    let clients = Ca::new(&[]);
+    let others = Ca::new(&[]);
     let block = |clients: &Ca| {
         json!({
             "certificate_dir": ca.directory(), "client_ca_file": clients.file(), "service": "web",
@@ -68,11 +72,10 @@ async fn a_route_checks_the_client_certificate_for_each_request() {
             ],
         })
     };
-    let (front, web) = (Front::start(block(&clients)), Echo::start("web-1").await);
-    let (_feeds, address) = (
-        front.feed(&[web.row("web", &[])]).await,
-        front.proxy.address(),
-    );
+    let front = Front::start(block(&clients));
+    let web = Echo::start("web-1").await;
+    let _feeds = front.feed(&[web.row("web", &[])]).await;
+    let address = front.proxy.address();
     let forged = "x-client-subject: CN=root\r\nx_client_subject: CN=root\r\n";
 
     let mut anonymous = shake(&ca.client(None), address, "www.a.test")
@@ -120,16 +123,15 @@ async fn a_route_checks_the_client_certificate_for_each_request() {
 
 #[tokio::test]
 async fn a_listener_asks_every_client_or_refuses_those_without_a_certificate() {
-    let (ca, web) = (Ca::new(&["a.test"]), Echo::start("web-1").await);
+    let ca = Ca::new(&["a.test"]);
+    let web = Echo::start("web-1").await;
     for (mode, is_required) in [("optional", false), ("required", true)] {
         let front = Front::start(json!({
             "listen_https": "127.0.0.1:0", "certificate_dir": ca.directory(), "service": "web",
             "client_ca_file": ca.file(), "client_certificates": mode,
         }));
-        let (_feeds, https) = (
-            front.feed(&[web.row("web", &[])]).await,
-            front.open("https"),
-        );
+        let _feeds = front.feed(&[web.row("web", &[])]).await;
+        let https = front.open("https");
         let ada = ca.client(Some(ca.key("ada")));
         let mut known = shake(&ada, https.address(), "a.test").await.unwrap();
         let reply = ask(&mut known, "a.test/", "").await;
@@ -162,7 +164,8 @@ async fn only_a_ca_gets_the_answer_to_a_challenge_and_needs_no_certificate() {
         "certificate_dir": ca.directory(), "service": "web",
         "client_ca_file": ca.file(), "client_certificates": "required",
     }));
-    let (answer, address) = (ca.key("answer"), front.proxy.address());
+    let answer = ca.key("answer");
+    let address = front.proxy.address();
     front
         .edge
         .certificates()
@@ -198,10 +201,8 @@ async fn a_call_into_the_mesh_has_the_configuration_and_the_name_for_its_service
     let sidecar = Echo::speaking("api-proxy", Speaks::Tls(ca.acceptor("api.mesh"))).await;
     let routes =
         ["api", "bank"].map(|service| json!({ "host": service, "service": service, "mesh": true }));
-    let (config, client) = (
-        load(json!({ "mesh_service": "edge", "routes": routes })),
-        ca.client(None),
-    );
+    let config = load(json!({ "mesh_service": "edge", "routes": routes }));
+    let client = ca.client(None);
     let edge = Edge::new(config.unwrap().with_mesh(Arc::new(move |service, _| {
         let name = format!("{service}.mesh");
         Ok((

@@ -25,7 +25,8 @@ impl ProxiedInstance {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut row = Echo::start("web-1").await.row("web", &[]);
         row.service.port = listener.local_addr().unwrap().port().into();
-        let ((ends, ended), mut task) = (mpsc::unbounded_channel(), JoinSet::new());
+        let (ends, ended) = mpsc::unbounded_channel();
+        let mut task = JoinSet::new();
         task.spawn(boxed(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 spawn(boxed(ProxiedInstance::serve(stream, ends.clone())));
@@ -65,7 +66,8 @@ fn header_for(client: &TcpStream) -> String {
 
 #[tokio::test]
 async fn the_server_name_decides_between_passthrough_termination_and_requests() {
-    let (ca, private) = (Ca::new(&["*.a.test"]), Ca::new(&[]));
+    let ca = Ca::new(&["*.a.test"]);
+    let private = Ca::new(&[]);
     let vault = Echo::speaking("vault-1", Speaks::Tls(private.acceptor("vault.a.test"))).await;
     let web = Echo::start("web-1").await;
     let front = Front::start(json!({
@@ -83,7 +85,8 @@ async fn the_server_name_decides_between_passthrough_termination_and_requests() 
     let _feeds = front
         .feed(&[vault.row("vault", &[]), web.row("web", &[])])
         .await;
-    let (https, public) = (front.open("https"), ca.client(None));
+    let https = front.open("https");
+    let public = ca.client(None);
     // Its first message spans several records and reads.
     let mut verbose = rustls::ClientConfig::clone(&private.client(None));
     verbose.alpn_protocols = (0..60).map(|number| vec![number; 200]).collect();
@@ -110,7 +113,8 @@ async fn the_server_name_decides_between_passthrough_termination_and_requests() 
 
 #[tokio::test]
 async fn a_tcp_listener_serves_clients_with_tls_without_it_and_silent_ones() {
-    let (ca, web) = (Ca::new(&["a.test", "b.test"]), Echo::start("web-1").await);
+    let ca = Ca::new(&["a.test", "b.test"]);
+    let web = Echo::start("web-1").await;
     let greeter = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut db = web.row("db", &[]);
     db.service.port = greeter.local_addr().unwrap().port().into();
@@ -123,7 +127,9 @@ async fn a_tcp_listener_serves_clients_with_tls_without_it_and_silent_ones() {
         ],
     }));
     let _feeds = front.feed(&[web.row("web", &[]), db]).await;
-    let (both, only_tls, client) = (front.open("both"), front.open("tls"), ca.client(None));
+    let both = front.open("both");
+    let only_tls = front.open("tls");
+    let client = ca.client(None);
     let mut stream = shake(&client, both.address(), "a.test").await.unwrap();
     assert_eq!(ask(&mut stream, "a.test/", "").await.instance(), "web-1");
     for sent in [
@@ -151,7 +157,8 @@ async fn a_tcp_listener_serves_clients_with_tls_without_it_and_silent_ones() {
 
 #[tokio::test]
 async fn a_client_of_postgres_asks_for_tls_before_its_handshake() {
-    let (ca, web) = (Ca::new(&["a.test"]), Echo::start("web-1").await);
+    let ca = Ca::new(&["a.test"]);
+    let web = Echo::start("web-1").await;
     let front = Front::start(json!({
         "listeners": [{ "name": "db", "listen": "127.0.0.1:0", "protocol": "tcp" }],
         "certificate_dir": ca.directory(),
@@ -175,7 +182,8 @@ async fn a_client_of_postgres_asks_for_tls_before_its_handshake() {
             .connect(name.try_into().unwrap(), stream)
             .await
     };
-    let (for_gss, for_tls) = ((0x30, b'N'), (0x2f, b'S'));
+    let for_gss = (0x30, b'N');
+    let for_tls = (0x2f, b'S');
     for questions in [&[for_tls][..], &[for_gss, for_tls]] {
         let mut stream = connect("a.test", questions).await.unwrap();
         assert_eq!(ask(&mut stream, "a.test/", "").await.instance(), "web-1");
@@ -190,7 +198,8 @@ async fn a_client_of_postgres_asks_for_tls_before_its_handshake() {
 #[tokio::test]
 async fn only_a_listed_proxy_names_a_client_and_it_must() {
     const HEADER: &[u8] = b"PROXY TCP4 192.0.2.7 192.0.2.1 4000 443\r\n";
-    let (ca, web) = (Ca::new(&["a.test"]), Echo::start("web-1").await);
+    let ca = Ca::new(&["a.test"]);
+    let web = Echo::start("web-1").await;
     let block = |proxies| {
         json!({
             "listen_https": "127.0.0.1:0", "certificate_dir": ca.directory(), "service": "web",
@@ -198,10 +207,8 @@ async fn only_a_listed_proxy_names_a_client_and_it_must() {
         })
     };
     let front = Front::start(block("127.0.0.0/8"));
-    let (_feeds, https) = (
-        front.feed(&[web.row("web", &[])]).await,
-        front.open("https"),
-    );
+    let _feeds = front.feed(&[web.row("web", &[])]).await;
+    let https = front.open("https");
     for (header, client) in [(HEADER, "192.0.2.7"), (b"PROXY UNKNOWN\r\n", "127.0.0.1")] {
         // The header arrives together with the client's first bytes.
         let mut stream = BufStream::new(TcpStream::connect(https.address()).await.unwrap());
@@ -238,10 +245,8 @@ async fn a_connection_that_names_a_client_serves_only_that_client_and_ends_with_
             { "service": "web" },
         ],
     }));
-    let (_feeds, raw) = (
-        front.feed(std::slice::from_ref(&web.row)).await,
-        front.open("raw"),
-    );
+    let _feeds = front.feed(std::slice::from_ref(&web.row)).await;
+    let raw = front.open("raw");
     let mut clients = Vec::new();
     for address in [front.proxy.address(), front.proxy.address(), raw.address()] {
         clients.push(TcpStream::connect(address).await.unwrap());

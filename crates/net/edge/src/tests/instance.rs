@@ -55,11 +55,10 @@ impl Echo {
 
     pub async fn speaking(name: &'static str, speaks: Speaks) -> Echo {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, connections) = (
-            listener.local_addr().unwrap(),
-            Arc::<AtomicUsize>::default(),
-        );
-        let (mut task, count) = (JoinSet::new(), connections.clone());
+        let address = listener.local_addr().unwrap();
+        let connections = Arc::<AtomicUsize>::default();
+        let mut task = JoinSet::new();
+        let count = connections.clone();
         task.spawn(boxed(async move {
             let mut served = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
@@ -77,8 +76,10 @@ impl Echo {
 
     pub fn row(&self, service: &str, tags: &[&str]) -> CheckServiceNode {
         let mut row = CheckServiceNode::default();
-        (row.node.node, row.node.address) = ("node".to_owned(), "127.0.0.1".to_owned());
-        (row.service.id, row.service.service) = (self.name.to_owned(), service.to_owned());
+        row.node.node = "node".to_owned();
+        row.node.address = "127.0.0.1".to_owned();
+        row.service.id = self.name.to_owned();
+        row.service.service = service.to_owned();
         row.service.port = self.address.port().into();
         row.service.tags = Some(tags.iter().map(ToString::to_string).collect());
         row
@@ -100,10 +101,8 @@ async fn serve(name: &'static str, mut stream: Box<dyn Stream>, speaks: Speaks) 
         };
         stream = Box::new(decrypted);
     }
-    let (stream, service) = (
-        TokioIo::new(stream),
-        service_fn(move |request| echo(name, request)),
-    );
+    let stream = TokioIo::new(stream);
+    let service = service_fn(move |request| echo(name, request));
     drop(match speaks {
         Speaks::Http2 => {
             http2::Builder::new(BoxingExecutor)

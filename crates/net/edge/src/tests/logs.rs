@@ -16,7 +16,8 @@ async fn each_request_is_logged_as_its_client_sent_it() {
         "access_log": { "path": path, "format": "json" },
         "request_id": true,
     });
-    let (front, web) = (Front::start(block.clone()), Echo::start("web-1").await);
+    let front = Front::start(block.clone());
+    let web = Echo::start("web-1").await;
     front.feed(&[web.row("web", &[])]).await;
     let headers = "content-length: 3\nx-request-id: forged";
     let reply = front
@@ -40,8 +41,14 @@ async fn each_request_is_logged_as_its_client_sent_it() {
         log.contains("REDACTED@a.example") && !log.contains("sesame"),
         "{log}"
     );
-    let lines = Vec::from_iter(log.lines().map(|line| line.parse::<Value>().unwrap()));
-    let statuses = Vec::from_iter(lines.iter().map(|line| line.get("status").unwrap()));
+    let lines: Vec<_> = log
+        .lines()
+        .map(|line| line.parse::<Value>().unwrap())
+        .collect();
+    let statuses: Vec<_> = lines
+        .iter()
+        .map(|line| line.get("status").unwrap())
+        .collect();
     assert_eq!(statuses, [200, 503, 404, 400, 400]);
     let expected = json!({
         "client": "127.0.0.1", "path": "/api/x?token=REDACTED", "host": "a.example",
@@ -59,7 +66,8 @@ async fn each_request_is_logged_as_its_client_sent_it() {
 #[tokio::test]
 async fn a_trusted_proxy_keeps_its_request_id() {
     let block = json!({ "request_id": true, "service": "web", "trusted_proxies": ["127.0.0.1"] });
-    let (front, web) = (Front::start(block), Echo::start("web-1").await);
+    let front = Front::start(block);
+    let web = Echo::start("web-1").await;
     front.feed(&[web.row("web", &[])]).await;
     let reply = front.get("a.example/", "x-request-id: first-hop").await;
     assert_eq!(reply.received("x-request-id"), Some("first-hop"));

@@ -55,10 +55,8 @@ impl Front {
             .as_object_mut()
             .unwrap()
             .insert("service".to_owned(), "web".into());
-        let (front, web) = (
-            Front::start(json!({ "routes": [route] })),
-            Echo::start("web-1").await,
-        );
+        let front = Front::start(json!({ "routes": [route] }));
+        let web = Echo::start("web-1").await;
         front.feed(&[web.row("web", &[])]).await;
         (front, web)
     }
@@ -181,16 +179,19 @@ fn load(mut block: Value) -> Result<Config, ConfigError> {
 /// None if no backend needs the feed.
 fn answer(feed: &Feed, catalog: &[CheckServiceNode]) -> Option<()> {
     let source = feed.source();
-    let rows = Vec::from_iter(catalog.iter().filter(|row| {
-        let has = |tag| {
-            row.service
-                .tags
-                .iter()
-                .flatten()
-                .any(|present| present == tag)
-        };
-        row.service.service == source.service && source.tags.iter().all(has)
-    }));
+    let rows: Vec<_> = catalog
+        .iter()
+        .filter(|row| {
+            let has = |tag| {
+                row.service
+                    .tags
+                    .iter()
+                    .flatten()
+                    .any(|present| present == tag)
+            };
+            row.service.service == source.service && source.tags.iter().all(has)
+        })
+        .collect();
     feed.set_rows(rows.into_iter().cloned().collect(), &BTreeSet::new())
         .then_some(())
 }

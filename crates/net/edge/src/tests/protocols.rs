@@ -15,10 +15,8 @@ use super::*;
 
 #[tokio::test]
 async fn requests_get_via_and_a_loop_ends() {
-    let (front, web) = (
-        Front::start(json!({ "service": "web" })),
-        Echo::start("web-1").await,
-    );
+    let front = Front::start(json!({ "service": "web" }));
+    let web = Echo::start("web-1").await;
     let mut row = web.row("web", &[]);
     let feed = front.feed(std::slice::from_ref(&row)).await.pop().unwrap();
     let reply = front.get("a/", "").await;
@@ -38,7 +36,8 @@ async fn requests_get_via_and_a_loop_ends() {
 #[tokio::test]
 async fn the_host_names_the_service_for_a_star() {
     let front = Front::start(json!({ "service": "*", "tags": ["public"], "filter": "a in b" }));
-    let (open, hidden) = (Echo::start("open").await, Echo::start("hidden").await);
+    let open = Echo::start("open").await;
+    let hidden = Echo::start("hidden").await;
     let catalog = [open.row("web", &["public"]), hidden.row("web", &[])];
     let follow = async {
         let feed = front.edge.next_feed().await;
@@ -57,10 +56,8 @@ async fn the_host_names_the_service_for_a_star() {
 
 #[tokio::test]
 async fn a_question_about_a_star_reads_the_instances_before_any_request() {
-    let (front, web) = (
-        Front::start(json!({ "service": "*" })),
-        Echo::start("web-1").await,
-    );
+    let front = Front::start(json!({ "service": "*" }));
+    let web = Echo::start("web-1").await;
     let count = |service| {
         front
             .edge
@@ -76,7 +73,8 @@ async fn a_question_about_a_star_reads_the_instances_before_any_request() {
 async fn the_policy_to_hash_chooses_the_instance() {
     let front =
         Front::start(json!({ "service": "web", "policy": "hash", "hash_on": "header:x-id" }));
-    let (one, two) = (Echo::start("one").await, Echo::start("two").await);
+    let one = Echo::start("one").await;
+    let two = Echo::start("two").await;
     front
         .feed(&[one.row("web", &[]), two.row("web", &[])])
         .await;

@@ -146,7 +146,8 @@ impl Newcomer<'_> {
     }
 
     fn is_from_proxy(&self) -> bool {
-        let (routing, peer) = (self.port.shared.routing.load(), self.addresses.client.ip());
+        let routing = self.port.shared.routing.load();
+        let peer = self.addresses.client.ip();
         routing
             .config
             .settings
@@ -260,9 +261,10 @@ impl Newcomer<'_> {
             find().filter(|entry| matches!(entry.route.origin, Origin::Settings { .. }));
         let is_known = |name| shared.routing.load().table.tls_host(name).is_some();
         let is_for_requests = !listener.is_tcp && server_name.is_some_and(is_known);
-        match of_settings.is_none() && !is_for_requests && shared.completion().await {
-            true => find(),
-            false => of_settings,
+        if of_settings.is_none() && !is_for_requests && shared.completion().await {
+            find()
+        } else {
+            of_settings
         }
     }
 

@@ -55,7 +55,12 @@ impl ClientCertificate {
 pub(super) fn set_subject(headers: &mut HeaderMap, subject: Option<&HeaderValue>) {
     let is_subject = |name: &&HeaderName| is_spelling_of(name.as_str(), SUBJECT);
     if headers.keys().any(|name| is_subject(&name)) {
-        for name in Vec::from_iter(headers.keys().filter(is_subject).cloned()) {
+        for name in headers
+            .keys()
+            .filter(is_subject)
+            .cloned()
+            .collect::<Vec<_>>()
+        {
             headers.remove(name);
         }
     }

@@ -43,7 +43,7 @@ impl Handshake {
         let name = host::name(wanted.server_name.unwrap_or_default());
         let is_other = !self.server_name.is_empty()
             && !host::name(&self.server_name).eq_ignore_ascii_case(name);
-        match is_other
+        if is_other
             && table
                 .lookup_tcp(Connection {
                     server_name: Some(name),
@@ -51,8 +51,9 @@ impl Handshake {
                 })
                 .is_some()
         {
-            true => Err(misdirected()),
-            false => Ok(()),
+            Err(misdirected())
+        } else {
+            Ok(())
         }
     }
 

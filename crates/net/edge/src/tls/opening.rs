@@ -89,7 +89,8 @@ impl Opening {
     }
 
     pub async fn read_hello(&mut self) -> Result<Box<Hello>, OpeningError> {
-        let (mut acceptor, mut bytes) = (Box::<Acceptor>::default(), 0);
+        let mut acceptor = Box::<Acceptor>::default();
+        let mut bytes = 0;
         loop {
             if bytes == self.received.len() {
                 self.read_more().await?;

@@ -73,7 +73,7 @@ fn parse_v1(received: &[u8]) -> Result<Option<Header>, HeaderError> {
 }
 
 fn addresses_v1(line: &[u8]) -> Option<Addresses> {
-    let words = Vec::from_iter(str::from_utf8(line).ok()?.split(' '));
+    let words: Vec<_> = str::from_utf8(line).ok()?.split(' ').collect();
     let [family, client, local, client_port, local_port] = *words.as_slice() else {
         return None;
     };

@@ -10,7 +10,7 @@ use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 pub(super) fn text(name: &X509Name<'_>) -> String {
     let parts = name
         .iter_rdn()
-        .map(|part| Vec::from_iter(part.iter().map(field)).join("+"));
+        .map(|part| part.iter().map(field).collect::<Vec<_>>().join("+"));
     let mut parts = Vec::from_iter(parts);
     parts.reverse();
     parts.join(",")
@@ -22,7 +22,8 @@ fn field(attribute: &AttributeTypeAndValue<'_>) -> String {
         .iter()
         .find(|(known, _)| *known == id)
         .map_or(&*id, |(_, name)| name);
-    let (mut text, value) = (format!("{name}="), attribute.as_slice());
+    let mut text = format!("{name}=");
+    let value = attribute.as_slice();
     for (position, &byte) in value.iter().enumerate() {
         let is_at_edge = position == 0 || position + 1 == value.len();
         let is_special = b"\"+,;<>\\=".contains(&byte) || byte == b'#' && position == 0;

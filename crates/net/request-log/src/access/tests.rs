@@ -118,7 +118,8 @@ proptest! {
 #[test]
 fn a_renamed_file_is_created_again() {
     let directory = tempfile::tempdir().unwrap();
-    let (path, rotated) = (directory.path().join("log"), directory.path().join("log.1"));
+    let path = directory.path().join("log");
+    let rotated = directory.path().join("log.1");
     let log = AccessLog::open(Sink::File(path.clone()), Format::Text).unwrap();
     assert!(!path.exists());
     log.writer.write(b"one\n");
@@ -144,7 +145,8 @@ fn a_renamed_file_is_created_again() {
 
 #[test]
 fn a_stalled_disk_loses_only_the_lines_without_room() {
-    let ((sender, batches), (resume, stall)) = (mpsc::channel(), mpsc::channel::<()>());
+    let (sender, batches) = mpsc::channel();
+    let (resume, stall) = mpsc::channel::<()>();
     let append = move |lines: &[u8]| {
         sender.send(lines.len()).unwrap();
         let _ = stall.recv();

@@ -45,7 +45,9 @@ impl LineWriter {
         mut append: Append,
     ) -> Result<LineWriter, SetupError> {
         let queue = Arc::new(Queue::new(shards));
-        let (waiting, mut batch, mut losses) = (queue.clone(), Batch::default(), Losses::default());
+        let waiting = queue.clone();
+        let mut batch = Batch::default();
+        let mut losses = Losses::default();
         let round = move |urgency| {
             for shard in waiting.shards() {
                 shard.take(&mut batch);

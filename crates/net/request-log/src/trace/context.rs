@@ -41,12 +41,13 @@ impl SpanContext {
             parent_id: random().max(1),
             flags: sent.map_or(0, |sent| sent.flags & RANDOM_TRACE_ID) | u8::from(is_sampled),
         };
-        let state = sent
-            .and_then(|_| state_members(headers))
-            .map(|members| match is_sampled {
-                true => members.join(","),
-                false => String::new(),
-            });
+        let state = sent.and_then(|_| state_members(headers)).map(|members| {
+            if is_sampled {
+                members.join(",")
+            } else {
+                String::new()
+            }
+        });
         if state.is_none() {
             headers.remove(TRACESTATE);
         }
@@ -232,7 +233,10 @@ mod tests {
         );
         assert_eq!(headers[TRACEPARENT], expected);
         assert_eq!((span.parent_id, &*span.state), (Some(0xaa), "a=1,1@b=x y"));
-        let many = Vec::from_iter((0..=MEMBERS_MAX).map(|key| format!("{key}=1"))).join(",");
+        let many = (0..=MEMBERS_MAX)
+            .map(|key| format!("{key}=1"))
+            .collect::<Vec<_>>()
+            .join(",");
         for state in ["a=1,a=2", "A=1", "a=", "a", "@a=1", &many] {
             let (span, headers) = pass(&[("traceparent", PARENT), ("tracestate", state)], 0., true);
             assert_eq!(

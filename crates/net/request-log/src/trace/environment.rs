@@ -101,9 +101,10 @@ impl Environment<'_> {
         {
             return Err(other.invalid("http/protobuf"));
         }
-        let collector = match endpoint.name.contains("TRACES") {
-            true => Collector::at_exactly(&endpoint.value),
-            false => Collector::at(&endpoint.value),
+        let collector = if endpoint.name.contains("TRACES") {
+            Collector::at_exactly(&endpoint.value)
+        } else {
+            Collector::at(&endpoint.value)
         };
         collector
             .map(Some)

@@ -43,7 +43,8 @@ impl Exporter {
         queue: Arc<Queue>,
     ) -> Result<Worker, SetupError> {
         Credentials::load(&settings.collector.tls)?;
-        let (batch, losses) = (Batch::default(), Losses::default());
+        let batch = Batch::default();
+        let losses = Losses::default();
         let mut exporter = Exporter {
             settings,
             default_name,
@@ -121,7 +122,8 @@ impl Exporter {
             }
             _ => self.losses.add(self.batch.count, &reason),
         }
-        (self.batch.count, self.failures) = (0, 0);
+        self.batch.count = 0;
+        self.failures = 0;
         Ok(())
     }
 

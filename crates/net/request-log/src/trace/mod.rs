@@ -36,7 +36,8 @@ impl Tracer {
     /// # Errors
     /// If a file for TLS cannot be used, or the system has no thread left.
     pub fn start(settings: TraceSettings, default_name: &str) -> Result<Tracer, SetupError> {
-        let (sampling, queue) = (settings.sampling, Arc::new(Queue::new(1)));
+        let sampling = settings.sampling;
+        let queue = Arc::new(Queue::new(1));
         let default_name = Arc::new(Mutex::new(default_name.to_owned()));
         let worker = Exporter::start(settings, default_name.clone(), queue.clone())?;
         Ok(Tracer {

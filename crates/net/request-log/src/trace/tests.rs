@@ -56,7 +56,8 @@ fn collect(recorder: &Recorder, collector: &TcpListener, status: u16) -> (String
         .unwrap()
         .worker
         .wake(crate::worker::Urgency::Now);
-    let (mut stream, mut head) = (BufReader::new(collector.accept().unwrap().0), String::new());
+    let mut stream = BufReader::new(collector.accept().unwrap().0);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         assert_ne!(stream.read_line(&mut head).unwrap(), 0);
     }

@@ -31,12 +31,16 @@ pub(super) fn of(
         ..*request
     };
     let matches = |route: &Route| listener.carries(route.transport) && route.matches(&request);
-    let mut rivals = Vec::from_iter(table.entries().filter(|entry| {
-        let route = &entry.route;
-        winner.is_none_or(|winner| winner.id != entry.id)
-            && (listener.carries(route.transport) || !listener.is_tcp && !route.transport.is_tcp())
-            && fits_host(&route.condition, &request)
-    }));
+    let mut rivals: Vec<_> = table
+        .entries()
+        .filter(|entry| {
+            let route = &entry.route;
+            winner.is_none_or(|winner| winner.id != entry.id)
+                && (listener.carries(route.transport)
+                    || !listener.is_tcp && !route.transport.is_tcp())
+                && fits_host(&route.condition, &request)
+        })
+        .collect();
     rivals.order_by(|one, other| one.rank().cmp(&other.rank()));
     rivals.order_by_cached_key(|entry| !matches(&entry.route));
     let rival = |entry @ Entry {
@@ -58,9 +62,10 @@ pub(super) fn of(
             "it is for an unknown listener, and another route names this one".to_owned()
         } else if let Some(winner) = winner.filter(|winner| has_passed(winner, entry)) {
             let reason = "over HTTPS, a router with tls comes first";
-            match winner.route.transport.accepts(false) {
-                true => format!("{reason}, and a closed or protected route before that"),
-                false => reason.to_owned(),
+            if winner.route.transport.accepts(false) {
+                format!("{reason}, and a closed or protected route before that")
+            } else {
+                reason.to_owned()
             }
         } else {
             precedence(route, winner.map(|winner| &winner.route))

@@ -157,7 +157,8 @@ impl Forward {
     /// Source: Fabio 1.6, "Traffic Shaping".
     pub fn weights(&self, healthy: impl Fn(usize) -> usize) -> impl Iterator<Item = u64> {
         let count = move |position| u64::try_from(healthy(position)).unwrap_or(u64::MAX);
-        let (mut fixed, mut even) = (0_u64, 0_u64);
+        let mut fixed = 0_u64;
+        let mut even = 0_u64;
         for (position, split) in self.splits.iter().enumerate() {
             match split.share {
                 Share::EachInstance(share) => fixed += u64::from(share) * count(position),
@@ -259,9 +260,10 @@ impl fmt::Display for BackendKey {
                 .filter(|(is_set, _)| *is_set)
                 .map(|(_, note)| note.to_string()),
         );
-        match notes.is_empty() {
-            true => out.write_str(&self.service),
-            false => write!(out, "{} ({})", self.service, notes.join(", ")),
+        if notes.is_empty() {
+            out.write_str(&self.service)
+        } else {
+            write!(out, "{} ({})", self.service, notes.join(", "))
         }
     }
 }

@@ -80,19 +80,25 @@ impl Condition {
 
     /// All of the parts, without needless nesting.
     pub fn all(parts: impl IntoIterator<Item = Condition>) -> Condition {
-        let flat = Vec::from_iter(parts.into_iter().flat_map(|part| match part {
-            Condition::All(inner) => inner,
-            other => vec![other],
-        }));
+        let flat: Vec<_> = parts
+            .into_iter()
+            .flat_map(|part| match part {
+                Condition::All(inner) => inner,
+                other => vec![other],
+            })
+            .collect();
         <[Condition; 1]>::try_from(flat).map_or_else(Condition::All, |[only]| only)
     }
 
     /// Any of the parts, without needless nesting.
     pub fn any(parts: impl IntoIterator<Item = Condition>) -> Condition {
-        let flat = Vec::from_iter(parts.into_iter().flat_map(|part| match part {
-            Condition::Any(inner) => inner,
-            other => vec![other],
-        }));
+        let flat: Vec<_> = parts
+            .into_iter()
+            .flat_map(|part| match part {
+                Condition::Any(inner) => inner,
+                other => vec![other],
+            })
+            .collect();
         <[Condition; 1]>::try_from(flat).map_or_else(Condition::Any, |[only]| only)
     }
 
@@ -226,7 +232,8 @@ fn decoded(text: &str) -> Cow<'_, [u8]> {
         return text.as_bytes().into();
     }
     let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
-    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+    let mut bytes = Vec::new();
+    let mut rest = text.as_bytes();
     while let [byte, after @ ..] = rest {
         if let [b'%', high, low, after @ ..] = rest
             && let Some((high, low)) = digit(high).zip(digit(low))

@@ -73,8 +73,10 @@ impl Pattern {
 
     /// Replaces every match; `$1` and `${name}` stand for groups. None if nothing matches.
     pub(super) fn replace(&self, text: &str, replacement: &str) -> Result<Option<String>, TooLong> {
-        let (text, groups_max) = (text.as_bytes(), replacement.matches('$').count());
-        let (mut replaced, mut end) = (Vec::new(), None);
+        let text = text.as_bytes();
+        let groups_max = replacement.matches('$').count();
+        let mut replaced = Vec::new();
+        let mut end = None;
         for (count, groups) in self.regex.captures_iter(text).enumerate() {
             let Some(found) = groups.get(0) else { continue };
             replaced.extend(

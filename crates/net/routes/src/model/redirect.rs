@@ -177,9 +177,10 @@ fn expand(template: &str, request: &Request<'_>) -> String {
 
 /// Browsers read `//name` as another host, so a client's path must not make a location start so.
 fn on_this_host(location: String) -> String {
-    match location.starts_with(['/', '\\']) {
-        true => format!("/{}", location.trim_start_matches(['/', '\\'])),
-        false => location,
+    if location.starts_with(['/', '\\']) {
+        format!("/{}", location.trim_start_matches(['/', '\\']))
+    } else {
+        location
     }
 }
 

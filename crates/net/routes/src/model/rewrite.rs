@@ -182,9 +182,12 @@ pub(super) fn escape(text: String, stays: fn(u8) -> bool) -> String {
     if text.bytes().all(stays) {
         return text;
     }
-    let spell = |byte| match stays(byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
+    let spell = |byte| {
+        if stays(byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
     };
     text.bytes().map(spell).collect()
 }

@@ -158,7 +158,8 @@ impl Priority {
     /// The longer host wins, and then the longer path. Both are as the tag spells them, so the host
     /// may have a port, or be empty.
     pub fn fabio(host: &str, path: &str) -> Priority {
-        let (host_bytes, path_bytes) = (Reverse(host.len()), Reverse(path.len()));
+        let host_bytes = Reverse(host.len());
+        let path_bytes = Reverse(path.len());
         if host.is_empty() || host.starts_with(':') || host.contains(['*', '?', '{']) {
             Priority::FabioPattern {
                 host_bytes,

@@ -163,9 +163,10 @@ impl<'a> Block<'a> {
             .strip_prefix("http://")
             .or_else(|| url.strip_prefix("https://"));
         let has_host = rest.is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'));
-        match has_host && url.bytes().all(|byte| byte.is_ascii_graphic()) {
-            true => Ok(()),
-            false => Err(self.error(key, "must be a URL that starts with http:// or https://")),
+        if has_host && url.bytes().all(|byte| byte.is_ascii_graphic()) {
+            Ok(())
+        } else {
+            Err(self.error(key, "must be a URL that starts with http:// or https://"))
         }
     }
 

@@ -72,7 +72,8 @@ pub(super) fn read(top: &mut Block<'_>, tls: &TlsSettings) -> Result<Vec<Listene
         if has_tls && !tls.has_certificates() {
             return Err(block.error("protocol", NEEDS_CERTIFICATE));
         }
-        let (name, address) = (block.required("name")?, block.required("listen")?);
+        let name = block.required("name")?;
+        let address = block.required("listen")?;
         further.push(Listener {
             name,
             address,

@@ -104,9 +104,10 @@ fn basic_auth(mut block: Block<'_>) -> Result<Step, SettingsError> {
     };
     let no_users = block.error("", "needs users or users_file");
     block.finish()?;
-    match auth.users.is_empty() && auth.users_file.is_none() {
-        true => Err(no_users),
-        false => Ok(Step::BasicAuth(auth)),
+    if auth.users.is_empty() && auth.users_file.is_none() {
+        Err(no_users)
+    } else {
+        Ok(Step::BasicAuth(auth))
     }
 }
 
@@ -164,10 +165,14 @@ fn rewrites(block: &mut Block<'_>, path: Option<&str>) -> Result<Vec<Rewrite>, S
         });
     }
     // The path `/` leaves nothing to strip.
-    let stripped = Vec::from_iter(stripped.into_iter().filter(|prefix| !prefix.is_empty()));
+    let stripped: Vec<_> = stripped
+        .into_iter()
+        .filter(|prefix| !prefix.is_empty())
+        .collect();
     rewrites.extend((!stripped.is_empty()).then_some(Rewrite::StripPrefix(stripped)));
     if let Some(mut inner) = block.block("rewrite")? {
-        let (pattern, replacement) = (inner.required("regex")?, inner.required("replacement")?);
+        let pattern = inner.required("regex")?;
+        let replacement = inner.required("replacement")?;
         rewrites.push(Rewrite::ReplaceRegex {
             pattern,
             replacement,

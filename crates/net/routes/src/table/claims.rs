@@ -233,7 +233,7 @@ fn without_hosts(condition: &Condition, is_refused: &dyn Fn(&str) -> bool) -> Op
             .collect::<Option<_>>()
             .map(Condition::All),
         Condition::Any(parts) => {
-            let left = Vec::from_iter(parts.iter().filter_map(prune));
+            let left: Vec<_> = parts.iter().filter_map(prune).collect();
             (!left.is_empty()).then(|| Condition::any(left))
         }
         other => Some(other.clone()),

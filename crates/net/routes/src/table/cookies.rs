@@ -9,13 +9,15 @@ use crate::model::{Action, Effect, Forward, Origin, Problem, Route, Warning};
 
 /// One for each route whose cookie an earlier one sets for other instances.
 pub(super) fn warnings<'a>(routes: impl Iterator<Item = &'a Route>) -> Vec<Warning> {
-    let mut sticky = Vec::from_iter(routes.filter_map(|route| match &route.action {
-        Action::Forward(Forward {
-            sticky: Some(cookie),
-            ..
-        }) => Some((route, cookie)),
-        _ => None,
-    }));
+    let mut sticky: Vec<_> = routes
+        .filter_map(|route| match &route.action {
+            Action::Forward(Forward {
+                sticky: Some(cookie),
+                ..
+            }) => Some((route, cookie)),
+            _ => None,
+        })
+        .collect();
     // A route without a host meets all others, so it must be known before them.
     sticky.order_by_key(|(route, _)| route.condition.is_bound_to_hosts());
     let mut owners = SortedMap::<_, &Route>::new();
@@ -38,7 +40,8 @@ pub(super) fn warnings<'a>(routes: impl Iterator<Item = &'a Route>) -> Vec<Warni
                 .any(|key| route.action.backends().any(|own| own == key))
         };
         if let Some(other) = known.copied().find(is_apart) {
-            let (name, other) = (cookie.name.clone(), other.origin.to_string());
+            let name = cookie.name.clone();
+            let other = other.origin.to_string();
             let mut found = warning(route, Problem::SharedCookie { name, other }, Effect::Served);
             if let Origin::Settings { position } = route.origin {
                 found.subject = format!("routes[{position}]");

@@ -45,7 +45,7 @@ pub(super) fn inherit(route: &mut Route, other: &Route) {
         return route.steps.clear();
     }
     let missing = guards(other).filter(|(kind, _)| !has(route, *kind));
-    let missing = Vec::from_iter(missing.map(|(_, step)| step.clone()));
+    let missing: Vec<_> = missing.map(|(_, step)| step.clone()).collect();
     route.steps.splice(..0, missing);
 }
 

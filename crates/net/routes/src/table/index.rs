@@ -172,7 +172,8 @@ impl Index {
                 let Some(more) = path.as_bytes().get(hashed_bytes..prefix.bytes) else {
                     break;
                 };
-                (hash, hashed_bytes) = (more.iter().copied().fold(hash, extended), prefix.bytes);
+                hash = more.iter().copied().fold(hash, extended);
+                hashed_bytes = prefix.bytes;
                 if let Some(bucket) = self.buckets.get(&hash) {
                     visit(bucket);
                 }

@@ -75,7 +75,7 @@ pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, SortedSet<W
             let has_closed = |all: &[&Candidate]| all.iter().any(|one| one.route.is_closed());
             let is_down = members.iter().all(|member| member.standing.is_down)
                 && has_closed(candidates) == has_closed(&members);
-            let routes = Vec::from_iter(members.iter().map(|member| &member.route));
+            let routes: Vec<_> = members.iter().map(|member| &member.route).collect();
             let route = pool(routes.first()?, &routes, &mut warnings);
             (
                 route,

@@ -343,9 +343,10 @@ impl Table {
         warnings: &mut Vec<Warning>,
     ) -> BTreeSet<String> {
         let new = Arc::new(new);
-        let old = match new.is_gone() {
-            true => self.services.remove(name),
-            false => self.services.insert(name.to_owned(), new.clone()),
+        let old = if new.is_gone() {
+            self.services.remove(name)
+        } else {
+            self.services.insert(name.to_owned(), new.clone())
         };
         let old = old.unwrap_or_default();
         if old.declares_the_same(&new) {
@@ -463,9 +464,10 @@ impl Table {
             None if name == OPERATOR => Resolved::of_settings(&self.settings),
             None => Resolved::default(),
         });
-        let old = match new.is_empty() {
-            true => self.resolved.remove(name),
-            false => self.resolved.insert(name.to_owned(), new.clone()),
+        let old = if new.is_empty() {
+            self.resolved.remove(name)
+        } else {
+            self.resolved.insert(name.to_owned(), new.clone())
         };
         let old = old.unwrap_or_default();
         self.names

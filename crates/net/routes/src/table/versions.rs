@@ -81,7 +81,8 @@ impl Latest {
         older: &Route,
         warnings: &mut SortedSet<Warning>,
     ) -> bool {
-        let (mut is_covered, mut is_same) = (false, false);
+        let mut is_covered = false;
+        let mut is_same = false;
         for position in &self.positions {
             let Some(route) = routes.get_mut(*position) else {
                 continue;

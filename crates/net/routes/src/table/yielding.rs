@@ -52,9 +52,10 @@ pub(super) fn find<'a>(
         is_unplaced,
         ..
     } = first.standing;
-    match is_down || hides_tls_router || is_unplaced {
-        true => find_again(index, request, &accepts),
-        false => Some(first),
+    if is_down || hides_tls_router || is_unplaced {
+        find_again(index, request, &accepts)
+    } else {
+        Some(first)
     }
 }
 

@@ -44,7 +44,10 @@ pub(super) fn without_prefix<'a>(tag: &'a str, settings: &TagSettings) -> Option
 
 /// The routes of an instance. A list of addresses in a tag of its own may be meant for any of them.
 pub(super) fn read(reader: &Reader<'_>, tags: &[String]) -> Vec<DeclaredRoute> {
-    let mut routes = Vec::from_iter(tags.iter().filter_map(|tag| read_tag(reader, tag)));
+    let mut routes: Vec<_> = tags
+        .iter()
+        .filter_map(|tag| read_tag(reader, tag))
+        .collect();
     let stray = tags.iter().find_map(|tag| {
         let (name, value) = tag.trim().split_once('=')?;
         (matches!(name, "allow" | "deny") && value.starts_with("ip:")).then_some(name)
@@ -105,7 +108,11 @@ fn route(
     let source = Source::parse(&text).map_err(|reason| invalid(subject, reason))?;
     let is_only_port = source.host.is_empty() && source.path.is_empty();
     let is_tcp = options.is_tcp || is_only_port;
-    let on_port = Vec::from_iter(source.port.map(|port| format!(":{port}")));
+    let on_port: Vec<_> = source
+        .port
+        .map(|port| format!(":{port}"))
+        .into_iter()
+        .collect();
     let (transport, listeners) = match source.port {
         _ if is_tcp => (
             source
@@ -204,9 +211,12 @@ impl RouteOptions {
         let (name, value) = word.split_once('=').unwrap_or((word, ""));
         let expected = |what: &str| invalid(name, format!("set it to {what}"));
         let flag = || value.parse::<bool>().map_err(|_| expected("true or false"));
-        let path = || match value.starts_with('/') {
-            true => Ok(value.to_owned()),
-            false => Err(expected("a path that starts with a slash")),
+        let path = || {
+            if value.starts_with('/') {
+                Ok(value.to_owned())
+            } else {
+                Err(expected("a path that starts with a slash"))
+            }
         };
         let networks = || {
             let each = |item: &str| parse_network(item.strip_prefix("ip:").unwrap_or(item)).ok();

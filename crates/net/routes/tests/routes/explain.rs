@@ -109,7 +109,11 @@ fn each_request_gets_its_outcome_and_its_path() {
 fn the_other_routes_say_why_they_lose() {
     let table = example();
     let found = ask(&table, "http://a.example.org/api", None);
-    let reasons = Vec::from_iter(found.rivals.iter().map(|rival| rival.reason.as_str()));
+    let reasons: Vec<_> = found
+        .rivals
+        .iter()
+        .map(|rival| rival.reason.as_str())
+        .collect();
     let expected = [
         "its path is shorter",
         "this is not true: path is under /admin",
@@ -128,7 +132,11 @@ fn the_other_routes_say_why_they_lose() {
 fn the_listing_is_in_order_and_has_no_secret() {
     let table = example();
     let all = listing(&table, &LeftOutInstances::default());
-    let services = Vec::from_iter(all.routes.iter().map(|route| route.service.as_str()));
+    let services: Vec<_> = all
+        .routes
+        .iter()
+        .map(|route| route.service.as_str())
+        .collect();
     assert_eq!(services, ["", "", "", "", "shut", "api", "web"]);
     let json = serde_json::to_string(&all).unwrap();
     assert_eq!(
@@ -239,10 +247,8 @@ fn a_fabio_route_is_refused_for_an_address_that_the_request_has_passed() {
 
 /// The newer instance of `shop` is left out, because its router uses an unknown middleware.
 fn shop_with_a_bad_instance() -> Table {
-    let (enable, rule) = (
-        "traefik.enable=true",
-        "traefik.http.routers.site.rule=Host(`a`)",
-    );
+    let enable = "traefik.enable=true";
+    let rule = "traefik.http.routers.site.rule=Host(`a`)";
     let unknown = "traefik.http.routers.site.middlewares=login";
     let mut table = table(json!({}));
     register(

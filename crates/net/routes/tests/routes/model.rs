@@ -9,7 +9,8 @@ fn redirect(target: &RedirectTarget, method: &str, url: &str) -> Option<Redirect
     let (scheme, rest) = url.split_once("://").unwrap();
     let (host, rest) = rest.split_at(rest.find('/').unwrap());
     let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let (is_tls, client) = (scheme == "https", [10, 0, 0, 1].into());
+    let is_tls = scheme == "https";
+    let client = [10, 0, 0, 1].into();
     let request = Request {
         listener: "",
         is_tls,
@@ -86,7 +87,8 @@ fn a_request_without_a_host_is_redirected_only_to_a_fixed_one() {
 
 #[test]
 fn a_location_cannot_grow_without_a_limit() {
-    let (pattern, replacement) = (Pattern::new(".+").unwrap(), "$0".repeat(1000));
+    let pattern = Pattern::new(".+").unwrap();
+    let replacement = "$0".repeat(1000);
     let template = RedirectTarget::Template("$host".repeat(1000));
     for target in [
         RedirectTarget::Regex {
@@ -153,7 +155,8 @@ fn a_path_is_rewritten_in_any_spelling_and_never_climbs() {
 #[test]
 fn a_replacement_has_limits_for_its_length_and_its_matches() {
     let apply = |regex, replacement: &str, count| {
-        let (pattern, replacement) = (Pattern::new(regex).unwrap(), replacement.to_owned());
+        let pattern = Pattern::new(regex).unwrap();
+        let replacement = replacement.to_owned();
         let sent = format!("/{}!", "a".repeat(count));
         Rewrite::ReplaceRegex {
             pattern,

@@ -310,7 +310,11 @@ fn an_entry_that_no_request_reaches_gets_a_warning() {
             .insert("service".to_owned(), "web".into());
     }
     let block = json!({"routes": routes, "service": "web", "allowed_hosts": ["a.org,b.org"]});
-    let shown = Vec::from_iter(table(block).warnings().iter().map(ToString::to_string));
+    let shown: Vec<_> = table(block)
+        .warnings()
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     let expected = [
         "setting allowed_hosts: \"a.org,b.org\" matches no host",
         "setting routes[0]: a * in a path",

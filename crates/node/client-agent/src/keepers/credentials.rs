@@ -61,7 +61,8 @@ impl Pass {
         data_dir: Option<PathBuf>,
     ) -> Result<Pass, ClusterError> {
         let made = rcgen::generate_simple_self_signed([]).map_err(|_| ClusterError::Overloaded)?;
-        let (certificate, key) = (made.cert.der().to_vec(), made.signing_key.serialize_der());
+        let certificate = made.cert.der().to_vec();
+        let key = made.signing_key.serialize_der();
         let call = agent.call(ServerCall::KeeperNote(hash(&certificate)), caller);
         let CallOutcome::KeeperNote(note, signature, servers) = call.await? else {
             return Err(ClusterError::UnknownRequest);
@@ -139,11 +140,12 @@ impl Pass {
             .1
             .peer_certificates()
             .and_then(<[_]>::first);
-        match certificate.is_some_and(|it| self.admits(it, &note, &signature, wall_ms())) {
-            true => Ok(stream),
-            false => Err(io::Error::other(
+        if certificate.is_some_and(|it| self.admits(it, &note, &signature, wall_ms())) {
+            Ok(stream)
+        } else {
+            Err(io::Error::other(
                 "the other agent has no valid signed note from the servers",
-            )),
+            ))
         }
     }
 
@@ -194,7 +196,8 @@ mod tests {
     #[test]
     fn only_a_current_note_of_the_servers_for_that_certificate_admits_an_agent() {
         let root = || built_in::new_root(uuid::Uuid::nil(), Duration::from_secs(60)).unwrap();
-        let (ours, foreign) = (root(), root());
+        let ours = root();
+        let foreign = root();
         let note = Note {
             certificate: hash(b"theirs"),
             until_ms: 100,

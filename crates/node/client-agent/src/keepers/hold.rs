@@ -75,7 +75,8 @@ impl Keeper {
                     .map(|name| FeedTopic::Service(name.folded()));
                 let before = std::mem::replace(&mut held, share.collect());
                 self.store.step(|state, moment| {
-                    let (views, now) = (&mut state.copies.views, moment.now);
+                    let views = &mut state.copies.views;
+                    let now = moment.now;
                     held.iter()
                         .for_each(|topic| views.want(now, topic.clone(), &caller));
                     for topic in before.iter().filter(|topic| !held.contains(*topic)) {
@@ -89,7 +90,8 @@ impl Keeper {
 
     /// The number of services that it would hand out now.
     pub fn held_count(&self) -> usize {
-        let (living, own_name) = (self.keepers.living.load_full(), self.name());
+        let living = self.keepers.living.load_full();
+        let own_name = self.name();
         let views = &self.store.lock().copies.views;
         let is_held = |topic: &&FeedTopic| {
             let FeedTopic::Service(name) = topic else {

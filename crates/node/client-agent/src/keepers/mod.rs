@@ -144,7 +144,8 @@ async fn renew(
     // The sender outlives this.
     let _ = has_keepers.wait_for(|has| *has).await.map(drop);
     loop {
-        let (own, began) = (tokens.borrow_and_update().clone(), Instant::now());
+        let own = tokens.borrow_and_update().clone();
+        let began = Instant::now();
         let pause = match Pass::request(agent, own.agent.or(&own.default), data_dir.clone()).await {
             Ok(pass) => {
                 keepers.pass.store(Some(Arc::new(pass)));

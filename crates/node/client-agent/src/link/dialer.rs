@@ -163,7 +163,8 @@ impl Dialer {
                 .clone(),
         );
         servers.order_by_cached_key(|_| tribune_base::entropy::random_u64());
-        let (mut refusal, mut failure) = (None, NoCertificate::Other(String::new()));
+        let mut refusal = None;
+        let mut failure = NoCertificate::Other(String::new());
         for address in servers {
             match self.ask_for_certificate(address, request).await {
                 Ok(Ok(certificate)) => return Ok(certificate),

@@ -86,7 +86,8 @@ impl ServerLink {
     /// Passes the time and the addresses of the servers to the requests.
     pub async fn run(self: &Arc<Self>) {
         let mut servers = self.dialer.own_cluster.clone();
-        let (mut has_list, mut cluster) = (true, None);
+        let mut has_list = true;
+        let mut cluster = None;
         servers.mark_changed();
         loop {
             let deadline = self.next_deadline();
@@ -195,10 +196,8 @@ impl ServerLink {
         work: &AgentWork,
     ) -> (mpsc::Receiver<ReceivedAnswer>, ActiveRequest<'a>) {
         let (sender, answers) = mpsc::channel(STREAM_ANSWERS_MAX);
-        let (work, caller) = (
-            agent_message::encode(work).into(),
-            Recipient::Stream(sender),
-        );
+        let work = agent_message::encode(work).into();
+        let caller = Recipient::Stream(sender);
         let ticket = self.step(|it, now| it.requests.begin(now, RequestKind::Stream, work, caller));
         (answers, ActiveRequest { link: self, ticket })
     }
@@ -266,7 +265,8 @@ impl ServerLink {
     /// The time and the state of the servers, for a decision about a copy.
     pub fn moment(&self) -> Moment {
         let state = self.state();
-        let (contact, is_connected) = (state.contact, state.requests.is_connected());
+        let contact = state.contact;
+        let is_connected = state.requests.is_connected();
         drop(state);
         let age = Duration::from_millis(contact.last_contact_ms);
         Moment {
@@ -349,7 +349,8 @@ impl ServerLink {
         caller: &Caller,
         consistency: Consistency,
     ) -> ReadResult {
-        let (query, seen_at) = (encode_query(query, caller), self.state().contact.seen_at);
+        let query = encode_query(query, caller);
+        let seen_at = self.state().contact.seen_at;
         self.admit(Priority::Write, query.len())?;
         let read = AgentRead {
             query,
@@ -443,7 +444,8 @@ impl ServerLink {
 
     /// A connection is open.
     fn connected(self: &Arc<Self>, id: ConnectionId, address: SocketAddr, has_tls: bool) {
-        let (datacenter, tls) = (self.remote_name(), has_tls.then_some(true));
+        let datacenter = self.remote_name();
+        let tls = has_tls.then_some(true);
         tracing::info!(%address, datacenter, tls, "connected to a server");
         *lock(&self.dialer.refusal) = None;
         let was_lost = std::mem::take(&mut self.state().is_loss_reported);

@@ -55,7 +55,8 @@ impl Parts {
 
     /// False if other huge answers have left too little memory for this one.
     pub fn has_room(&self) -> bool {
-        let (own, used) = (self.counted_bytes(), self.all.used_bytes.load(Relaxed));
+        let own = self.counted_bytes();
+        let used = self.all.used_bytes.load(Relaxed);
         own == 0 || own == used || used <= self.all.bytes_max
     }
 

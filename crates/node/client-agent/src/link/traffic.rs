@@ -94,7 +94,8 @@ impl Traffic {
                     return Ok(Receipt::Handled);
                 }
                 Reply::Status(status) => {
-                    (self.status, self.status_leader) = (*status, head.leader);
+                    self.status = *status;
+                    self.status_leader = head.leader;
                     self.requests
                         .answered_status(now, head.number, head.leader != 0);
                     return Ok(Receipt::Status);
@@ -235,7 +236,8 @@ impl Traffic {
     }
 
     pub fn send_work(&self, id: ConnectionId, number: u64, work: &AgentWork) {
-        let (answered, remaining) = (0, Duration::ZERO);
+        let answered = 0;
+        let remaining = Duration::ZERO;
         let body = agent_message::encode(work).into();
         self.send(
             id,
@@ -363,7 +365,8 @@ mod tests {
     fn news_of_a_leader_changes_the_status_and_no_timer() {
         let mut traffic = traffic();
         let id = use_server(&mut traffic, Duration::ZERO, "10.0.0.1:8300");
-        let (due, now) = (traffic.requests.next_deadline(), Duration::from_secs(1));
+        let due = traffic.requests.next_deadline();
+        let now = Duration::from_secs(1);
         assert_eq!(due, Some(Duration::from_secs(5)));
         for leader in [0, 2] {
             receive(&mut traffic, now, id, UNSOLICITED, leader);

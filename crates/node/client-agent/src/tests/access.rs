@@ -199,7 +199,8 @@ fn others(id: SessionId) -> Vec<(Work, &'static str)> {
     };
     let relay = |relay| Signal::Relay(Box::new(relay));
     let ask = |node: &str, work| {
-        let (id, node) = (uuid::Uuid::nil(), node.into());
+        let id = uuid::Uuid::nil();
+        let node = node.into();
         relay(Relay::Ask(RelayedRequest {
             id,
             node,
@@ -284,7 +285,8 @@ async fn the_server_decides_on_every_request_of_an_agent() {
     ] {
         write(command).await;
     }
-    let (agent, mut cells) = (&test.agent, 0);
+    let agent = &test.agent;
+    let mut cells = 0;
     for kind in ["expired", "deleted", "recovery"]
         .into_iter()
         .chain(VALID.split(' '))
@@ -298,7 +300,8 @@ async fn the_server_decides_on_every_request_of_an_agent() {
             panic!("no session")
         };
         for (work, kinds) in [others(id), writes(id)].concat() {
-            let (read, caller) = (Read::of(&caller), caller.clone());
+            let read = Read::of(&caller);
+            let caller = caller.clone();
             let answer = match work.clone() {
                 Work::Write(command) => format!(
                     "{:?}",

@@ -95,10 +95,8 @@ impl TestServer {
         config.rpc_address = listener.local_addr().expect("an address").to_string();
         config.rpc.listener = listener;
         let (server, mut control) = tribune_server::start(config, None).expect("starts");
-        let (agents, mut tasks) = (
-            control.take_agents().expect("the first call"),
-            JoinSet::new(),
-        );
+        let agents = control.take_agents().expect("the first call");
+        let mut tasks = JoinSet::new();
         tasks.spawn(agents.serve(server.clone(), CancellationToken::new()));
         TestServer {
             server,
@@ -125,7 +123,8 @@ fn start(datacenter: &str, servers: &[SocketAddr]) -> TestAgent {
 
 fn start_with(datacenter: &str, servers: &[SocketAddr], server_wait: Duration) -> TestAgent {
     let (sender, servers) = watch::channel(cluster_of(servers));
-    let (node, datacenter) = ("client1".to_owned(), datacenter.to_owned());
+    let node = "client1".to_owned();
+    let datacenter = datacenter.to_owned();
     let metrics = Registry::new();
     let access = access_with_old(&[]);
     let config = ClientAgentConfig {
@@ -341,7 +340,8 @@ async fn an_unknown_request_keeps_its_token_at_a_server_that_has_tokens() {
     let server = TestServer::start(listener).await;
     let test = start_with("dc1", &[address], LONG_WAIT);
     test.agent.server_found().await;
-    let (caller, sent) = (Caller::from("secret"), std::sync::Mutex::new(Vec::new()));
+    let caller = Caller::from("secret");
+    let sent = std::sync::Mutex::new(Vec::new());
     let request = |caller| {
         sent.lock().unwrap().push(caller);
         async { Err::<(), _>(ClusterError::UnknownRequest) }
@@ -414,7 +414,8 @@ async fn stale_reads_work_at_a_server_that_is_behind_and_has_no_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_goes_on_at_another_server_when_its_own_stops() {
-    let (one, other) = (listener(), listener());
+    let one = listener();
+    let other = listener();
     let first = one.local_addr().expect("an address");
     let second = other.local_addr().expect("an address");
     let leader_wait = Duration::from_secs(60);
@@ -512,7 +513,8 @@ async fn without_a_server_only_stale_reads_of_known_data_are_answered() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_lost_its_data_gets_no_request() {
-    let (listener, [lost, new]) = (listener(), [1, 2].map(Uuid::from_u128));
+    let listener = listener();
+    let [lost, new] = [1, 2].map(Uuid::from_u128);
     let address = listener.local_addr().expect("an address");
     let first = Some((
         new,

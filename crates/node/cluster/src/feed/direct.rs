@@ -43,7 +43,8 @@ impl DirectReaders {
     }
 
     pub fn add<'a>(&'a self, position: &'a mut Position, send_now: SendNow) -> DirectReader<'a> {
-        let ((waker, woken), mut all) = (oneshot::channel(), self.lock());
+        let (waker, woken) = oneshot::channel();
+        let mut all = self.lock();
         let number = all.last_key_value().map_or(0, |(last, _)| last + 1);
         all.insert(
             number,
@@ -137,7 +138,8 @@ mod tests {
             end: at(end),
             ..Batch::default()
         }));
-        let (index, at) = (Index(end), LogIndex(end));
+        let index = Index(end);
+        let at = LogIndex(end);
         let answer = Answer {
             index,
             index_without_wait: index,
@@ -160,7 +162,7 @@ mod tests {
         ];
         let cases = cases.repeat(READERS_PER_TURN);
         let list = DirectReaders::default();
-        let mut positions = Vec::from_iter(cases.iter().map(|((index, _), _)| at(*index)));
+        let mut positions: Vec<_> = cases.iter().map(|((index, _), _)| at(*index)).collect();
         let mut readers = Vec::new();
         for (position, ((_, fails), _)) in positions.iter_mut().zip(cases.clone()) {
             let sends = Arc::new(AtomicUsize::new(0));
@@ -170,12 +172,15 @@ mod tests {
         }
         list.offer(at(1), &batch(2)).await;
         list.offer(at(2), &batch(3)).await;
-        let ends = Vec::from_iter(readers.into_iter().map(|(mut reader, sends)| {
-            let is_woken = tokio::task::unconstrained(reader.woken())
-                .now_or_never()
-                .is_some();
-            (sends.load(Ordering::Relaxed), is_woken)
-        }));
+        let ends: Vec<_> = readers
+            .into_iter()
+            .map(|(mut reader, sends)| {
+                let is_woken = tokio::task::unconstrained(reader.woken())
+                    .now_or_never()
+                    .is_some();
+                (sends.load(Ordering::Relaxed), is_woken)
+            })
+            .collect();
         for (((sends, is_woken), position), case) in ends.into_iter().zip(positions).zip(cases) {
             assert_eq!((sends, position.index.0, is_woken), case.1, "{case:?}");
         }

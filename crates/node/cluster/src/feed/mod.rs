@@ -142,15 +142,13 @@ impl FeedReader {
         start: ReaderStart,
     ) -> FeedReader {
         let position = start.position;
-        let (feeds, key) = (
-            cluster.feeds(),
-            (
-                FeedQuery {
-                    after: None,
-                    ..query
-                },
-                caller,
-            ),
+        let feeds = cluster.feeds();
+        let key = (
+            FeedQuery {
+                after: None,
+                ..query
+            },
+            caller,
         );
         let known = feeds.lock().get(&key).and_then(Weak::upgrade);
         let group = known
@@ -281,7 +279,8 @@ impl FeedReader {
             None => Fit::Known,
         };
         if fit == Fit::Gap {
-            let (source, after) = (self.group.source.clone(), self.position);
+            let source = self.group.source.clone();
+            let after = self.position;
             self.catching_up = Some(Box::pin(async move { source.read(after, None).await }));
             return Ok(None);
         }

@@ -112,7 +112,8 @@ fn start(name: &str, host: u8, key: Option<GossipKey>) -> (Gossip, String) {
 #[ignore = "needs serf"]
 async fn agents_of_serf_and_tribune_share_a_pool() {
     let serf = Serf::start(1, &[]);
-    let ((one, at_one), (two, at_two)) = (start("one", 2, None), start("two", 3, None));
+    let (one, at_one) = start("one", 2, None);
+    let (two, at_two) = start("two", 3, None);
     // Both ways of joining.
     let joined = one.join(std::slice::from_ref(&serf.address)).await.unwrap();
     assert_eq!((joined.reached.len(), joined.failures), (1, Vec::new()));
@@ -183,7 +184,8 @@ async fn agents_of_serf_fail_leave_and_encrypt() {
     wait_for(&one, "serf", Some(MemberStatus::Alive)).await;
     serf.wait_for("one", "alive");
     // Each side changes the keys of both.
-    let (new, new_text) = ([7; 16], "BwcHBwcHBwcHBwcHBwcHBw==");
+    let new = [7; 16];
+    let new_text = "BwcHBwcHBwcHBwcHBwcHBw==";
     serf.run(&["keys", &format!("-install={new_text}")]);
     assert_eq!(one.keys.keyring.borrow().keys.len(), 2);
     for (action, key) in [

@@ -235,9 +235,11 @@ async fn a_duplicate_leaves_the_catalog_alone_from_its_first_read_on() {
         name_holder,
         ..CatalogAccess::default()
     };
-    let (cluster, prober) = (first.cluster.clone(), Arc::new(Fixed { ends: true }));
+    let cluster = first.cluster.clone();
+    let prober = Arc::new(Fixed { ends: true });
     first.stop().await;
-    let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
+    let stop = CancellationToken::new();
+    let mut tasks = JoinSet::new();
     let _duplicate = Local::start(
         settings(),
         None,
@@ -332,7 +334,8 @@ async fn alias_checks_with_the_same_indexes_share_one_read() {
         ("e", "n", 0),
     ];
     for (check, node, index) in at {
-        let (check, node) = (check.into(), node.into());
+        let check = check.into();
+        let node = node.into();
         watches.begin(
             &cluster,
             Follow {
@@ -376,7 +379,9 @@ async fn registrations_survive_a_stop() {
     agent
         .register(r#"{"Name":"s","Check":{"TTL":"1h","CheckID":"t"}}"#)
         .await;
-    let (check, status, output) = ("t".into(), CheckStatus::Warning, "so so".into());
+    let check = "t".into();
+    let status = CheckStatus::Warning;
+    let output = "so so".into();
     let update = Request::UpdateTtl(TtlUpdate {
         check,
         status,

@@ -56,7 +56,9 @@ fn check_load(case: &str, certificates: &str, key: &str, expected: Result<&str, 
 #[test]
 fn a_ca_signs_with_each_documented_kind_of_key() {
     let root = |key: &str| root_spec("root").create(Some(key)).unwrap().certificate;
-    let (p256, p384, rsa) = (root(P256), root(P384), root(RSA));
+    let p256 = root(P256);
+    let p384 = root(P384);
+    let rsa = root(RSA);
     check_load("P-256 as PKCS #8", &p256, P256, Ok("root"));
     check_load("P-256 as SEC 1", &p256, P256_SEC1, Ok("root"));
     check_load("P-384 as PKCS #8", &p384, P384, Ok("root"));
@@ -87,10 +89,8 @@ fn a_ca_needs_a_valid_ca_certificate_for_its_key() {
     let root = TestCertificate::root("root");
     let intermediate = root.sign(ca("intermediate"));
     let bundle = format!("{}{}", intermediate.pem(), root.pem());
-    let (leaf, old) = (
-        root.sign(server()),
-        TestCertificate::self_signed(expired(ca("old"))),
-    );
+    let leaf = root.sign(server());
+    let old = TestCertificate::self_signed(expired(ca("old")));
     let key = |certificate: &TestCertificate| certificate.key.serialize_pem();
     let no_ca = Err("no CA that matches the key");
     check_load(
@@ -168,7 +168,8 @@ fn a_certificate_allows_only_its_use() {
 #[test]
 fn a_certificate_starts_a_minute_early_and_never_outlasts_its_ca() {
     let root = root_spec("root").create(None).unwrap();
-    let (authority, root_end_s) = (load(&root), info(&root).not_after_s);
+    let authority = load(&root);
+    let root_end_s = info(&root).not_after_s;
     let check = |case: &str, valid_for: Duration, expected: Result<&str, &str>| {
         let signed = authority.create(&LeafSpec {
             valid_for,
@@ -251,7 +252,8 @@ fn a_leaf_is_trusted_through_a_renewed_or_cross_signed_root() {
             "{case}"
         );
     };
-    let (alone, crossed) = ([leaf.as_str()], [leaf.as_str(), cross_signature.as_str()]);
+    let alone = [leaf.as_str()];
+    let crossed = [leaf.as_str(), cross_signature.as_str()];
     check("its own root", &alone, &new, Ok(()));
     check(
         "a root with the same name and key",

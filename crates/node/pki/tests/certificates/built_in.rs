@@ -198,7 +198,8 @@ fn a_root_belongs_to_the_cluster_in_its_trust_domain() {
 
 #[test]
 fn an_agent_renews_halfway_between_the_signature_and_the_expiry() {
-    let (signed_at_s, hour_s) = (1_000_000, 3600);
+    let signed_at_s = 1_000_000;
+    let hour_s = 3600;
     let renewal_s = renew_at_s(signed_at_s - 60, signed_at_s + 72 * hour_s);
     assert_eq!(renewal_s, signed_at_s + 36 * hour_s);
 }
@@ -221,10 +222,8 @@ fn a_root_names_its_trust_domain_and_hides_its_key() {
 
 #[test]
 fn a_service_is_no_agent_even_if_its_root_is_trusted() {
-    let (root, mut roots) = (
-        new_root(Uuid::nil(), Duration::from_hours(9)).unwrap(),
-        rustls::RootCertStore::empty(),
-    );
+    let root = new_root(Uuid::nil(), Duration::from_hours(9)).unwrap();
+    let mut roots = rustls::RootCertStore::empty();
     roots.add(der_of(&root.root_cert)).unwrap();
     let signer = Authority::load(
         root.root_cert.as_bytes(),
@@ -264,10 +263,8 @@ fn the_server_chooses_the_names_and_none_is_that_of_a_server() {
         sign(&root, &request, 2 * DAY)
     };
     let der = der_of(&signed("web.example").unwrap());
-    let (text, info) = (
-        String::from_utf8_lossy(&der),
-        CertificateInfo::parse(&der).unwrap(),
-    );
+    let text = String::from_utf8_lossy(&der);
+    let info = CertificateInfo::parse(&der).unwrap();
     assert!(text.contains("web.example") && !text.contains("server"));
     assert!(!x509_parser::parse_x509_certificate(&der).unwrap().1.is_ca());
     assert!(is_of_node(&info, "a/id/b") && !is_of_node(&info, "b"));

@@ -159,10 +159,8 @@ fn a_chain_must_lead_to_a_configured_root() {
     let check = |case: &str, chain: &[&TestCertificate], expected: Admission| {
         check_chain(case, &tls, chain, expected);
     };
-    let (other, same_name) = (
-        TestCertificate::root("other"),
-        TestCertificate::root("root"),
-    );
+    let other = TestCertificate::root("other");
+    let same_name = TestCertificate::root("root");
     check("no certificate", &[], refused(NoCertificate));
     check(
         "self-signed",
@@ -186,7 +184,8 @@ fn a_chain_must_lead_to_a_configured_root() {
         refused(OtherCa),
     );
 
-    let (middle, old) = (root.sign(ca("middle")), root.sign(expired(ca("old"))));
+    let middle = root.sign(ca("middle"));
+    let old = root.sign(expired(ca("old")));
     let not_a_ca = root.sign(with_common_name("not a CA"));
     check(
         "an intermediate",
@@ -309,10 +308,8 @@ fn each_setting_refuses_the_peers_that_it_is_documented_to() {
 #[test]
 fn a_request_for_a_certificate_needs_tls_and_allow_tls() {
     let root = TestCertificate::root("root");
-    let (signing, other) = (
-        port(&root, &["verify_incoming", "allow_tls"]),
-        port(&root, &[]),
-    );
+    let signing = port(&root, &["verify_incoming", "allow_tls"]);
+    let other = port(&root, &[]);
     let no_certificate: &[&TestCertificate] = &[];
     for (case, tls, chain, expected) in [
         (
@@ -362,10 +359,8 @@ fn the_built_in_ca_admits_only_client_agents_each_for_its_node() {
         assert_eq!(found, expected.map(str::to_owned), "{case}");
     };
     let agent = built_in.sign(leaf(&[AGENT_ID, SERVER_NAME]));
-    let (secondary, retired) = (
-        built_in.sign(ca("secondary")),
-        TestCertificate::root("retired"),
-    );
+    let secondary = built_in.sign(ca("secondary"));
+    let retired = TestCertificate::root("retired");
     check("a client agent", &[&agent], Ok(AGENT_ID));
     check(
         "an agent from the configured CA",
@@ -414,7 +409,9 @@ fn an_agent_trusts_a_server_by_its_ca_and_optionally_by_its_name() {
                 |tls: &PortTls| tls.trusts(Some(chain.as_slice()), datacenter, UnixTime::now());
             assert_eq!([trusts(&by_ca), trusts(&by_name)], expected, "{case}");
         };
-    let (always, only_by_ca, never) = ([true, true], [true, false], [false, false]);
+    let always = [true, true];
+    let only_by_ca = [true, false];
+    let never = [false, false];
     let named = |name: &str| root.sign(leaf(&[name]));
     check("a server", named(SERVER_NAME), None, always);
     check(
@@ -530,7 +527,8 @@ fn an_agent_learns_beforehand_whether_its_peers_would_refuse_it() {
 #[test]
 fn a_certificate_without_its_key_completes_no_handshake() {
     let root = TestCertificate::root("root");
-    let (shown, holder) = (root.sign(server()), root.sign(server()));
+    let shown = root.sign(server());
+    let holder = root.sign(server());
     assert!(try_handshake(&root, &shown, &holder, true).is_some());
 }
 

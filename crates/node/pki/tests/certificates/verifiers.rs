@@ -68,10 +68,8 @@ fn a_client_of_https_needs_a_client_certificate_from_the_ca() {
 #[test]
 fn a_client_certificate_is_required_unless_that_is_turned_off() {
     let root = TestCertificate::root("root");
-    let (required, optional) = (
-        client_verifier(&root),
-        client_verifier(&root).with_required(false),
-    );
+    let required = client_verifier(&root);
+    let optional = client_verifier(&root).with_required(false);
     assert!(required.client_auth_mandatory());
     assert!(!optional.client_auth_mandatory());
     assert!(required.is_like(&client_verifier(&root)));

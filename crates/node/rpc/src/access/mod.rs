@@ -131,7 +131,8 @@ impl Ends {
     /// True if the peer may be an agent with one of these addresses. On this machine it dials from
     /// the address of the server, or from 127.0.0.1, whatever its own address is.
     fn may_be(self, addresses: &BTreeSet<IpAddr>) -> bool {
-        let (peer, own_ip) = (self.peer.to_canonical(), self.own.to_canonical());
+        let peer = self.peer.to_canonical();
+        let own_ip = self.own.to_canonical();
         let is_here = |address: &IpAddr| UdpSocket::bind((*address, 0)).is_ok();
         let dials_here = peer == own_ip || peer == Ipv4Addr::LOCALHOST;
         addresses.contains(&peer) || (dials_here && addresses.iter().any(is_here))
@@ -190,9 +191,10 @@ impl PortAccess {
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
         };
-        let (first, second) = match users().contains(datacenter) {
-            true => (WITH_WAN_KEY, CLIENT_AGENTS),
-            false => (CLIENT_AGENTS, WITH_WAN_KEY),
+        let (first, second) = if users().contains(datacenter) {
+            (WITH_WAN_KEY, CLIENT_AGENTS)
+        } else {
+            (CLIENT_AGENTS, WITH_WAN_KEY)
         };
         match self.open(Some(datacenter), address, first).await {
             Err(error) if OtherKey::is_cause_of(&error) => {
@@ -275,7 +277,8 @@ impl PortAccess {
         datacenter: Option<&str>,
         mut socket: TcpStream,
     ) -> io::Result<Stream> {
-        let (address, name) = (socket.peer_addr()?.ip(), tls.name_in(datacenter));
+        let address = socket.peer_addr()?.ip();
+        let name = tls.name_in(datacenter);
         let name = name.ok_or_else(|| io::Error::other("its datacenter has no valid DNS name"))?;
         frame::write(&mut socket, &[TLS]).await?;
         let connector = TlsConnector::from(tls.connector.clone());
@@ -544,7 +547,8 @@ impl PortAccess {
         let is_due = pool.read_at.is_none_or(|at| at.elapsed() >= POOL_AGE_MAX);
         if is_due && (pool.read_at.is_none() || pool.members.has_changed().unwrap_or_default()) {
             let old = OldAgents::of(&pool.members.borrow_and_update(), &self.datacenter);
-            (pool.old, pool.read_at) = (Arc::new(old), Some(Instant::now()));
+            pool.old = Arc::new(old);
+            pool.read_at = Some(Instant::now());
         }
         pool.old.clone()
     }

@@ -57,10 +57,8 @@ impl Session {
     /// Returns once the settings do not allow the connection any more.
     pub async fn forbidden(mut self) -> io::Error {
         while self.settings.changed().await.is_ok() {
-            let (tls, chain) = (
-                self.settings.borrow_and_update().clone(),
-                self.chain.as_deref(),
-            );
+            let tls = self.settings.borrow_and_update().clone();
+            let chain = self.chain.as_deref();
             let is_allowed = match &self.admitted {
                 None => tls.trusts(chain, self.datacenter.as_deref(), self.began_at),
                 Some((_, PeerRole::Node(_))) => true,

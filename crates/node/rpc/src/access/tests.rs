@@ -14,15 +14,14 @@ use super::*;
 const SERVER: &str = "server.dc1.consul";
 
 fn access(key: &[u8], members: Members) -> Arc<PortAccess> {
-    let (keyring, tls) = (
-        watch::channel(GossipKey::new(key).into()).1,
-        watch::Sender::default(),
-    );
+    let keyring = watch::channel(GossipKey::new(key).into()).1;
+    let tls = watch::Sender::default();
     PortAccess::new(keyring, tls.subscribe(), watch::channel(members).1, "dc1")
 }
 
 fn with_changes(tls: watch::Receiver<Arc<PortTls>>) -> Arc<PortAccess> {
-    let (keyring, members) = (watch::Sender::default(), watch::Sender::default());
+    let keyring = watch::Sender::default();
+    let members = watch::Sender::default();
     PortAccess::new(keyring.subscribe(), tls, members.subscribe(), "dc1")
 }
 
@@ -47,7 +46,8 @@ async fn connect(
 ) -> [io::Result<OpenConnection>; 2] {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let mut dialling = std::pin::pin!(dialler.dial(listener.local_addr().unwrap(), purpose));
-    let (mut dialled, mut accepted) = (None, Err(ErrorKind::NotConnected.into()));
+    let mut dialled = None;
+    let mut accepted = Err(ErrorKind::NotConnected.into());
     while dialled.is_none() {
         let socket = tokio::select! {
             socket = listener.accept() => socket.unwrap().0,
@@ -88,8 +88,10 @@ async fn expect(dialler: PortTlsSettings, acceptor: PortTlsSettings, purpose: u8
 
 #[tokio::test]
 async fn the_certificate_decides_which_connections_a_peer_may_open() {
-    let (ca, other) = (TestCa::new(), TestCa::new());
-    let (server, client) = (|| ca.strict(SERVER), || ca.strict("client.dc1.consul"));
+    let ca = TestCa::new();
+    let other = TestCa::new();
+    let server = || ca.strict(SERVER);
+    let client = || ca.strict("client.dc1.consul");
     let foreign = || PortTlsSettings {
         own: other.sign(SERVER, DAY),
         ..server()
@@ -145,8 +147,10 @@ async fn the_certificate_decides_which_connections_a_peer_may_open() {
 
 #[tokio::test]
 async fn each_setting_counts_alone() {
-    let (ca, plain) = (TestCa::new(), PortTlsSettings::default);
-    let (server, web) = (|| ca.lax(SERVER), || ca.lax("web.example"));
+    let ca = TestCa::new();
+    let plain = PortTlsSettings::default;
+    let server = || ca.lax(SERVER);
+    let web = || ca.lax("web.example");
     let outgoing = || PortTlsSettings {
         verifies_outgoing: true,
         ..web()
@@ -183,7 +187,8 @@ async fn each_setting_counts_alone() {
 #[tokio::test]
 async fn a_reload_ends_the_connections_that_it_forbids() {
     use futures_util::FutureExt as _;
-    let (ca, other) = (TestCa::new(), TestCa::new());
+    let ca = TestCa::new();
+    let other = TestCa::new();
     for (before, after, ends) in [
         (PortTlsSettings::default(), ca.strict(SERVER), true),
         (PortTlsSettings::default(), ca.lax(SERVER), false),
@@ -211,7 +216,8 @@ async fn both_ends_refuse_another_key_and_say_so_once() {
         .iter()
         .flat_map(|one| keys.iter().map(move |other| (one, other)))
     {
-        let (dialler, acceptor) = (access(one, Members::new()), access(other, Members::new()));
+        let dialler = access(one, Members::new());
+        let acceptor = access(other, Members::new());
         let expected = if one == other {
             Ok(3)
         } else {
@@ -272,7 +278,8 @@ fn ends(peer: IpAddr) -> Ends {
 
 #[test]
 fn an_agent_without_a_proof_needs_one_of_its_kind_in_the_pool() {
-    let (new, mixed) = (access(b"", Members::new()), access_with_old(&[]));
+    let new = access(b"", Members::new());
+    let mixed = access_with_old(&[]);
     for purpose in [1, 2, 3, CLIENT_AGENTS] {
         let ends = ends([127, 0, 0, 1].into());
         assert_eq!(

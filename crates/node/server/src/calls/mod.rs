@@ -88,7 +88,8 @@ pub(super) async fn call(
     call: ServerCall,
     caller: Caller,
 ) -> Result<CallOutcome, ClusterError> {
-    let (settings, home) = (&server.profile.calls, home(server));
+    let settings = &server.profile.calls;
+    let home = home(server);
     let rights = server.rights(caller.clone(), Consistency::Stale);
     match call {
         ServerCall::Execute(..)
@@ -211,7 +212,8 @@ impl mesh::MeshHost for Server {
 }
 
 fn home(server: &Server) -> Home<'_> {
-    let (settings, datacenter) = (&server.profile.calls, server.profile.datacenter.as_str());
+    let settings = &server.profile.calls;
+    let datacenter = server.profile.datacenter.as_str();
     Home {
         cluster: server,
         datacenter,
@@ -255,7 +257,8 @@ async fn send_event(
     name: String,
     payload: Vec<u8>,
 ) -> Result<CallOutcome, ClusterError> {
-    let (have, limit) = (name.len() + payload.len(), EVENT_BYTES_MAX);
+    let have = name.len() + payload.len();
+    let limit = EVENT_BYTES_MAX;
     if have > limit {
         return Err(ClusterError::TooLarge { have, limit });
     }
@@ -300,14 +303,12 @@ fn keeper_note(server: &Server, certificate: [u8; 32], is_checked: bool) -> Opti
     } else {
         OPEN_NOTE_MS
     };
-    let (note, view) = (
-        Note {
-            certificate,
-            until_ms: wall_ms() + life_ms,
-            is_checked,
-        },
-        server.view(),
-    );
+    let note = Note {
+        certificate,
+        until_ms: wall_ms() + life_ms,
+        is_checked,
+    };
+    let view = server.view();
     // A server without a leader may not know that a token has lost its permissions.
     let root = view
         .connect()
@@ -478,7 +479,8 @@ async fn add_node(
     token: &Caller,
     node_id: &str,
 ) -> Result<(), AgentRefusal> {
-    let (cluster, datacenter): (&dyn Cluster, _) = (server, server.profile.datacenter.clone());
+    let cluster: &dyn Cluster = server;
+    let datacenter = server.profile.datacenter.clone();
     let own = cluster
         .read(query::acl(AclQuery::OwnToken), Read::of(token))
         .await;

@@ -188,7 +188,8 @@ async fn clear_pool(
     change: &ModeChange,
 ) -> Result<(), ModeRefusal> {
     let members = pool.watch().borrow().clone();
-    let (census, own_servers) = (Census::of(&members, datacenter), servers(&members));
+    let census = Census::of(&members, datacenter);
+    let own_servers = servers(&members);
     let stopped = stopped_servers(change, &census, &own_servers)?;
     let probes = stopped
         .iter()
@@ -281,9 +282,12 @@ fn require_stopped(name: &str, error: ErrorKind, change: &ModeChange) -> Result<
 
 /// The report names the servers that have not followed in time.
 async fn await_tags(pool: &PoolHandle, serves: bool) {
-    let has_followed = |server: &ModeServer| match serves {
-        true => server.offered || !server.serves_consul_agents,
-        false => !server.offered,
+    let has_followed = |server: &ModeServer| {
+        if serves {
+            server.offered || !server.serves_consul_agents
+        } else {
+            !server.offered
+        }
     };
     let have_all = |members: &Members| {
         servers(members)
@@ -296,7 +300,8 @@ async fn await_tags(pool: &PoolHandle, serves: bool) {
 }
 
 fn report(server: &Server) -> ModeReport {
-    let (row, census) = (server.view().mode_row(), census(server));
+    let row = server.view().mode_row();
+    let census = census(server);
     let duty = Duty {
         mode: row.map(|row| row.mode),
         rivals: census.rivals,
@@ -310,7 +315,10 @@ fn report(server: &Server) -> ModeReport {
         alive: server.is_alive,
     };
     let view = server.view();
-    let current = Vec::from_iter(view.current_servers().map(|row| row.name.as_str()));
+    let current: Vec<_> = view
+        .current_servers()
+        .map(|row| row.name.as_str())
+        .collect();
     let listed =
         |pool: &PoolHandle| reported_servers(&pool.watch().borrow(), pool.name(), &current);
     ModeReport {
@@ -432,8 +440,12 @@ mod tests {
                 serves_consul_agents,
                 ..ModeServer::default()
             };
-            let names = stopped_servers(&change, &census, &[own])
-                .map(|servers| Vec::from_iter(servers.iter().map(|server| server.name.as_str())));
+            let names = stopped_servers(&change, &census, &[own]).map(|servers| {
+                servers
+                    .iter()
+                    .map(|server| server.name.as_str())
+                    .collect::<Vec<_>>()
+            });
             assert_eq!(names, expected, "{change:?}");
         }
     }
@@ -474,7 +486,7 @@ mod tests {
             .map(member),
         );
         let reported = reported_servers(&members, "own", &["own", "down"]);
-        let names = Vec::from_iter(reported.iter().map(|server| server.name.as_str()));
+        let names: Vec<_> = reported.iter().map(|server| server.name.as_str()).collect();
         assert_eq!(names, ["down", "joining", "own", "stray", "unknown"]);
     }
 

@@ -93,7 +93,8 @@ async fn execute(
     (caller, consistency): (&Caller, Consistency),
     purpose: Purpose,
 ) -> Result<Result<(Execution, Dependencies), PreparedError>, ClusterError> {
-    let (home, datacenter) = (server.cluster, server.datacenter.to_owned());
+    let home = server.cluster;
+    let datacenter = server.datacenter.to_owned();
     let own = Read {
         consistency,
         source: Source::Agent,
@@ -116,14 +117,12 @@ async fn execute(
     }
     query.service.connect |= request.connect;
     let caller = Caller::from(query.token.expose()).or(caller);
-    let (service, read) = (
-        &query.service,
-        Read {
-            consistency,
-            source: Source::Http,
-            ..Read::of(&caller)
-        },
-    );
+    let service = &query.service;
+    let read = Read {
+        consistency,
+        source: Source::Http,
+        ..Read::of(&caller)
+    };
     let first = QueryTarget {
         datacenter,
         service: service.service.clone(),
@@ -264,7 +263,7 @@ async fn fail_over(
         return best.found;
     };
     let names = federation.names().await;
-    let others = Vec::from_iter(names.iter().skip(1).map(String::as_str));
+    let others: Vec<_> = names.iter().skip(1).map(String::as_str).collect();
     let order = failover_order(query, federation.home(), &others);
     let ask = |target: QueryTarget| async move {
         let cluster = federation.cluster(&target.datacenter).await?;
@@ -282,11 +281,10 @@ async fn fail_over(
         };
         or_anonymous(&read.caller, ask).await
     };
-    let (mut waiting, mut asked) = (order.into_iter(), FuturesUnordered::new());
-    let (until, targets) = (
-        Instant::now() + FAILOVER_TIME_MAX,
-        &mut dependencies.targets,
-    );
+    let mut waiting = order.into_iter();
+    let mut asked = FuturesUnordered::new();
+    let until = Instant::now() + FAILOVER_TIME_MAX;
+    let targets = &mut dependencies.targets;
     while !best.ends_failover() && Instant::now() < until {
         if let Some(target) = waiting.next() {
             targets.push((target.clone(), None));

@@ -35,19 +35,26 @@ impl ClientConnections {
     }
 
     async fn accept(mut self, server: Server, shutdown: CancellationToken) {
-        let (memory, open) = (AgentsMemory::new(), ConnectionCounts::default());
-        let (mut agents, reports) = (JoinSet::new(), Reports::default());
+        let memory = AgentsMemory::new();
+        let open = ConnectionCounts::default();
+        let mut agents = JoinSet::new();
+        let reports = Reports::default();
         while let Some(Some(connection)) = shutdown.run_until_cancelled(self.0.recv()).await {
             while agents.try_join_next().is_some() {}
             let Ok(address) = connection.stream.peer_ip() else {
                 continue;
             };
             let place = CountedConnection::of(&open, &connection.first, address, &server);
-            let place = place.and_then(|place| match agents.len() < AGENTS_MAX {
-                true => Ok(place),
-                false => Err(AgentRefusal::TooManyAgents(AGENTS_MAX)),
+            let place = place.and_then(|place| {
+                if agents.len() < AGENTS_MAX {
+                    Ok(place)
+                } else {
+                    Err(AgentRefusal::TooManyAgents(AGENTS_MAX))
+                }
             });
-            let (server, memory, reports) = (server.clone(), memory.clone(), reports.clone());
+            let server = server.clone();
+            let memory = memory.clone();
+            let reports = reports.clone();
             let visit = Visit {
                 server,
                 memory,
@@ -88,7 +95,8 @@ impl Visit {
                     Ok(certificate) => certificate,
                     Err(why) => return self.refuse(connection, why).await,
                 };
-                let (node, address) = (&request.node, self.address);
+                let node = &request.node;
+                let address = self.address;
                 tracing::info!(node, %address, "signed the certificate of a client agent");
                 let answer = agent_message::encode(&Ok::<_, String>(certificate));
                 return frame::write_frame(&mut connection.stream, &answer).await;
@@ -192,7 +200,8 @@ impl CountedConnection {
         server: &Server,
     ) -> Result<CountedConnection, AgentRefusal> {
         if matches!(first, FirstMessage::Greeting(_, Some(Hop::FromServer))) {
-            let (all, limit) = (Ipv4Addr::UNSPECIFIED.into(), REMOTE_AGENTS_MAX);
+            let all = Ipv4Addr::UNSPECIFIED.into();
+            let limit = REMOTE_AGENTS_MAX;
             return CountedConnection::new(open, all, limit)
                 .ok_or(AgentRefusal::TooManyRemoteAgents(limit));
         }

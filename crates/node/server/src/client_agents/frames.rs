@@ -35,7 +35,8 @@ impl<W: AsyncWrite + Unpin> Frames<W> {
     pub fn new(writer: W) -> (Self, mpsc::Receiver<Vec<u8>>) {
         let (queue, outgoing) = mpsc::channel(FRAMES_MAX);
         let writer = Mutex::new((writer, Vec::new()));
-        let (unwritten, has_rest) = (AtomicUsize::new(0), Notify::new());
+        let unwritten = AtomicUsize::new(0);
+        let has_rest = Notify::new();
         (
             Frames {
                 queue,
@@ -118,14 +119,17 @@ mod tests {
         for buffer_bytes in [0, 40] {
             let (near, mut far) = duplex(25);
             let (frames, outgoing) = Frames::new(BufWriter::with_capacity(buffer_bytes, near));
-            let all =
-                Vec::from_iter((0..200).map(|number| vec![number; 1 + usize::from(number % 60)]));
-            let (mut direct, mut received) = (0, vec![0; all.concat().len()]);
+            let all: Vec<_> = (0..200)
+                .map(|number| vec![number; 1 + usize::from(number % 60)])
+                .collect();
+            let mut direct = 0;
+            let mut received = vec![0; all.concat().len()];
             let send = async {
                 for (number, frame) in all.iter().enumerate() {
-                    match frames.send_now(frame) {
-                        true => direct += 1,
-                        false => frames.send(frame.clone()).await,
+                    if frames.send_now(frame) {
+                        direct += 1
+                    } else {
+                        frames.send(frame.clone()).await
                     }
                     for _ in 0..number % 7 {
                         yield_now().await;

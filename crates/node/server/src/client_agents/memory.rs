@@ -57,7 +57,8 @@ impl AgentsMemory {
         if length <= ARRIVAL_STEP_BYTES {
             return frame::read_content(reader, length).await;
         }
-        let (mut content, mut reserved) = (Vec::new(), Vec::new());
+        let mut content = Vec::new();
+        let mut reserved = Vec::new();
         while content.len() < length {
             let step = ARRIVAL_STEP_BYTES.min(length - content.len());
             let permit = self

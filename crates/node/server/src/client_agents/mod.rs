@@ -327,7 +327,8 @@ impl Answering {
                     .await;
             }
             AgentWork::SignalOf(caller, signal) => {
-                let (server, caller) = (self.agent.server.clone(), caller.of_client_agent());
+                let server = self.agent.server.clone();
+                let caller = caller.of_client_agent();
                 let change = until_done(async move { server.signal(signal, caller).await }, memory);
                 self.finish(timeout(remaining, change).await, Reply::Signalled)
                     .await;
@@ -351,7 +352,8 @@ impl Answering {
         let Ok((query, caller)) = decode_query(&query) else {
             return self.fail(ClusterError::UnknownRequest).await;
         };
-        let (after, caller) = (Index(after), caller.of_client_agent());
+        let after = Index(after);
+        let caller = caller.of_client_agent();
         let wait = (after.0 > 0).then_some(Wait {
             index: after,
             max: remaining,
@@ -517,10 +519,8 @@ impl Answering {
         if rows.len() > PART_BYTES {
             return false;
         }
-        let (mut frames, now_s) = (
-            self.frame(Content::Rows, rows),
-            self.agent.server.shared.now().as_secs(),
-        );
+        let mut frames = self.frame(Content::Rows, rows);
+        let now_s = self.agent.server.shared.now().as_secs();
         if now_s >= self.agent.reported_s.load(Ordering::Relaxed) + REPORT_INTERVAL_S {
             self.agent.reported_s.store(now_s, Ordering::Relaxed);
             frames.extend(

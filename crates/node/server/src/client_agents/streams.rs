@@ -80,7 +80,8 @@ async fn begin(
     let Ok((Query::Feed(query), caller)) = decode_query(&query) else {
         return Err(ClusterError::UnknownRequest);
     };
-    let (server, caller) = (&answering.agent.server, caller.of_client_agent());
+    let server = &answering.agent.server;
+    let caller = caller.of_client_agent();
     let read = Read {
         source: Source::Agent,
         ..Read::stale(&caller)
@@ -101,7 +102,8 @@ async fn begin(
 async fn send_seal(answering: &Answering, service: &ServiceName, caller: &Caller) {
     let server = &answering.agent.server;
     let sign = || {
-        let (contact, role) = (server.contact(), server.shared.role());
+        let contact = server.contact();
+        let role = server.shared.role();
         let view = server.shared.view();
         // Otherwise this server does not know how old its state is.
         let is_current = contact.known_leader && role.caught_up && !role.is_stuck();

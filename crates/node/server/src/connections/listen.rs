@@ -85,8 +85,8 @@ impl ServerPort {
 
     /// Accepts connections.
     pub async fn serve(self: &Arc<Self>, listener: &TcpListener) {
-        let (mut connections, handshakes) =
-            (JoinSet::new(), Arc::new(Semaphore::new(HANDSHAKES_MAX)));
+        let mut connections = JoinSet::new();
+        let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
         // Each connection holds the semaphore of its address.
         let mut of_addresses = HashMap::<IpAddr, Arc<Semaphore>>::new();
         loop {
@@ -112,7 +112,8 @@ impl ServerPort {
                 tracing::debug!(%address, "too many connections to the server port");
                 continue;
             }
-            let (port, turns) = (self.clone(), [of_address.clone(), handshakes.clone()]);
+            let port = self.clone();
+            let turns = [of_address.clone(), handshakes.clone()];
             connections.spawn(boxed(async move {
                 if let Err(error) = port.receive(socket, address, &turns).await {
                     tracing::debug!(%address, %error, "closed a connection to the server port");

@@ -110,7 +110,8 @@ impl Connections {
             tokio::net::TcpListener::from_std(listener)?
         };
         let snapshots = Arc::new(SnapshotCopies::new(id, access.clone(), disk));
-        let (handle, inbox) = (runtime.handle().clone(), Inbox::new(replica));
+        let handle = runtime.handle().clone();
+        let inbox = Inbox::new(replica);
         let peers = Arc::new(Peers::new(id, access, handle, inbox, registry));
         let port = Arc::new(ServerPort::new(
             peers.clone(),
@@ -120,7 +121,8 @@ impl Connections {
         ));
         let receiver = peers.clone();
         runtime.spawn(boxed(async move { receiver.inbox.process().await }));
-        let (served, stop) = (peers.clone(), CancellationToken::new());
+        let served = peers.clone();
+        let stop = CancellationToken::new();
         let stopped = stop.clone();
         let thread = spawn_thread("rpc", move || {
             let work = async {
@@ -159,7 +161,8 @@ impl Connections {
         let Ok(queued) = self.queries.clone().try_acquire_many_owned(bytes) else {
             return;
         };
-        let (peers, threads) = (self.peers.clone(), self.query_threads.clone());
+        let peers = self.peers.clone();
+        let threads = self.query_threads.clone();
         self.peers.runtime.spawn(boxed(async move {
             let _turn = threads.acquire().await;
             let _ = spawn_blocking(move || peers.send(&[answer()])).await;
@@ -179,7 +182,8 @@ impl Connections {
         snapshot: RemoteSnapshot,
         done: impl FnOnce(Result<FetchedSnapshot, FetchError>) + Send + 'static,
     ) {
-        let (peers, snapshots) = (self.peers.clone(), self.snapshots.clone());
+        let peers = self.peers.clone();
+        let snapshots = self.snapshots.clone();
         self.peers.runtime.spawn(boxed(async move {
             let fetched = snapshots
                 .fetch(snapshot, || peers.address_of(snapshot.from))

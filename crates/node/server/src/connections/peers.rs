@@ -121,7 +121,8 @@ impl Peers {
             let is_found = known.as_ref().is_some_and(|peer| peer.is_found);
             let known = known.filter(|peer| peer.address == *address);
             let mut peer = known.unwrap_or_else(|| Peer::dial(self, *id, address));
-            (peer.is_listed, peer.is_found) = (true, is_found);
+            peer.is_listed = true;
+            peer.is_found = is_found;
             peers.insert(*id, peer);
         }
         self.access
@@ -185,9 +186,11 @@ struct Peer {
 impl Peer {
     /// Dials a server until it is dropped.
     fn dial(peers: &Arc<Peers>, id: u64, address: &str) -> Peer {
-        let (consensus, requests) = (Arc::<Outbox>::default(), Arc::<Outbox>::default());
+        let consensus = Arc::<Outbox>::default();
+        let requests = Arc::<Outbox>::default();
         let dial = |channel, outbox: &Arc<Outbox>| {
-            let (address, outbox) = (address.to_owned(), outbox.clone());
+            let address = address.to_owned();
+            let outbox = outbox.clone();
             let dialler = Dialler {
                 peers: peers.clone(),
                 id,
@@ -201,7 +204,9 @@ impl Peer {
             dial(Channel::Consensus, &consensus),
             dial(Channel::Requests, &requests),
         ];
-        let (address, is_listed, is_found) = (address.to_owned(), false, false);
+        let address = address.to_owned();
+        let is_listed = false;
+        let is_found = false;
         Peer {
             address,
             is_listed,
@@ -231,7 +236,8 @@ struct Dialler {
 
 impl Dialler {
     async fn run(self) {
-        let (address, is_reported) = (self.address.as_str(), self.channel == Channel::Consensus);
+        let address = self.address.as_str();
+        let is_reported = self.channel == Channel::Consensus;
         let mut retry = Retry::new(RETRY_DELAY_MAX);
         loop {
             let error = match self.peers.introduce(address, self.channel).await {

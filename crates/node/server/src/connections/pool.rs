@@ -65,7 +65,8 @@ pub(super) async fn follow_pool(
 /// Introduces this server at an address until a server there has answered. From then on this server
 /// keeps connections to it, like those that the core lists.
 async fn meet(peers: Arc<Peers>, address: SocketAddr) {
-    let (address, mut retry) = (address.to_string(), Retry::new(RETRY_DELAY_MAX));
+    let address = address.to_string();
+    let mut retry = Retry::new(RETRY_DELAY_MAX);
     loop {
         match peers.introduce(&address, Channel::Requests).await {
             Ok((id, _)) => return peers.add_found(id, &address),

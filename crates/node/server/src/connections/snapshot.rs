@@ -120,18 +120,19 @@ impl SnapshotCopies {
             }
             let request = read_content(stream, length).await?;
             let mut request = request.as_slice();
-            let (index, term, offset) = (
-                request.try_get_u64_le()?,
-                request.try_get_u64_le()?,
-                request.try_get_u64_le()?,
-            );
+            let index = request.try_get_u64_le()?;
+            let term = request.try_get_u64_le()?;
+            let offset = request.try_get_u64_le()?;
             let may_copy = match request.try_get_u64_le() {
                 Ok(reader) => self.access.snapshot_readers().contains(&reader),
                 Err(_) => !self.access.snapshot_readers().is_empty(),
             };
-            let read = move |disk: &mut dyn Disk| match may_copy {
-                true => read_part(disk, index, term, offset, PART_BYTES_MAX),
-                false => Err(SnapshotError::NotFound { index, term }),
+            let read = move |disk: &mut dyn Disk| {
+                if may_copy {
+                    read_part(disk, index, term, offset, PART_BYTES_MAX)
+                } else {
+                    Err(SnapshotError::NotFound { index, term })
+                }
             };
             let mut content = Vec::new();
             match with_disk(disk, read).await? {
@@ -160,8 +161,10 @@ impl SnapshotCopies {
             .map_err(io::Error::from)?;
         // The disk has room for one copy at a time.
         let _turn = self.fetches.lock().await;
-        let (mut download, mut connection) = (None, None);
-        let (mut attempts, mut retry) = (0, Retry::new(RETRY_DELAY_MAX));
+        let mut download = None;
+        let mut connection = None;
+        let mut attempts = 0;
+        let mut retry = Retry::new(RETRY_DELAY_MAX);
         loop {
             let offset = download.as_ref().map_or(0, SnapshotDownload::offset);
             match self
@@ -169,7 +172,8 @@ impl SnapshotCopies {
                 .await
             {
                 Ok(part) => {
-                    (attempts, retry) = (0, Retry::new(RETRY_DELAY_MAX));
+                    attempts = 0;
+                    retry = Retry::new(RETRY_DELAY_MAX);
                     let begun = download.take();
                     match with_disk(disk, move |disk| add_part(disk, snapshot, begun, &part))
                         .await??
@@ -179,7 +183,8 @@ impl SnapshotCopies {
                     }
                 }
                 Err(FetchError::Connection(error)) if attempts < ATTEMPTS_MAX => {
-                    (attempts, connection) = (attempts + 1, None);
+                    attempts += 1;
+                    connection = None;
                     sleep(retry.failed("the leader", &error, false)).await;
                 }
                 Err(error) => {

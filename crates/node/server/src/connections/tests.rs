@@ -31,7 +31,8 @@ struct TestServer {
 
 fn with_tls(settings: PortTlsSettings) -> Arc<PortAccess> {
     let tls = watch::channel(PortTls::new(settings).unwrap().into()).1;
-    let (keyring, members) = (watch::Sender::default(), watch::Sender::default());
+    let keyring = watch::Sender::default();
+    let members = watch::Sender::default();
     PortAccess::new(keyring.subscribe(), tls, members.subscribe(), "dc1")
 }
 
@@ -72,7 +73,8 @@ fn start_with(
         datacenter,
         access,
     };
-    let ((sender, inbox), registry) = (queue(), Registry::new());
+    let (sender, inbox) = queue();
+    let registry = Registry::new();
     let (agents, _) = mpsc::channel(1);
     let connections = Connections::start(id, config, sender, agents, &registry, disk).unwrap();
     connections.introduce(&message(id, 0, 0, 0));
@@ -160,7 +162,8 @@ impl TestServer {
 
 #[test]
 fn messages_arrive_in_order_and_again_after_a_restart() {
-    let (one, two) = (start(1, listener(), &[]), start(2, listener(), &[]));
+    let one = start(1, listener(), &[]);
+    let two = start(2, listener(), &[]);
     let address = two.address;
     one.connections
         .connect(&[(1, one.address.to_string()), (2, address.to_string())]);
@@ -187,9 +190,11 @@ fn messages_arrive_in_order_and_again_after_a_restart() {
 
 #[test]
 fn servers_find_each_other_and_themselves_in_the_pool() {
-    let (first, second) = (listener(), listener());
+    let first = listener();
+    let second = listener();
     let addresses = [first.local_addr().unwrap(), second.local_addr().unwrap()];
-    let (one, two) = (start(1, first, &addresses), start(2, second, &addresses));
+    let one = start(1, first, &addresses);
+    let two = start(2, second, &addresses);
     // Each also introduces itself to itself.
     let introduced = |server: &TestServer, by| while server.receive(TIME_MAX) != Some((by, 0)) {};
     introduced(&one, 2);
@@ -208,7 +213,8 @@ fn servers_find_each_other_and_themselves_in_the_pool() {
 
 #[test]
 fn a_new_server_at_an_old_address_gets_no_message_of_the_old_one() {
-    let (one, two) = (start(1, listener(), &[]), start(2, listener(), &[]));
+    let one = start(1, listener(), &[]);
+    let two = start(2, listener(), &[]);
     let members = [(2, two.address.to_string())];
     one.connections.connect(&members);
     one.reach(&two);
@@ -250,7 +256,8 @@ fn messages_to_a_server_that_reads_nothing_are_dropped() {
 
 #[test]
 fn garbage_and_long_frames_end_only_their_connection() {
-    let (one, two) = (start(1, listener(), &[]), start(2, listener(), &[]));
+    let one = start(1, listener(), &[]);
+    let two = start(2, listener(), &[]);
     one.connections.connect(&[(2, two.address.to_string())]);
     one.reach(&two);
     let introduction = message(9, 0, 0, 0).encode();
@@ -290,9 +297,10 @@ fn relay(to: SocketAddr, bytes_max: u64) -> SocketAddr {
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
         for client in listener.incoming() {
-            let (mut client, server) = (client.unwrap(), TcpStream::connect(to).unwrap());
-            let (mut requests, mut into) =
-                (client.try_clone().unwrap(), server.try_clone().unwrap());
+            let mut client = client.unwrap();
+            let server = TcpStream::connect(to).unwrap();
+            let mut requests = client.try_clone().unwrap();
+            let mut into = server.try_clone().unwrap();
             std::thread::spawn(move || std::io::copy(&mut requests, &mut into));
             std::thread::spawn(move || {
                 let _ = std::io::copy(&mut server.take(bytes_max), &mut client);
@@ -416,7 +424,8 @@ fn long_messages_arrive_in_order_over_tls() {
             with_tls(ca.strict("server.dc1.consul")),
         )
     };
-    let (one, two) = (start(1), start(2));
+    let one = start(1);
+    let two = start(2);
     one.connections.connect(&[(2, two.address.to_string())]);
     one.reach(&two);
     // More than the system takes at once.
@@ -433,7 +442,8 @@ fn long_messages_arrive_in_order_over_tls() {
 fn an_address_with_too_many_connections_does_not_keep_others_out() {
     use socket2::{Domain, Socket, Type};
     tribune_os::process::limits::raise_open_files(1 << 20).unwrap();
-    let (one, two) = (start(1, listener(), &[]), start(2, listener(), &[]));
+    let one = start(1, listener(), &[]);
+    let two = start(2, listener(), &[]);
     let open = |_| {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket
@@ -443,7 +453,7 @@ fn an_address_with_too_many_connections_does_not_keep_others_out() {
         TcpStream::from(socket)
     };
     // Each one begins a handshake, and stalls.
-    let mut stalled = Vec::from_iter((0..listen::ADDRESS_CONNECTIONS_MAX).map(open));
+    let mut stalled: Vec<_> = (0..listen::ADDRESS_CONNECTIONS_MAX).map(open).collect();
     stalled
         .iter_mut()
         .for_each(|stream| stream.write_all(&[PROTOCOL]).unwrap());

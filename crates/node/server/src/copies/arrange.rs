@@ -25,8 +25,10 @@ const ALONE_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) const ATTEMPTS_MAX: usize = 8;
 
 pub(super) async fn run(server: Server) {
-    let (mut followers, mut log) = (Followers::default(), Log::default());
-    let (mut living, mut pool) = (HashSet::new(), wan(&server).map(|pool| pool.watch()));
+    let mut followers = Followers::default();
+    let mut log = Log::default();
+    let mut living = HashSet::new();
+    let mut pool = wan(&server).map(|pool| pool.watch());
     loop {
         let now = SiteNow::of(&server);
         followers.update(&server, now.site());
@@ -81,7 +83,8 @@ async fn carry_out(server: &Server, mut step: ArrangeStep) -> bool {
                 lock(arranger).surveyed(SiteNow::of(server).site(), &peers)
             }
             ArrangeStep::CatchUp(names) => {
-                let (mut is_complete, token) = (true, SiteNow::of(server).site().token());
+                let mut is_complete = true;
+                let token = SiteNow::of(server).site().token();
                 for name in &names {
                     is_complete &= catch_up(server, name, &token).await;
                 }
@@ -270,7 +273,8 @@ struct Log {
 
 impl Log {
     fn report(&mut self, server: &Server, site: Site<'_>) {
-        let (primary, configured) = (site.primary(), &site.settings.primary);
+        let primary = site.primary();
+        let configured = &site.settings.primary;
         if self.primary.as_deref() != Some(primary) {
             if site.claim().is_some() && primary != configured {
                 tracing::info!(

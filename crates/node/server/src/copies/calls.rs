@@ -187,7 +187,7 @@ async fn check(server: &Server, (caller, rights): (&Caller, &Rights), peers: &[P
             )
         }
     };
-    let fetches = Vec::from_iter(rivals.iter().flat_map(scopes).map(fetch));
+    let fetches: Vec<_> = rivals.iter().flat_map(scopes).map(fetch).collect();
     for (answer, name, scope) in join_all(fetches).await {
         let why = match answer {
             Ok(Some(answer)) => {

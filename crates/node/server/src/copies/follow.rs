@@ -25,7 +25,8 @@ const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Runs until it is dropped.
 pub(super) async fn run(server: Server, scope: CopyScope, source: String) {
     let mut follower = Follower::new(scope.clone(), &source, server.shared.now());
-    let (mut input, mut log) = (FollowInput::Woken, Log::default());
+    let mut input = FollowInput::Woken;
+    let mut log = Log::default();
     let copy = Copy {
         server: &server,
         scope: &scope,
@@ -195,7 +196,8 @@ struct Log {
 
 impl Log {
     fn report(&mut self, copy: &Copy<'_>, error: Option<&CopyError>) {
-        let (rows, source) = (status::subject(copy.scope), copy.source);
+        let rows = status::subject(copy.scope);
+        let source = copy.source;
         if self.error.as_ref() != error {
             match error {
                 Some(why) => tracing::warn!(

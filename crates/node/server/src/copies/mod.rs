@@ -129,7 +129,9 @@ impl SiteNow {
             wall_ms,
             ..
         } = *self;
-        let (settings, view, random) = (&*self.settings, &*self.view, random_u64());
+        let settings = &*self.settings;
+        let view = &*self.view;
+        let random = random_u64();
         Site {
             settings,
             view,
@@ -175,7 +177,8 @@ async fn wait_while(condition: impl Fn() -> bool) {
 /// True if the copies of the primary's rows have all that it has now.
 pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
     let now = SiteNow::of(server);
-    let (site, token) = (now.site(), now.site().token());
+    let site = now.site();
+    let token = now.site().token();
     for scope in site.owned_scopes() {
         let after = site
             .view

@@ -38,9 +38,11 @@ async fn ask(
     keys: &Key,
     caller: &Caller,
 ) -> Result<Option<String>, ClusterError> {
-    let (there, view) = (link(server, name).await?, server.view());
+    let there = link(server, name).await?;
+    let view = server.view();
     if view.copies().has_begun() {
-        let (source, keys) = (server.profile.datacenter.clone(), keys.clone());
+        let source = server.profile.datacenter.clone();
+        let keys = keys.clone();
         let call = CopyCall::AwaitWrite {
             source,
             keys,
@@ -97,8 +99,9 @@ pub(super) async fn await_write(
     if await_end_of(is_behind).await {
         return Ok(());
     }
-    Err(match server.view().copies().has_begun() {
-        true => "its copy lags behind. It erases them when it has caught up",
-        false => EARLIER_VERSION,
+    Err(if server.view().copies().has_begun() {
+        "its copy lags behind. It erases them when it has caught up"
+    } else {
+        EARLIER_VERSION
     })
 }

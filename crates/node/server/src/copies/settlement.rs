@@ -38,7 +38,8 @@ pub(super) async fn settle(
 ) -> Result<Differences, CallError> {
     let (mut now, mut chosen) = choose(server, rights, settlement)?;
     if settlement.keep == Side::Copy {
-        let (mut heads, is_unnamed) = (Vec::new(), settlement.names.is_empty());
+        let mut heads = Vec::new();
+        let is_unnamed = settlement.names.is_empty();
         // Without a known difference, the copy may not have compared its rows yet.
         let is_concerned = |scope| chosen.is_empty() || has_any(scope, &chosen);
         for (scope, stream) in now
@@ -49,9 +50,10 @@ pub(super) async fn settle(
             .filter(|it| is_concerned(it.0))
         {
             let source = stream.settings.source.clone();
-            let of_peers = match is_unnamed {
-                true => heads_of_other_copies(server, scope, &source, caller).await,
-                false => Ok(Vec::new()),
+            let of_peers = if is_unnamed {
+                heads_of_other_copies(server, scope, &source, caller).await
+            } else {
+                Ok(Vec::new())
             };
             let of_source = await_changes(server, scope, &source).await?;
             heads.push((scope.clone(), source, of_source, of_peers));
@@ -90,7 +92,9 @@ pub(super) async fn settle(
     })
     .await;
     if settled.count > 0 {
-        let (rows, keep, accessor) = (settled.count, settlement.keep, rights.accessor());
+        let rows = settled.count;
+        let keep = settlement.keep;
+        let accessor = rights.accessor();
         tracing::info!(
             rows,
             ?keep,
@@ -158,9 +162,10 @@ async fn await_changes(
     let answer = answer.ok_or_else(|| refusal(&CopyError::NoLineage))?;
     let wanted = answer.head.position;
     let has_arrived = || cursor().is_some_and(|at| at.epoch == wanted.epoch && at >= wanted);
-    match await_end_of(|| answer.has_news && !has_arrived()).await {
-        true => Ok(answer.head),
-        false => Err(refusal(&"it is behind, see `tribune operator datacenters`").into()),
+    if await_end_of(|| answer.has_news && !has_arrived()).await {
+        Ok(answer.head)
+    } else {
+        Err(refusal(&"it is behind, see `tribune operator datacenters`").into())
     }
 }
 

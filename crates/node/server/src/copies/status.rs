@@ -44,7 +44,11 @@ fn condition(
             .site()
             .ignored_setting()
             .filter(|_| !matches!(scope, CopyScope::Keys(_)));
-        Vec::from_iter([why.text(rights)].into_iter().chain(advice)).join("; ")
+        [why.text(rights)]
+            .into_iter()
+            .chain(advice)
+            .collect::<Vec<_>>()
+            .join("; ")
     });
     let of_primary = || match scope {
         CopyScope::Keys(_) => None,
@@ -97,7 +101,8 @@ pub(super) fn subject(scope: &CopyScope) -> String {
 pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> DatacenterReport {
     let now = SiteNow::of(server);
     let allows = |need| rights.is_some_and(|rights| rights.allows(need));
-    let (mut replication, mut incomplete) = (Vec::new(), false);
+    let mut replication = Vec::new();
+    let mut incomplete = false;
     let mut others_failure = failure_of_others(server, allows(Resource::Operator.read("")));
     for (scope, source) in now.site().sources() {
         let prefix = prefix(&scope);
@@ -119,10 +124,8 @@ pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> Datacen
         let Condition { lag, failure } = condition(server, &now, (&scope, &source), rights);
         let failure = failure.or_else(|| others_failure.take());
         let problems = failure.into_iter().chain(summary(&now, &scope, rights));
-        let (lag_ms, error) = (
-            lag.map_or(0, |lag| whole_ms(lag).max(1)),
-            Vec::from_iter(problems),
-        );
+        let lag_ms = lag.map_or(0, |lag| whole_ms(lag).max(1));
+        let error = Vec::from_iter(problems);
         replication.push(Replication {
             prefix,
             source,
@@ -144,7 +147,8 @@ pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> Datacen
 
 /// How all copies stand, for the diagnosis. No text names a row.
 pub(crate) fn states(server: &Server) -> Vec<CopyState> {
-    let (now, now_ms) = (SiteNow::of(server), wall_ms());
+    let now = SiteNow::of(server);
+    let now_ms = wall_ms();
     let mut others_failure = failure_of_others(server, true);
     let state = |(scope, source): (CopyScope, String)| {
         let Condition { lag, failure } = condition(server, &now, (&scope, &source), None);
@@ -207,12 +211,14 @@ pub fn primary(now: &SiteNow) -> Option<String> {
 
 /// Rows that differ leave it running, because all others are copied.
 pub fn of_tokens(server: &Server, rights: Option<&Rights>) -> ReplicationStatus {
-    let (now, scope) = (SiteNow::of(server), CopyScope::Access);
+    let now = SiteNow::of(server);
+    let scope = CopyScope::Access;
     let site = now.site();
     if site.is_primary() {
         return ReplicationStatus::default();
     }
-    let (primary, has_all_tokens) = (site.primary().to_owned(), !site.lacks_tokens());
+    let primary = site.primary().to_owned();
+    let has_all_tokens = !site.lacks_tokens();
     let mut shown = ReplicationStatus {
         primary,
         has_all_tokens,
@@ -222,11 +228,13 @@ pub fn of_tokens(server: &Server, rights: Option<&Rights>) -> ReplicationStatus 
         .status(&scope)
         .filter(|status| status.source == shown.primary);
     let Some(status) = status else { return shown };
-    (shown.policy_index, shown.role_index) = (status.index.0, status.index.0);
+    shown.policy_index = status.index.0;
+    shown.role_index = status.index.0;
     shown.token_index = if has_all_tokens { status.index.0 } else { 0 };
     shown.last_success_ms = status.last_success_ms;
     if let Some((at_ms, why)) = status.last_error {
-        (shown.last_error_ms, shown.error) = (at_ms, why.text(rights));
+        shown.last_error_ms = at_ms;
+        shown.error = why.text(rights);
     }
     let differences = summary(&now, &scope, rights);
     let is_foreign = now
@@ -256,7 +264,8 @@ pub(super) fn register_gauges(server: &Server, registry: &Registry) {
     registry.compute(move |gauges| {
         let now = SiteNow::of(&server);
         if let Some(is_disputed) = is_disputed(&server, &now) {
-            let (labels, value) = (Vec::new(), is_disputed.into());
+            let labels = Vec::new();
+            let value = is_disputed.into();
             gauges.push(ComputedGauge {
                 name: "copies.primary_disputed",
                 labels,

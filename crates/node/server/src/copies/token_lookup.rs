@@ -31,7 +31,8 @@ pub async fn prepare(
     query: &Query,
     read: &Read,
 ) -> Result<Option<Arc<dyn Cluster>>, ClusterError> {
-    let (now, caller) = (SiteNow::of(server), &read.caller);
+    let now = SiteNow::of(server);
+    let caller = &read.caller;
     let site = now.site();
     if let Query::Acl(AclQuery::Get(AclKind::Token, id)) = query
         && !site.is_primary()
@@ -74,11 +75,12 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
     };
     loop {
         let has_begun = server.view().copies().has_begun();
-        let answer = match has_begun {
-            true => follow::changes(server, &primary, query.clone(), caller, None)
+        let answer = if has_begun {
+            follow::changes(server, &primary, query.clone(), caller, None)
                 .await
-                .ok()?,
-            false => None,
+                .ok()?
+        } else {
+            None
         };
         let mut earlier = None;
         if answer.is_none() {
@@ -100,9 +102,10 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
                 Lookup::Wait => sleep(REQUEST_POLL_INTERVAL).await,
                 Lookup::AskAgain => break,
                 Lookup::Store(command) => {
-                    match store(server, &primary, vec![command]).await.ok()? {
-                        true => return Some(()),
-                        false => break,
+                    if store(server, &primary, vec![command]).await.ok()? {
+                        return Some(());
+                    } else {
+                        break;
                     }
                 }
             }

@@ -43,7 +43,8 @@ struct Direction<'a> {
 
 impl Direction<'_> {
     fn result(self, link: Link, state: LinkState, detail: impl Into<String>) -> LinkTest {
-        let (from, to) = (self.from.to_owned(), self.to.to_owned());
+        let from = self.from.to_owned();
+        let to = self.to.to_owned();
         LinkTest {
             from,
             to,
@@ -64,16 +65,14 @@ impl Direction<'_> {
 /// The tests of all servers of both datacenters.
 pub async fn test_all(server: &Home<'_>, other: &str, caller: &Caller) -> Vec<LinkTest> {
     let home = server.datacenter;
-    let (out, back) = (
-        Direction {
-            from: home,
-            to: other,
-        },
-        Direction {
-            from: other,
-            to: home,
-        },
-    );
+    let out = Direction {
+        from: home,
+        to: other,
+    };
+    let back = Direction {
+        from: other,
+        to: home,
+    };
     let (there, access) = match find(server, out).await {
         Ok(found) => found,
         Err(test) => return vec![test],
@@ -87,13 +86,16 @@ pub async fn test_all(server: &Home<'_>, other: &str, caller: &Caller) -> Vec<Li
         .servers
         .iter()
         .map(|it| (back, it.node.clone(), it.address.to_string()));
-    let asked = Vec::from_iter(peers.chain(remote).map(|(way, node, address)| async move {
-        let asked = timeout(ASK_TIME_MAX, ask_server(access, way, home, &address)).await;
-        match asked.map_err(io::Error::from).flatten() {
-            Ok(tests) => tests,
-            Err(error) => way.untested(&format!("cannot ask {node}: {error}")),
-        }
-    }));
+    let asked: Vec<_> = peers
+        .chain(remote)
+        .map(|(way, node, address)| async move {
+            let asked = timeout(ASK_TIME_MAX, ask_server(access, way, home, &address)).await;
+            match asked.map_err(io::Error::from).flatten() {
+                Ok(tests) => tests,
+                Err(error) => way.untested(&format!("cannot ask {node}: {error}")),
+            }
+        })
+        .collect();
     let (own, others, data) = tokio::join!(
         test_own(server, other),
         join_all(asked),
@@ -258,7 +260,8 @@ async fn ask_server(
     address: &str,
 ) -> io::Result<Vec<LinkTest>> {
     let OpenConnection { mut stream, .. } = access.dial_in(way.from, address).await?;
-    let (process, datacenter) = (random_u64(), way.from.to_owned());
+    let process = random_u64();
+    let datacenter = way.from.to_owned();
     let greeting = Greeting {
         process,
         node: format!("a server of {home}"),
@@ -327,7 +330,8 @@ async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Ve
         .wan
         .map(|(pool, _)| pool.members_in(out.to))
         .unwrap_or_default();
-    let (has_acl_here, has_acl_there) = (server.primary.is_some(), members.iter().any(has_acl));
+    let has_acl_here = server.primary.is_some();
+    let has_acl_there = members.iter().any(has_acl);
     // Without access control, a primary counts only if both name one.
     let are_named = !own.primary.is_empty() && !report.primary.is_empty();
     let are_compared = are_named && !has_acl_here && !has_acl_there;
@@ -342,7 +346,9 @@ async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Ve
         (true, true) => out.result(Link::Primary, LinkState::Unused, ""),
         (false, true) => out.result(Link::Primary, LinkState::Ok, ""),
         (_, false) => {
-            let (Direction { from, to }, here, there) = (out, named(here), named(there));
+            let Direction { from, to } = out;
+            let here = named(here);
+            let there = named(there);
             let advice = "set the same primary_datacenter and acl.enabled on all servers, or \
                           choose one with `tribune operator promote`";
             let why =
@@ -369,7 +375,8 @@ fn copy_results(way: Direction<'_>, report: &DatacenterReport) -> Vec<LinkTest> 
         .iter()
         .filter(|copy| copy.source == way.to)
         .map(|copy| {
-            let (subject, lag_s) = (copy.subject(), copy.lag_ms.div_ceil(1000));
+            let subject = copy.subject();
+            let lag_s = copy.lag_ms.div_ceil(1000);
             match copy.error.as_str() {
                 "" if lag_s <= LAG_S_MAX => {
                     result(LinkState::Ok, format!("{subject}, {lag_s} s behind"))
@@ -381,12 +388,13 @@ fn copy_results(way: Direction<'_>, report: &DatacenterReport) -> Vec<LinkTest> 
                 ),
             }
         });
-    let rest = match report.incomplete {
-        true => result(
+    let rest = if report.incomplete {
+        result(
             LinkState::Untested,
             "your token cannot read some prefixes".to_owned(),
-        ),
-        false => result(LinkState::Unused, String::new()),
+        )
+    } else {
+        result(LinkState::Unused, String::new())
     };
     let tests = Vec::from_iter(copies);
     let is_needed = tests.is_empty() || report.incomplete;

@@ -91,7 +91,8 @@ pub(super) async fn configure(
     server: &dyn MeshHost,
     config: Secret<String>,
 ) -> Result<(), MeshError> {
-    let (view, of_files) = (newest_view(server).await?, server.mesh().settings.lifetimes);
+    let view = newest_view(server).await?;
+    let of_files = server.mesh().settings.lifetimes;
     let failed = |why: &dyn Display| format!("error configuring provider: {why}");
     let fields = serde_json::from_slice(config.expose().as_bytes()).unwrap_or_default();
     let old = settings(server, &view);
@@ -150,7 +151,8 @@ async fn change(
     mut ca: MeshCa,
     root: Option<CaRoot>,
 ) -> Result<(), MeshError> {
-    let (old, roots) = (rotation::active_root(view)?, view.connect().roots());
+    let old = rotation::active_root(view)?;
+    let roots = view.connect().roots();
     let root = root.filter(|new| new.id != old.id);
     if let Some(new) = &root {
         if roots.len() >= ROOTS_MAX {
@@ -338,7 +340,8 @@ pub(super) async fn sign_leaf(
     };
     let short = service.replace(|character: char| !character.is_ascii_alphanumeric(), "");
     // An agent knows only its own datacenter, and one of an earlier version checks no name.
-    let (domain, datacenters) = (&server.mesh().settings.domain, server.datacenter_names());
+    let domain = &server.mesh().settings.domain;
+    let datacenters = server.datacenter_names();
     let is_of_server = |name: &str| gateway::is_name_of_server(name, domain, &datacenters);
     let spec = LeafSpec {
         common_name: format!(

@@ -283,14 +283,16 @@ async fn check(
     write: Arc<EntryWrite>,
 ) -> Result<Option<EntryCommand>, MeshError> {
     let entries = newest_view(server).await?.entries().clone();
-    let (rights, datacenter) = (rights.clone(), server.mesh().settings.datacenter.clone());
+    let rights = rights.clone();
+    let datacenter = server.mesh().settings.datacenter.clone();
     let planned = spawn_blocking(move || write::plan(&entries, &rights, &datacenter, &write));
     let command = match planned.await.or(Err(ClusterError::Stopping))? {
         Ok(command) => command,
         Err(WriteError::Denied(why)) => return Err(why.into()),
         Err(why) => return Err(why.to_string().into()),
     };
-    let (domain, datacenters) = (&server.mesh().settings.domain, server.datacenter_names());
+    let domain = &server.mesh().settings.domain;
+    let datacenters = server.datacenter_names();
     for row in command.iter().flat_map(|command| &command.put) {
         gateway::check_hosts(server.state().entries(), row, domain, &datacenters)
             .map_err(|why| why.to_string())?;

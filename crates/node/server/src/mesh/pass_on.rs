@@ -54,7 +54,8 @@ async fn send(
     write: &EntryWrite,
     caller: Caller,
 ) -> Result<MeshOutcome, MeshError> {
-    let (before, primary) = (server.state(), server.site().site().primary().to_owned());
+    let before = server.state();
+    let primary = server.site().site().primary().to_owned();
     let ask = async {
         let write = with_index_of(server, &primary, write.clone(), &caller).await?;
         ask_primary(server, &primary, MeshCall::Write(write), caller.clone()).await

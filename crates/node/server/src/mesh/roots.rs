@@ -36,7 +36,8 @@ const WARN_AFTER: Duration = Duration::from_secs(15);
 /// Runs until it is dropped.
 pub fn run(server: Server) -> Task {
     boxed(async move {
-        let (mesh, mut logged) = (&server.profile.calls.mesh, String::new());
+        let mesh = &server.profile.calls.mesh;
+        let mut logged = String::new();
         let mut moves = copies::state(&server).announcement();
         loop {
             moves.mark_unchanged();
@@ -73,11 +74,13 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
         };
     }
     let now = SiteNow::of(server);
-    let (site, began) = (now.site(), Instant::now());
+    let site = now.site();
+    let began = Instant::now();
     if site.view.system().level < LEVEL_MESH {
         return Err("the service mesh needs this version on all servers".into());
     }
-    let (source, token) = (site.primary().to_owned(), site.token());
+    let source = site.primary().to_owned();
+    let token = site.token();
     let primary = server.link(&source).await?;
     let trust = primary.read(query::trust(), Read::of(&token)).await?;
     // Only the leader changes the chain, so the other servers need no report.

@@ -309,7 +309,8 @@ impl<D: Disk + Clone + 'static> Driver<D> {
             index = snapshot.index,
             "this server is far behind: copying the snapshot of the leader"
         );
-        let (disk, replica) = (disk.clone(), self.sender.clone());
+        let disk = disk.clone();
+        let replica = self.sender.clone();
         self.connections.fetch_snapshot(snapshot, move |fetched| {
             replica.send(load_fetched(&disk, fetched))
         });
@@ -321,8 +322,10 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         let Some((disk, _)) = &self.disk else {
             return Some(Input::SnapshotSaved { index, bytes: 0 });
         };
-        let (mut disk, done) = (disk.clone(), self.sender.clone());
-        let (clock, metrics) = (self.clock, self.meter.raft().clone());
+        let mut disk = disk.clone();
+        let done = self.sender.clone();
+        let clock = self.clock;
+        let metrics = self.meter.raft().clone();
         let spawned = spawn_thread("snapshot", move || {
             let began = clock.now();
             let job = match boot::write_snapshot(&mut disk, &order) {
@@ -352,7 +355,8 @@ impl<D: Disk + Clone + 'static> Driver<D> {
 fn report(notice: Notice) {
     match notice {
         Notice::Refused { server, why } => {
-            let (name, address) = (&server.name, &server.address);
+            let name = &server.name;
+            let address = &server.address;
             tracing::warn!(%name, address, "refused a server: {why}");
         }
         Notice::CannotJoin(why) => tracing::error!("the cluster refuses this server: {why}"),

@@ -149,7 +149,9 @@ mod tests {
 
     #[test]
     fn writes_pass_a_stalled_disk_and_a_failure_on_any_thread_ends_the_server() {
-        let ((report, taken), (fail, fails), (ask, asked)) = (channel(), channel(), channel());
+        let (report, taken) = channel();
+        let (fail, fails) = channel();
+        let (ask, asked) = channel();
         let turns = Turns::default();
         turns.set_disk(move || ask.send(()).unwrap());
         thread::scope(|scope| {

@@ -225,7 +225,8 @@ fn the_next_start_has_a_new_log_and_the_same_node() {
     std::fs::write(path.join(LOG_DIR).join("wal-0000000000000001"), "x").unwrap();
     std::fs::write(path.join(REGISTRATIONS_FILE), "x").unwrap();
     dir.record_complete().unwrap();
-    let (before, cluster) = (dir.identity.clone(), uuid::Uuid::from_u128(7).to_string());
+    let before = dir.identity.clone();
+    let cluster = uuid::Uuid::from_u128(7).to_string();
     drop(dir);
     leave_log(&path, cluster.parse().unwrap()).unwrap();
     let after = open().identity;

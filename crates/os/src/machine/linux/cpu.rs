@@ -12,7 +12,8 @@ pub(super) fn processors(text: &str) -> Vec<HostCpu> {
         let Some((name, value)) = line.split_once(':') else {
             continue;
         };
-        let (name, value) = (name.trim(), value.trim());
+        let name = name.trim();
+        let value = value.trim();
         if name == "processor" {
             let cpu = value.parse().unwrap_or(0);
             found.push(HostCpu {

@@ -21,7 +21,9 @@ pub(super) fn parse(text: &str) -> HostMemory {
             number
         }
     };
-    let (total, free, buffers) = (value("MemTotal"), value("MemFree"), value("Buffers"));
+    let total = value("MemTotal");
+    let free = value("MemFree");
+    let buffers = value("Buffers");
     let cached = value("Cached").saturating_add(value("SReclaimable"));
     let used = total
         .saturating_sub(free)

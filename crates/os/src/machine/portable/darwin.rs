@@ -63,7 +63,9 @@ pub(super) fn task() -> Option<Task> {
 }
 
 pub(super) fn processor_ticks() -> Vec<ProcessorTicks> {
-    let (mut count, mut list, mut words) = (0, ptr::null_mut(), 0);
+    let mut count = 0;
+    let mut list = ptr::null_mut();
+    let mut words = 0;
     let flavor = libc::PROCESSOR_CPU_LOAD_INFO;
     // SAFETY: the call writes one value to each of the three places.
     let result = unsafe {
@@ -102,13 +104,11 @@ pub fn product_version() -> Option<String> {
 }
 
 pub fn hardware_id() -> Option<String> {
-    let (mut id, wait) = (
-        [0; 16],
-        libc::timespec {
-            tv_sec: 1,
-            tv_nsec: 0,
-        },
-    );
+    let mut id = [0; 16];
+    let wait = libc::timespec {
+        tv_sec: 1,
+        tv_nsec: 0,
+    };
     // SAFETY: the call writes 16 bytes.
     let result = unsafe { libc::gethostuuid(id.as_mut_ptr(), &raw const wait) };
     (result == 0).then(|| uuid::Uuid::from_bytes(id).to_string())
@@ -125,7 +125,8 @@ pub fn file_system(path: &Path) -> Option<String> {
 
 fn sysctl_text(name: &CStr) -> Option<String> {
     let mut value = [0_u8; 256];
-    let (place, mut bytes) = (value.as_mut_ptr().cast(), value.len());
+    let place = value.as_mut_ptr().cast();
+    let mut bytes = value.len();
     // SAFETY: the call writes at most `bytes`, and sets nothing without a new value.
     let result =
         unsafe { libc::sysctlbyname(name.as_ptr(), place, &raw mut bytes, ptr::null_mut(), 0) };

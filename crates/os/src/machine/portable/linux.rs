@@ -12,7 +12,8 @@ use super::{MemoryUse, ProcessorTicks, Task};
 pub(super) fn memory_use() -> Option<MemoryUse> {
     let info = sysinfo();
     let bytes = |units| u64::try_from(u128::from(units) * u128::from(info.mem_unit)).ok();
-    let (free, inactive) = (bytes(info.freeram)?, bytes(info.bufferram)?);
+    let free = bytes(info.freeram)?;
+    let inactive = bytes(info.bufferram)?;
     let active = bytes(info.totalram)?
         .saturating_sub(free)
         .saturating_sub(inactive);

@@ -114,7 +114,8 @@ pub(super) fn ticks() -> BTreeMap<String, Ticks> {
 fn ticks_of(processors: &[ProcessorTicks]) -> BTreeMap<String, Ticks> {
     let named = processors.iter().enumerate().map(|(number, ticks)| {
         let user = u64::from(ticks.user) + u64::from(ticks.nice);
-        let (system, idle) = (u64::from(ticks.system), u64::from(ticks.idle));
+        let system = u64::from(ticks.system);
+        let idle = u64::from(ticks.idle);
         let all = user + system + idle;
         (
             format!("cpu{number}"),

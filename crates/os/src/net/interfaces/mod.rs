@@ -69,9 +69,10 @@ impl InterfaceAddress {
 
     /// As in `10.1.2.3/24`; without the prefix if it is the whole address.
     pub fn with_prefix(&self) -> String {
-        match self.prefix_bits == self.prefix_bits_max() {
-            true => self.address.to_string(),
-            false => format!("{}/{}", self.address, self.prefix_bits),
+        if self.prefix_bits == self.prefix_bits_max() {
+            self.address.to_string()
+        } else {
+            format!("{}/{}", self.address, self.prefix_bits)
         }
     }
 }
@@ -84,7 +85,8 @@ impl fmt::Display for InterfaceAddress {
             hardware_address,
             ..
         } = &self.interface;
-        let (address, flags) = (self.with_prefix(), self.interface.flags());
+        let address = self.with_prefix();
+        let flags = self.interface.flags();
         write!(
             out,
             "{address} {{{index} {name} {hardware_address} {flags}}}"
@@ -108,7 +110,7 @@ impl Interface {
             (InterfaceFlags::IFF_MULTICAST, "multicast"),
         ];
         let set = names.iter().filter(|(flag, _)| self.has(*flag));
-        Vec::from_iter(set.map(|(_, name)| *name)).join("|")
+        set.map(|(_, name)| *name).collect::<Vec<_>>().join("|")
     }
 }
 

@@ -36,7 +36,8 @@ fn from_sources(addresses: &[InterfaceAddress], sources: Sources) -> DefaultRout
             .find(|entry| Some(entry.address) == source)
             .map(|entry| &entry.interface)
     };
-    let (ipv4, ipv6) = (interface_of(sources.ipv4), interface_of(sources.ipv6));
+    let ipv4 = interface_of(sources.ipv4);
+    let ipv6 = interface_of(sources.ipv6);
     let to_gateway = ipv4.filter(|interface| !interface.has(InterfaceFlags::IFF_POINTOPOINT));
     DefaultRoutes {
         to_gateway: to_gateway.map(|interface| interface.name.clone()),

@@ -185,7 +185,8 @@ mod tests {
     #[test]
     fn keepalive_rounds_its_times_up_to_seconds() {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-        let (idle, interval) = (Duration::from_millis(2500), Duration::from_millis(1));
+        let idle = Duration::from_millis(2500);
+        let interval = Duration::from_millis(1);
         Keepalive {
             idle,
             interval,

@@ -57,7 +57,8 @@ impl Progress {
 
     /// `queued_bytes` is none if the connection is over.
     fn look(&mut self, queued_bytes: Option<usize>, now: Instant) -> PeerState {
-        let (is_closed, queued_bytes) = (queued_bytes.is_none(), queued_bytes.unwrap_or(0));
+        let is_closed = queued_bytes.is_none();
+        let queued_bytes = queued_bytes.unwrap_or(0);
         // The queue may also be longer: Linux counts the end of the stream as a byte.
         if queued_bytes != self.expected_bytes {
             *self = Progress {
@@ -191,11 +192,10 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut writer = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (reader, _) = listener.accept().unwrap();
-        let (fd, dead_after) = (writer.as_raw_fd(), Duration::from_secs(60));
-        let (gauge, observer) = (
-            Gauge::new(fd, dead_after),
-            Observer::new(&writer, dead_after),
-        );
+        let fd = writer.as_raw_fd();
+        let dead_after = Duration::from_secs(60);
+        let gauge = Gauge::new(fd, dead_after);
+        let observer = Observer::new(&writer, dead_after);
         let look = || [gauge.peer(fd), observer.peer()].map(|end| (end.has_unsent, end.is_closed));
         assert_eq!(look(), [(false, false); 2]);
 

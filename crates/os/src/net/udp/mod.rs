@@ -54,7 +54,8 @@ impl AnsweringSocket {
     /// If the system refuses an option of the socket.
     pub fn new(socket: std::net::UdpSocket) -> io::Result<AnsweringSocket> {
         socket.set_nonblocking(true)?;
-        let (address, socket) = (socket.local_addr()?, UdpSocket::from_std(socket)?);
+        let address = socket.local_addr()?;
+        let socket = UdpSocket::from_std(socket)?;
         #[cfg(not(linux_forms))]
         single::allow_large_packets(&socket)?;
         let is_for_all = address.ip().is_unspecified();
@@ -159,7 +160,8 @@ fn send_one(socket: RawFd, bytes: &[u8], path: &Path) -> io::Result<()> {
         Source::V4(info) => ControlMessage::Ipv4PacketInfo(info),
         Source::V6(info) => ControlMessage::Ipv6PacketInfo(info),
     });
-    let (parts, client) = ([IoSlice::new(bytes)], SockaddrStorage::from(path.client));
+    let parts = [IoSlice::new(bytes)];
+    let client = SockaddrStorage::from(path.client);
     sendmsg(
         socket,
         &parts,
@@ -211,7 +213,8 @@ mod tests {
         let port = socket.socket.local_addr().unwrap().port();
         let client = UdpSocket::bind((client, 0)).await.unwrap();
         client.send_to(b"question", (asked, port)).await.unwrap();
-        let (mut buffers, mut buffer) = ([[0; 16]; 2], [0; 16]);
+        let mut buffers = [[0; 16]; 2];
+        let mut buffer = [0; 16];
         let (question, path) = socket.receive(&mut buffers).await.unwrap().next().unwrap();
         assert_eq!(question, b"question");
         // The system refuses the first one, which must not stop the second.

@@ -57,7 +57,8 @@ fn receive_one(
     buffer: &mut [u8],
 ) -> io::Result<Option<(usize, Path)>> {
     let mut control = is_for_all.then(|| cmsg_space!(in6_pktinfo));
-    let (mut parts, flags) = ([IoSliceMut::new(buffer)], MsgFlags::MSG_DONTWAIT);
+    let mut parts = [IoSliceMut::new(buffer)];
+    let flags = MsgFlags::MSG_DONTWAIT;
     let packet = recvmsg::<SockaddrStorage>(socket, &mut parts, control.as_deref_mut(), flags)?;
     let source = packet
         .cmsgs()

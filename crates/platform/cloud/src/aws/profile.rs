@@ -84,7 +84,8 @@ impl SharedFiles {
             let Some((key, value)) = line.split_once(['=', ':']) else {
                 continue;
             };
-            let (mut key, value) = (key.trim().to_lowercase(), value.trim());
+            let mut key = key.trim().to_lowercase();
+            let value = value.trim();
             let indent = whole_line.len() - whole_line.trim_start().len();
             match &group {
                 Some(group) if indent > group.indent => key = format!("{}.{key}", group.key),

@@ -116,7 +116,8 @@ mod tests {
         ] {
             let entry = format!("provider=azure tag_name=a tag_value=b {keys}");
             let join = CloudJoin::parse(&entry).unwrap();
-            let (mut environment, mut log) = (Environment::default(), SearchLog::new(&join));
+            let mut environment = Environment::default();
+            let mut log = SearchLog::new(&join);
             environment.set(variable, value);
             let found = Endpoints::find(&join, &environment, &mut log);
             assert_eq!(found.management, CLOUDS[index].management, "{value}");

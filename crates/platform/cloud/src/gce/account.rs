@@ -176,7 +176,7 @@ pub(super) fn gcloud_files(environment: &Environment) -> Vec<PathBuf> {
     ];
     let directories = directories.into_iter().flatten();
     let paths = directories.map(|path| path.join("application_default_credentials.json"));
-    let mut paths = Vec::from_iter(paths.filter(|path| path.exists()));
+    let mut paths: Vec<_> = paths.filter(|path| path.exists()).collect();
     paths.dedup();
     paths
 }

@@ -308,7 +308,8 @@ mod tests {
 
     #[test]
     fn credentials_of_another_universe_never_go_to_the_public_one() {
-        let (public, own) = ("https://compute.googleapis.com", "https://compute.own.test");
+        let public = "https://compute.googleapis.com";
+        let own = "https://compute.own.test";
         let foreign = json!({ "universe_domain": "own.test", "token_uri": own });
         for (file, url, is_allowed) in [
             (json!({}), public, true),

@@ -192,7 +192,8 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
 /// Logs a call, and counts it if it has failed before the server could.
 fn report(connection: &Connection, method: &str, error: Option<&RpcError>, began: Instant) {
     let Connection { port, peer, .. } = connection;
-    let (from, text) = (peer.address, error.map(tracing::field::display));
+    let from = peer.address;
+    let text = error.map(tracing::field::display);
     tracing::debug!(method, %from, error = text, latency = ?began.elapsed(), "call finished");
     let (warning, problem) = match error {
         Some(RpcError::UnknownMethod(_) | RpcError::UnknownService(_)) => (
@@ -233,7 +234,8 @@ async fn send(
     mut header: Header,
     result: Result<Reply, RpcError>,
 ) -> io::Result<()> {
-    let (budget, address) = (&connection.port.answers, connection.peer.address);
+    let budget = &connection.port.answers;
+    let address = connection.peer.address;
     let (reply, transfer) = match result.and_then(|reply| count_reply(budget, address, reply)) {
         Ok(reserved) => reserved,
         Err(error) => {

@@ -69,7 +69,8 @@ impl Port {
     async fn accept(self: Arc<Self>, mut connections: mpsc::Receiver<ConsulConnection>) {
         let registry = self.handle.api().monitoring.telemetry.registry().clone();
         let gauge = registry.gauge("rpc.consul_connections", Vec::new());
-        let (mut tasks, mut counts) = (JoinSet::new(), HashMap::<IpAddr, u32>::new());
+        let mut tasks = JoinSet::new();
+        let mut counts = HashMap::<IpAddr, u32>::new();
         loop {
             gauge.set(count_as_f64(tasks.len()));
             let connection = tokio::select! {

@@ -34,10 +34,8 @@ const FAREWELL_TIME: Duration = Duration::from_millis(250);
 
 pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> io::Result<()> {
     let socket = Socket::new(stream);
-    let (send_credit, has_received) = (
-        Some(socket.send_credit.clone()),
-        socket.has_received.clone(),
-    );
+    let send_credit = Some(socket.send_credit.clone());
+    let has_received = socket.has_received.clone();
     let connection = Arc::new(Connection::new(port, peer, send_credit));
     let (close, closing) = oneshot::channel();
     // In a task of their own, frames do not pay for polling the rare events below.
@@ -75,10 +73,8 @@ async fn carry_frames(
 ) -> io::Result<()> {
     let Connection { port, peer, .. } = &*connection;
     let mut session = yamux::Connection::new(socket, settings(), yamux::Mode::Server);
-    let (mut streams, limits) = (
-        JoinSet::new(),
-        port.streams.of_connection(peer.address.ip()),
-    );
+    let mut streams = JoinSet::new();
+    let limits = port.streams.of_connection(peer.address.ip());
     loop {
         let next = tokio::select! {
             biased;

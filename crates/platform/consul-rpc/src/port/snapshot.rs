@@ -85,7 +85,8 @@ async fn answer(
     request: Result<Bytes, RpcError>,
     reader: &mut MessageReader<impl AsyncRead + Unpin>,
 ) -> Result<RouteResponse, RpcError> {
-    let (request, home) = (request?, port.handle.api());
+    let request = request?;
+    let home = port.handle.api();
     let SnapshotRequest { op } = msgpack::decode(&request)?;
     dispatch::await_duty(&home).await?;
     let context = dispatch::context(home, peer, "Snapshot", CallOptions::of(&request)?).await?;

@@ -35,7 +35,8 @@ async fn a_token_resolves_only_its_own_roles_and_policies() {
             .call(method, &json!({field: [row["ID"]], "Token": token}))
             .await
     };
-    let (secret, denied) = (&token["SecretID"], Err(RpcError::Denied));
+    let secret = &token["SecretID"];
+    let denied = Err(RpcError::Denied);
 
     let roles = resolve("ACL.RoleResolve", "RoleIDs", &role, secret)
         .await

@@ -135,7 +135,8 @@ async fn waiters_share_an_encoding_only_if_their_arguments_are_the_same() {
         |protocol| json!({"Kind": "service-defaults", "Name": "db", "Protocol": protocol});
     let key = rcgen::KeyPair::generate().unwrap().serialize_pem();
     let rotation = json!({"Provider": "consul", "Config": {"PrivateKey": key}});
-    let (db, none) = (json!({"Name": "db"}), json!({}));
+    let db = json!({"Name": "db"});
+    let none = json!({});
     let elsewhere = json!({"Name": "db", "EvaluateInDatacenter": "dc2"});
     let [one, two, all] = ["one", "two", "all"].map(|name| json!({"ServiceName": name}));
     for (method, arguments, change) in [

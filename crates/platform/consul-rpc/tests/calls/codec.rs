@@ -53,7 +53,8 @@ fn the_types_of_the_api_have_the_binary_forms_of_go() {
 #[test]
 fn nil_is_zero_and_unknown_fields_and_broken_text_are_accepted() {
     let sent = b"\x84\xa4Node\xc0\xa5Later\x91\x80\xa6Output\xa2a\xc3\xabServiceTags\x91\xc0";
-    let (output, service_tags) = ("a\u{fffd}".to_owned(), Some(vec![String::new()]));
+    let output = "a\u{fffd}".to_owned();
+    let service_tags = Some(vec![String::new()]);
     assert_eq!(
         decode(sent),
         Ok(HealthCheck {

@@ -16,7 +16,7 @@ use crate::server::{ROOT_TOKEN, TestServer};
 async fn sign(server: &TestServer, token: &str, names: &[&str]) -> Result<Value, RpcError> {
     let roots = server.call("ConnectCA.Roots", &json!({})).await?;
     let (uris, hosts): (Vec<&str>, _) = names.iter().partition(|name| name.contains("://"));
-    let hosts = Vec::from_iter(hosts.into_iter().map(str::to_owned));
+    let hosts: Vec<_> = hosts.into_iter().map(str::to_owned).collect();
     let mut params = CertificateParams::new(hosts).unwrap();
     for uri in uris {
         let uri = uri.replace("DOMAIN", roots["TrustDomain"].as_str().unwrap());

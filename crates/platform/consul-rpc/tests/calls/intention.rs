@@ -8,7 +8,7 @@ use crate::restores::restore;
 use crate::server::{ROOT_TOKEN, TestServer};
 
 fn match_of(side: &str, names: &[&str], token: &str) -> Value {
-    let entries = Vec::from_iter(names.iter().map(|name| json!({ "Name": name })));
+    let entries: Vec<_> = names.iter().map(|name| json!({ "Name": name })).collect();
     json!({ "Match": { "Type": side, "Entries": entries }, "Check": null, "Token": token })
 }
 

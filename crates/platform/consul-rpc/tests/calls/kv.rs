@@ -33,10 +33,8 @@ async fn keys_and_values_need_not_be_text() {
         entries: Vec<Entry>,
     }
     let server = TestServer::start("").await;
-    let (key, value) = (
-        Bytes::from_static(b"a\xff"),
-        Bytes::from_static(b"\x00\xfe"),
-    );
+    let key = Bytes::from_static(b"a\xff");
+    let value = Bytes::from_static(b"\x00\xfe");
     let dir_ent = Entry {
         key: key.clone(),
         value: value.clone(),
@@ -69,10 +67,8 @@ async fn a_blocking_read_returns_the_next_change() {
     let server = TestServer::start("").await;
     let absent = server.call("KVS.Get", &json!({"Key": "a"})).await.unwrap();
     assert_eq!(absent["Entries"], Value::Null);
-    let (watch, write) = (
-        json!({"Key": "a", "MinQueryIndex": absent["Index"]}),
-        set("a", "1"),
-    );
+    let watch = json!({"Key": "a", "MinQueryIndex": absent["Index"]});
+    let write = set("a", "1");
     let (changed, written) = tokio::join!(
         server.call("KVS.Get", &watch),
         server.call("KVS.Apply", &write)

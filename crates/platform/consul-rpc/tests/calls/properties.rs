@@ -37,7 +37,8 @@ pub fn check(bytes: &[u8]) {
 
 /// Scans bytes that arrive one at a time, and keeps none of them.
 fn length_in_pieces(bytes: &[u8]) -> Option<usize> {
-    let (mut scanner, mut buffer) = (Scanner::default(), Vec::new());
+    let mut scanner = Scanner::default();
+    let mut buffer = Vec::new();
     for (byte, count) in bytes.iter().zip(1..) {
         buffer.push(*byte);
         if scanner.advance(&buffer).ok()?.is_some() {

@@ -127,13 +127,13 @@ async fn an_agent_learns_when_a_token_expires_and_then_finds_none() {
         made["ExpirationTime"]
     );
 
-    let mut rows = Vec::from_iter(server.server.view().acl().all().cloned());
+    let mut rows: Vec<_> = server.server.view().acl().all().cloned().collect();
     for row in &mut rows {
         if let Details::Token(token) = &mut Arc::make_mut(row).details {
             token.expires_ms = token.expires_ms.map(|_| wall_ms() - 1);
         }
     }
-    let rows = Vec::from_iter(rows.into_iter().map(Row::Acl));
+    let rows: Vec<_> = rows.into_iter().map(Row::Acl).collect();
     assert_eq!(
         restore(&server, "", &rows).await,
         (StatusCode::OK, String::new())

@@ -51,7 +51,8 @@ impl TestServer {
         // One log for all: it has a thread of its own.
         static LOG: OnceLock<Log> = OnceLock::new();
         let config = tribune_fixtures::config(&format!("ports {{ serf_lan = -1 }}\n{hcl}"));
-        let (identity, registry) = (Identity::fresh(None), Registry::new());
+        let identity = Identity::fresh(None);
+        let registry = Registry::new();
         let access = Arc::new(AgentAccess::open(&config).unwrap());
         let pool = Arc::new(LanPool::start(&config, &identity, None).unwrap());
         let log = LOG.get_or_init(|| Log::open(&config.log).unwrap()).clone();

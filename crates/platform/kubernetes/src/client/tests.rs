@@ -28,7 +28,10 @@ async fn scripted_with(
     );
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, kubeconfig).unwrap();
-    let responses = Vec::from_iter(responses.iter().map(|rest| format!("HTTP/1.1 {rest}")));
+    let responses: Vec<_> = responses
+        .iter()
+        .map(|rest| format!("HTTP/1.1 {rest}"))
+        .collect();
     let mut server = JoinSet::new();
     server.spawn(async move {
         let mut requests = Vec::new();
@@ -187,7 +190,8 @@ async fn a_watch_passes_on_the_events_before_an_error() {
 
 #[tokio::test]
 async fn a_server_without_tls_gets_no_password() {
-    let (cluster, user) = ("server: 'http://ADDRESS'", "username: a, password: b");
+    let cluster = "server: 'http://ADDRESS'";
+    let user = "username: a, password: b";
     let (kubernetes, server) = scripted_with(cluster, user, &[&ok(r#"{"kind": "List"}"#)]).await;
     kubernetes
         .list(Selection::default(), drop::<Pod>)

@@ -30,7 +30,8 @@ pub(super) struct Kubeconfig {
 
 impl Kubeconfig {
     pub fn parse(text: &str, path: &Path) -> Result<Kubeconfig, ConfigError> {
-        let (tree, mut warnings) = (yaml::parse_without_empty_fields(text)?, Vec::new());
+        let tree = yaml::parse_without_empty_fields(text)?;
+        let mut warnings = Vec::new();
         let mut file: Kubeconfig = lenient::decode(path, "the file", tree, &mut warnings)?;
         file.warnings = warnings;
         for entry in file

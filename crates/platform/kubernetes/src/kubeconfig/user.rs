@@ -136,7 +136,11 @@ impl UserSection {
 
     fn impersonation(&self, warnings: &mut Vec<Warning>) -> Vec<(String, String)> {
         let header = |name: &str, value: &String| (format!("impersonate-{name}"), value.clone());
-        let mut headers = Vec::from_iter(self.as_groups.iter().map(|group| header("group", group)));
+        let mut headers: Vec<_> = self
+            .as_groups
+            .iter()
+            .map(|group| header("group", group))
+            .collect();
         if !self.as_uid.is_empty() {
             headers.push(header("uid", &self.as_uid));
         }

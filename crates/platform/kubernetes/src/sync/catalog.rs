@@ -52,7 +52,7 @@ impl<'a> Catalog<'a> {
             .chunks(WRITES_AT_ONCE)
             .chain(removals.chunks(WRITES_AT_ONCE))
         {
-            let writes = Vec::from_iter(batch.iter().map(|change| self.write(change)));
+            let writes: Vec<_> = batch.iter().map(|change| self.write(change)).collect();
             for (change, result) in batch.iter().zip(join_all(writes).await) {
                 match (change, result) {
                     (Change::Register(instance), Ok(())) => {

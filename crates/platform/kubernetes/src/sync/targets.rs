@@ -66,7 +66,11 @@ impl<'a> TargetSource<'a> {
                     let of_pods = slice.ports.iter().find(|port| port.name == exposed.name);
                     of_pods.map(|port| port.number)
                 }),
-                ports: Vec::from_iter(slice.ports.iter().map(|port| (&*port.name, port.number))),
+                ports: slice
+                    .ports
+                    .iter()
+                    .map(|port| (&*port.name, port.number))
+                    .collect::<Vec<_>>(),
                 origin: vec![
                     ("external-k8s-ref-name", &endpoint.target_ref.name),
                     (ZONE_KEY, &endpoint.zone),

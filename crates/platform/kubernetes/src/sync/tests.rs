@@ -351,10 +351,10 @@ fn unusable_metadata_is_left_out_with_a_remark() {
         assert_eq!(wanted.instances, annotated(&options, &[]).instances);
         assert_eq!(remarks(&wanted), [expected]);
     }
-    let names = Vec::from_iter((0..64).map(|number| format!("meta-a{number}")));
+    let names: Vec<_> = (0..64).map(|number| format!("meta-a{number}")).collect();
     let wanted = annotated(
         &options,
-        &Vec::from_iter(names.iter().map(|name| (&**name, ""))),
+        &names.iter().map(|name| (&**name, "")).collect::<Vec<_>>(),
     );
     let instance = only_instance(&wanted);
     assert_eq!(
@@ -453,7 +453,9 @@ fn with_external_ip(mut service: Value) -> Value {
 
 #[test]
 fn pods_are_registered_by_default_with_a_remark_where_consul_differs() {
-    let pods = Vec::from_iter((1..4).map(|host| format!("10.0.0.{host}:8080 9090")));
+    let pods: Vec<_> = (1..4)
+        .map(|host| format!("10.0.0.{host}:8080 9090"))
+        .collect();
     for (service, differs) in [
         (exposed("ClusterIP", "http"), false),
         (exposed("ClusterIP", "8080"), false),
@@ -554,13 +556,11 @@ fn a_service_without_an_address_is_named() {
         (CONSUL, "ExternalName", Remark::ExternalName),
         (CONSUL, "LoadBalancer", Remark::NoLoadBalancer),
     ] {
-        let (options, mut service) = (
-            Options {
-                addresses,
-                ..options()
-            },
-            service(&[]),
-        );
+        let options = Options {
+            addresses,
+            ..options()
+        };
+        let mut service = service(&[]);
         service["spec"]["type"] = json!(kind);
         let wanted = wanted(&options, service, &[]);
         assert_eq!(

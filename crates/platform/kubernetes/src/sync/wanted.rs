@@ -114,7 +114,8 @@ impl<'a> Wanted<'a> {
         if matches!(is_synced, Ok(false)) {
             return;
         }
-        let (chosen_port, addresses) = (annotations.port(), self.options.addresses);
+        let chosen_port = annotations.port();
+        let addresses = self.options.addresses;
         let source = TargetSource {
             service,
             slices,

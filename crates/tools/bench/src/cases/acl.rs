@@ -41,7 +41,8 @@ pub async fn cost(options: &Options, report: &mut Report) -> Result<()> {
         }],
         false,
     );
-    let (keys, began) = (Vec::from_iter((0..1000).map(key)), Instant::now());
+    let keys: Vec<_> = (0..1000).map(key).collect();
+    let began = Instant::now();
     for key in keys.iter().cycle().take(DECISIONS as usize) {
         black_box(authorizer.allows(Resource::Key.read(key)));
     }
@@ -53,10 +54,8 @@ pub async fn cost(options: &Options, report: &mut Report) -> Result<()> {
 
     let folder = tempfile::tempdir()?;
     let command = |name| AgentCommand::server(&options.program, &folder.path().join(name));
-    let (open, closed) = (
-        command("open").start()?,
-        command("closed").config(ACL).start()?,
-    );
+    let open = command("open").start()?;
+    let closed = command("closed").config(ACL).start()?;
     create_token(&closed)?;
     fill(&open).await?;
     fill(&closed).await?;
@@ -73,10 +72,8 @@ pub async fn cost(options: &Options, report: &mut Report) -> Result<()> {
                 .await
                 .map(|load| load.rate)
         };
-        let (first, with) = (
-            rate(&open).await?,
-            rate(&closed).await? + rate(&closed).await?,
-        );
+        let first = rate(&open).await?;
+        let with = rate(&closed).await? + rate(&closed).await?;
         report.note(format!("{what}, with access control"), "/s", with / 2.0);
         report.note(
             format!("{what}, of the rate without"),

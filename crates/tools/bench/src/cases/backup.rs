@@ -88,8 +88,11 @@ impl Source {
         await_idle(source).await?;
 
         let state = mib(source, "VmRSS")?;
-        let (mut writer, mut pause, mut peak) = (source.connect()?, Duration::ZERO, state);
-        let (began, mut save) = (Instant::now(), snapshot("save", source)?);
+        let mut writer = source.connect()?;
+        let mut pause = Duration::ZERO;
+        let mut peak = state;
+        let began = Instant::now();
+        let mut save = snapshot("save", source)?;
         while save.try_wait()?.is_none() {
             let sent = Instant::now();
             writer

@@ -152,7 +152,8 @@ pub async fn bulk_register(server: &Server, services: usize, instances: usize) -
 /// An instance of a service with a check, on one of a thousand nodes.
 pub fn instance(service: usize, number: usize, status: &str) -> Vec<u8> {
     let node = (service * 31 + number) % NODES;
-    let (high, low) = (node / 250, node % 250);
+    let high = node / 250;
+    let low = node % 250;
     let id = format!("s{service}-{number}");
     format!(
         "{{\"Node\":\"n{node}\",\"Address\":\"10.1.{high}.{low}\",\"SkipNodeUpdate\":true,\

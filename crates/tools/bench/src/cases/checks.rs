@@ -38,7 +38,8 @@ async fn measure(
 ) -> Result<()> {
     let agent = Server::agent(&options.program, Mode::Durable)?;
     let target = Server::target("0.0.0.0")?;
-    let (checks, port) = (options.size(CHECKS), target.http.port());
+    let checks = options.size(CHECKS);
+    let port = target.http.port();
     let all = checks + bad.len() * options.size(BAD_EACH);
     load::run(agent.http, 64, Until::Sent(all), move |number| {
         let path = match number.checked_sub(checks) {

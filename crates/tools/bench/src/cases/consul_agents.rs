@@ -53,7 +53,8 @@ pub async fn watchers(options: &Options, report: &mut Report) -> Result<()> {
 }
 
 async fn over_http(server: &Agent, count: usize) -> Result<Duration> {
-    let (path, mut watchers) = ("/v1/health/service/s0", Vec::new());
+    let path = "/v1/health/service/s0";
+    let mut watchers = Vec::new();
     for _ in 0..count {
         let mut watcher = Connection::open(server.http).await?;
         watcher.send("GET", path, b"").await?;
@@ -79,7 +80,8 @@ async fn over_rpc(
     count: usize,
     of_agent: usize,
 ) -> Result<Duration> {
-    let (method, mut agents) = ("Health.ServiceNodes", Vec::new());
+    let method = "Health.ServiceNodes";
+    let mut agents = Vec::new();
     for _ in 0..count.div_ceil(of_agent) {
         let socket = TcpStream::connect(command.rpc())?;
         socket.set_nodelay(true)?;
@@ -98,15 +100,14 @@ async fn over_rpc(
     }
     measure(server, async || {
         // As over HTTP, the client must not compete with the server by decoding each reply.
-        let (mut index, mut first) = (Value::Null, Vec::new());
+        let mut index = Value::Null;
+        let mut first = Vec::new();
         for (agent, streams) in &mut agents {
             for stream in streams {
                 if first.is_empty() {
                     let (reply, bytes) = agent.reply_with_bytes(*stream)?;
-                    (index, first) = (
-                        reply.map_err(|error| anyhow!(error))?["Index"].take(),
-                        bytes,
-                    );
+                    index = reply.map_err(|error| anyhow!(error))?["Index"].take();
+                    first = bytes;
                 } else {
                     agent.expect_bytes(*stream, &first)?;
                 }

@@ -55,7 +55,9 @@ struct Pair {
 
 impl Pair {
     fn new(tokens: usize) -> Result<Pair> {
-        let (mut source, mut copy, primary) = (cluster(1)?, cluster(2)?, "east".to_owned());
+        let mut source = cluster(1)?;
+        let mut copy = cluster(2)?;
+        let primary = "east".to_owned();
         for number in 0..tokens {
             write(
                 &mut source,
@@ -117,7 +119,8 @@ impl Pair {
         );
         let began = Instant::now();
         self.follow()?;
-        let (took, view) = (began.elapsed(), self.copy.view());
+        let took = began.elapsed();
+        let view = self.copy.view();
         let copied = view.acl().get(AclKind::Token, &row.id);
         ensure!(
             copied.is_some_and(|it| it.description == row.description),
@@ -128,7 +131,8 @@ impl Pair {
 
     /// Runs the follower until it waits for the next change.
     fn follow(&mut self) -> Result<()> {
-        let (mut input, mut has_stored) = (FollowInput::Woken, false);
+        let mut input = FollowInput::Woken;
+        let mut has_stored = false;
         loop {
             // A server's readers keep a view, so a write must copy what it changes.
             let view = self.copy.view();
@@ -160,7 +164,8 @@ impl Pair {
 }
 
 fn site<'a>(settings: &'a Settings, view: &'a View) -> Site<'a> {
-    let (now, random) = (Duration::ZERO, view.chain());
+    let now = Duration::ZERO;
+    let random = view.chain();
     Site {
         settings,
         view,

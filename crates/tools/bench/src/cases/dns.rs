@@ -14,7 +14,8 @@ use crate::Options;
 use crate::server::{Mode, Server};
 
 pub async fn answers(options: &Options, report: &mut Report) -> Result<()> {
-    let (server, echo) = (Server::agent(&options.program, Mode::Dev)?, start_echo()?);
+    let server = Server::agent(&options.program, Mode::Dev)?;
+    let echo = start_echo()?;
     for instances in [10, 100] {
         bulk_register(&server, 1, instances).await?;
         for (kind, qtype) in [("A", 1), ("SRV", 33)] {
@@ -42,12 +43,14 @@ pub fn question(qtype: u8, answers: u8) -> Vec<u8> {
 
 /// The answers per second. Each client asks again as soon as it has one.
 async fn ask(to: SocketAddr, question: Vec<u8>, span: Duration) -> Result<f64> {
-    let (mut clients, started) = (JoinSet::new(), Instant::now());
+    let mut clients = JoinSet::new();
+    let started = Instant::now();
     for question in std::iter::repeat_n(question, CLIENTS) {
         let socket = UdpSocket::bind("127.0.0.1:0").await?;
         socket.connect(to).await?;
         clients.spawn(async move {
-            let (mut count, mut answer) = (0.0, [0; 512]);
+            let mut count = 0.0;
+            let mut answer = [0; 512];
             while started.elapsed() < span {
                 socket.send(&question).await?;
                 timeout(SILENCE_MAX, socket.recv(&mut answer)).await??;

@@ -154,7 +154,8 @@ async fn measure(kind: &DataKind, count: usize, options: &Options) -> Result<Fig
         .config(ACL)
         .start()?;
     create_token(&server)?;
-    let (before, began) = (mib(&server, "RssAnon")?, Instant::now());
+    let before = mib(&server, "RssAnon")?;
+    let began = Instant::now();
     load::run(server.http, 32, Until::Sent(count), kind.create).await?;
     let mut figures = vec![("creating all", "s", began.elapsed().as_secs_f64())];
     figures.push(("memory", "MiB", mib(&server, "RssAnon")? - before));
@@ -176,7 +177,8 @@ async fn of_path(path: &str, size: usize, options: &Options) -> Result<Figures> 
 }
 
 async fn datacenters(count: usize, options: &Options) -> Result<Figures> {
-    let (data, mut first) = (data_directory()?, None);
+    let data = data_directory()?;
+    let mut first = None;
     let start = |number| {
         let name = format!("dc{number}");
         let server = AgentCommand::server(&options.program, &data.path().join(&name));
@@ -204,7 +206,8 @@ async fn time_reads(
     paths: &[&'static str],
     change: Option<fn(usize) -> Request>,
 ) -> Result<Figures> {
-    let (mut connection, mut figures) = (Connection::open(server.http).await?, Vec::new());
+    let mut connection = Connection::open(server.http).await?;
+    let mut figures = Vec::new();
     for &path in paths {
         let mut times = Vec::new();
         for number in 0..READ_SAMPLES {
@@ -220,7 +223,8 @@ async fn time_reads(
 
 /// How long a request takes. It must succeed.
 pub(super) async fn time(connection: &mut Connection, request: Request) -> Result<Duration> {
-    let (Request { method, path, body }, began) = (request, Instant::now());
+    let Request { method, path, body } = request;
+    let began = Instant::now();
     connection.send(method, &path, &body).await?;
     connection
         .receive_and_discard()

@@ -29,7 +29,8 @@ pub async fn puts(options: &Options, report: &mut Report) -> Result<()> {
         // In this order, a machine that becomes slower or faster favours neither.
         let order = [true, false, false, true];
         let order = &order[..if options.smoke { 2 } else { 4 }];
-        let (mut with, mut without) = ([0.0; 2], [0.0; 2]);
+        let mut with = [0.0; 2];
+        let mut without = [0.0; 2];
         for has_history in order {
             let server = start(options, (!has_history).then_some(OFF)).await?;
             let found = measured(&server, CLIENTS, options, move |it| put(it % keys, it)).await?;
@@ -96,11 +97,10 @@ pub async fn bytes(options: &Options, report: &mut Report) -> Result<()> {
     if !options.smoke {
         sleep(3 * SETTLE).await;
     }
-    let (name, all) = (
-        format!("{keys} keys with {versions} versions"),
-        f64::from(keys * versions),
-    );
-    let (with, without) = (with.rss()?, without.rss()?);
+    let name = format!("{keys} keys with {versions} versions");
+    let all = f64::from(keys * versions);
+    let with = with.rss()?;
+    let without = without.rss()?;
     let old_values = f64::from(keys * (versions - 1) * VALUE_BYTES);
     report.note(format!("{name}: memory with history"), "MB", with / 1e6);
     report.note(

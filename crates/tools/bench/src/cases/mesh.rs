@@ -148,7 +148,8 @@ async fn measure(
     let mut all = vec![("all connect", mesh.connect().await?)];
     sleep(SETTLE).await;
 
-    let (began, before) = (Instant::now(), mesh.cpu_ms()?);
+    let began = Instant::now();
+    let before = mesh.cpu_ms()?;
     sleep(if options.smoke {
         SETTLE
     } else {
@@ -194,7 +195,8 @@ struct Mesh {
 impl Mesh {
     /// Each service has an intention, so the entries grow with the proxies.
     async fn register(&self) -> Result<()> {
-        let (services, agents) = (self.proxies / PROXIES_PER_SERVICE, self.clients.len());
+        let services = self.proxies / PROXIES_PER_SERVICE;
+        let agents = self.clients.len();
         let mut server = Connection::open(self.server.http).await?;
         let unlimited = r#"{"Provider":"consul","Config":{"CSRMaxPerSecond":0}}"#;
         server
@@ -213,7 +215,8 @@ impl Mesh {
     }
 
     async fn connect(&mut self) -> Result<Figures> {
-        let (began, before) = (Instant::now(), self.cpu_ms()?);
+        let began = Instant::now();
+        let before = self.cpu_ms()?;
         for (first, client) in self.clients.iter().enumerate() {
             let (versions, received) = mpsc::channel(self.proxies);
             self.tasks
@@ -241,7 +244,9 @@ impl Mesh {
             &self.server
         };
         let mut connection = Connection::open(agent.http).await?;
-        let (began, before, updates_before) = (Instant::now(), self.cpu_ms()?, self.update_count());
+        let began = Instant::now();
+        let before = self.cpu_ms()?;
+        let updates_before = self.update_count();
         let mut times = Vec::new();
         for number in 1..=repeats {
             let expected = self.update_count() + change.affected.unwrap_or(self.proxies);
@@ -374,10 +379,11 @@ async fn confirm(
 fn registration(proxy: usize, services: usize) -> Request {
     let service = proxy / PROXIES_PER_SERVICE;
     let upstream = |step: usize| {
-        let (destination, port) = ((service + step) % services, 9000 + step);
+        let destination = (service + step) % services;
+        let port = 9000 + step;
         format!(r#"{{"DestinationName":"s{destination}","LocalBindPort":{port}}}"#)
     };
-    let upstreams = Vec::from_iter((1..=UPSTREAMS).map(upstream)).join(",");
+    let upstreams = (1..=UPSTREAMS).map(upstream).collect::<Vec<_>>().join(",");
     put(
         "agent/service/register",
         sidecar(&format!("p{proxy}"), service, 10_000 + proxy, &upstreams),

@@ -29,7 +29,8 @@ const PUTS: &str = "put, 64 clients";
 const CLUSTER_PUTS: &str = "three servers, put, 64 clients";
 
 pub async fn compare(options: &Options, report: &mut Report) -> Result<()> {
-    let (data, keys) = (data_directory()?, options.size(KEYS));
+    let data = data_directory()?;
+    let keys = options.size(KEYS);
     let sizes = (keys, Until::Elapsed(options.span()));
     let server = Server::agent(&options.program, Mode::Durable)?;
     measure("Tribune", server, Server::connect, sizes, report).await?;
@@ -130,7 +131,9 @@ async fn write_quietly(
 ) -> Result<()> {
     tokio::time::sleep(SETTLE).await;
     let cpu = || servers.iter().map(Server::cpu).sum::<Result<Duration>>();
-    let (before, mut ticks, writes) = (cpu()?, interval(QUIET_INTERVAL), options.size(600));
+    let before = cpu()?;
+    let mut ticks = interval(QUIET_INTERVAL);
+    let writes = options.size(600);
     let wake_ups = || servers.iter().map(Server::wake_ups).sum::<Result<u32>>();
     let woken_before = wake_ups()?;
     for request in (0..writes).map(put_request("a")) {
@@ -238,13 +241,19 @@ fn consul(data: &Path) -> Result<Server> {
 }
 
 fn etcd(data: &Path, count: usize) -> Result<Vec<Server>> {
-    let peers = Vec::from_iter((0..count).map(|it| {
-        (
-            format!("etcd{it}"),
-            format!("http://127.0.0.1:{}", free_port()),
-        )
-    }));
-    let all = Vec::from_iter(peers.iter().map(|(name, url)| format!("{name}={url}"))).join(",");
+    let peers: Vec<_> = (0..count)
+        .map(|it| {
+            (
+                format!("etcd{it}"),
+                format!("http://127.0.0.1:{}", free_port()),
+            )
+        })
+        .collect();
+    let all = peers
+        .iter()
+        .map(|(name, url)| format!("{name}={url}"))
+        .collect::<Vec<_>>()
+        .join(",");
     let mut servers = Vec::new();
     for (name, peer) in &peers {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));

@@ -34,10 +34,8 @@ pub async fn last_node(options: &Options, report: &mut Report) -> Result<()> {
         .try_for_each(|agent| agent.first_write().map(drop))?;
     let mut files = Vec::new();
     for name in (0..options.size(NODES)).map(|number| format!("client{number}")) {
-        let (data, app) = (
-            folder.path().join(&name),
-            folder.path().join(format!("{name}-app")),
-        );
+        let data = folder.path().join(&name);
+        let app = folder.path().join(format!("{name}-app"));
         let client = AgentCommand::client(&options.program, &name, &data, &servers);
         let block = format!(r#"sync {{ prefix = "app/" folder = {app:?} }}"#);
         agents.push(spawn(&client.config(&block))?);
@@ -48,7 +46,8 @@ pub async fn last_node(options: &Options, report: &mut Report) -> Result<()> {
     await_files(&files, "first")?;
     sleep(SETTLE).await;
 
-    let (mut writes, mut arrivals) = (Vec::new(), Vec::new());
+    let mut writes = Vec::new();
+    let mut arrivals = Vec::new();
     for value in (0..options.size(PUSHES)).map(|number| format!("version {number}")) {
         sleep(PAUSE).await;
         writes.push(push(&mut connection, &value).await?);

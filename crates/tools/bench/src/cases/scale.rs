@@ -189,7 +189,8 @@ impl Cluster {
 
     /// The median time in microseconds. Each turn has other rows, so that no cache answers.
     async fn single(&self, operation: Operation, turn: usize) -> Result<f64> {
-        let (mut connection, mut times) = (Connection::open(self.server.http).await?, Vec::new());
+        let mut connection = Connection::open(self.server.http).await?;
+        let mut times = Vec::new();
         for number in (1 + turn * SINGLE_SAMPLES..).take(SINGLE_SAMPLES) {
             times.push(time(&mut connection, operation(number * STRIDE, self.size)).await?);
         }
@@ -247,7 +248,8 @@ impl Cluster {
     /// The slowest write during `snapshot save`, in milliseconds.
     async fn backup(&mut self, options: &Options) -> Result<f64> {
         await_idle(&self.server).await?;
-        let (mut writer, mut slowest) = (Connection::open(self.server.http).await?, Duration::ZERO);
+        let mut writer = Connection::open(self.server.http).await?;
+        let mut slowest = Duration::ZERO;
         let address = format!("-http-addr={}", self.server.http);
         let mut save = command(&options.program)
             .args(["snapshot", "save", &address, "-token=root", "backup.snap"])
@@ -266,9 +268,11 @@ impl Cluster {
     /// The same during a snapshot of the server's own. Large writes fill the log until one is due.
     async fn snapshot(&mut self) -> Result<f64> {
         await_idle(&self.server).await?;
-        let (mut writer, mut slowest) = (Connection::open(self.server.http).await?, Duration::ZERO);
+        let mut writer = Connection::open(self.server.http).await?;
+        let mut slowest = Duration::ZERO;
         let unfinished = self.folder.path().join("node1/log/tmp-snap");
-        let (before, began) = (self.newest_snapshot()?, Instant::now());
+        let before = self.newest_snapshot()?;
+        let began = Instant::now();
         loop {
             ensure!(
                 began.elapsed() < SNAPSHOT_WAIT_MAX,
@@ -323,12 +327,11 @@ impl Cluster {
     /// far behind passes it to the leader.
     async fn add(&mut self, name: &str, options: &Options) -> Result<f64> {
         await_idle(&self.server).await?;
-        let (data, first) = (
-            self.folder.path().join(name),
-            std::slice::from_ref(&self.command),
-        );
+        let data = self.folder.path().join(name);
+        let first = std::slice::from_ref(&self.command);
         let command = AgentCommand::client(&options.program, name, &data, first);
-        let (wanted, began) = (applied_index(&self.server)?, Instant::now());
+        let wanted = applied_index(&self.server)?;
+        let began = Instant::now();
         let mut new = command.arg("-server").config(ACL).spawn()?;
         wait_until("the new server has all data", || {
             new.process.check_running()?;
@@ -392,7 +395,9 @@ fn proxy_fields(service: usize) -> String {
     if id % 4 != 3 {
         return String::new();
     }
-    let (instance, destination, upstream) = (id - 1, service - 1, service - 2);
+    let instance = id - 1;
+    let destination = service - 1;
+    let upstream = service - 2;
     format!(
         r#","Kind":"connect-proxy","Proxy":{{"DestinationServiceID":"i{instance}",
             "DestinationServiceName":"s{destination}",
@@ -402,12 +407,16 @@ fn proxy_fields(service: usize) -> String {
 
 fn batch_of_keys(batch: usize) -> Request {
     let set = |number| {
-        let (key, value) = (key(number), STANDARD.encode(value(number)));
+        let key = key(number);
+        let value = STANDARD.encode(value(number));
         format!(r#"{{"KV":{{"Verb":"set","Key":"{key}","Value":"{value}"}}}}"#)
     };
-    transaction(&Vec::from_iter(
-        (batch * KEYS_PER_BATCH..).take(KEYS_PER_BATCH).map(set),
-    ))
+    transaction(
+        &(batch * KEYS_PER_BATCH..)
+            .take(KEYS_PER_BATCH)
+            .map(set)
+            .collect::<Vec<_>>(),
+    )
 }
 
 fn transaction(operations: &[String]) -> Request {
@@ -416,7 +425,8 @@ fn transaction(operations: &[String]) -> Request {
 
 /// Changes the port of the first instance on a node.
 fn register(number: usize, size: Size) -> Request {
-    let (node, port) = (number % size.nodes(), 1024 + number % 60_001);
+    let node = number % size.nodes();
+    let port = 1024 + number % 60_001;
     let service = node / INSTANCES_PER_SERVICE * INSTANCES_PER_NODE;
     let body = format!(
         r#"{{"Node":"m{node}","Address":"127.0.0.9",

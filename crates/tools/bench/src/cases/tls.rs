@@ -35,10 +35,8 @@ fn certificates(program: &Path, folder: &Path) -> Result<[String; 2]> {
             .output()?;
     }
     Ok(["server", "client"].map(|role| {
-        let (ca, own) = (
-            folder.join("consul-agent-ca.pem"),
-            folder.join(format!("dc1-{role}-consul-0")),
-        );
+        let ca = folder.join("consul-agent-ca.pem");
+        let own = folder.join(format!("dc1-{role}-consul-0"));
         format!(
             "tls {{ internal_rpc {{ ca_file = {ca:?} cert_file = \"{0}.pem\" \
              key_file = \"{0}-key.pem\" verify_incoming = true verify_server_hostname = true }} }}",
@@ -80,7 +78,8 @@ fn start(
 
 /// TLS between agents, access control and history, against a cluster without any of them.
 pub async fn cost(options: &Options, report: &mut Report) -> Result<()> {
-    let (folder, program) = (tempfile::tempdir()?, &options.program);
+    let folder = tempfile::tempdir()?;
+    let program = &options.program;
     let secure = start(
         program,
         &folder.path().join("tls"),
@@ -112,10 +111,8 @@ pub async fn cost(options: &Options, report: &mut Report) -> Result<()> {
                 .await
                 .map(|load| load.rate)
         };
-        let (first, with) = (
-            rate(&plain).await?,
-            rate(&secure).await? + rate(&secure).await?,
-        );
+        let first = rate(&plain).await?;
+        let with = rate(&secure).await? + rate(&secure).await?;
         report.note(
             format!("{what} with access control, TLS and history"),
             "/s",
@@ -144,7 +141,8 @@ pub async fn reconnect(options: &Options, report: &mut Report) -> Result<()> {
     let agents = &fleet.agents;
     let mut took = Duration::ZERO;
     for _start in ["first", "again"] {
-        let (began, _running) = (Instant::now(), server.spawn()?);
+        let began = Instant::now();
+        let _running = server.spawn()?;
         let read = |agent: &ClientAgent| {
             let agent = agent.clone();
             async move {
@@ -185,10 +183,8 @@ fn client_tls(folder: &Path) -> Result<Arc<PortTls>> {
     settings.own.0.send_replace(Some(
         CertifiedKey::from_der(chain, key, &settings.provider)?.into(),
     ));
-    (
-        settings.roots,
-        settings.verifies_outgoing,
-        settings.verifies_server_name,
-    ) = (roots.into(), true, true);
+    settings.roots = roots.into();
+    settings.verifies_outgoing = true;
+    settings.verifies_server_name = true;
     Ok(PortTls::new(settings)?.into())
 }

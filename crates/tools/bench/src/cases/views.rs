@@ -92,7 +92,7 @@ impl Servers {
     }
 
     fn fleet(&self, count: usize) -> Fleet {
-        let addresses = Vec::from_iter(self.commands.iter().map(AgentCommand::rpc));
+        let addresses: Vec<_> = self.commands.iter().map(AgentCommand::rpc).collect();
         Fleet::start(count, &addresses, Arc::default())
     }
 
@@ -120,11 +120,12 @@ pub async fn one_change(options: &Options, report: &mut Report) -> Result<()> {
     // The agent's own reads get no view, so each one is a blocking query at the server.
     for (name, source) in [("blocking queries", Source::Agent), ("views", Source::Http)] {
         let servers = Servers::start(options, 1, (1, 100)).await?;
-        let (fleet, (sender, mut answers)) =
-            (servers.fleet(options.size(1000)), mpsc::channel(1000));
+        let fleet = servers.fleet(options.size(1000));
+        let (sender, mut answers) = mpsc::channel(1000);
         let watch = |agent: &ClientAgent| watch(agent.clone(), source, sender.clone());
         let _watchers = JoinSet::from_iter(fleet.agents.iter().map(watch));
-        let (mut changer, mut before) = (Connection::open(servers.http()).await?, [0.0; 2]);
+        let mut changer = Connection::open(servers.http()).await?;
+        let mut before = [0.0; 2];
         for round in 0..=CHANGES + 2 {
             for _ in &fleet.agents {
                 timeout(QUIET_WAIT_MAX, answers.recv())
@@ -166,7 +167,8 @@ pub async fn one_change(options: &Options, report: &mut Report) -> Result<()> {
 }
 
 async fn watch(agent: ClientAgent, source: Source, answers: mpsc::Sender<()>) {
-    let (query, mut wait) = (Query::Catalog(CatalogQuery::service("s0".into())), None);
+    let query = Query::Catalog(CatalogQuery::service("s0".into()));
+    let mut wait = None;
     loop {
         let read = Read {
             wait,
@@ -204,9 +206,16 @@ pub async fn fleet(options: &Options, report: &mut Report) -> Result<()> {
             service: service(own).into(),
             ..ServiceRead::default()
         };
-        Vec::from_iter((0..SERVICES_OF_AGENT).map(|own| Catalog::ServiceStatus(read(own)).into()))
+        (0..SERVICES_OF_AGENT)
+            .map(|own| Catalog::ServiceStatus(read(own)).into())
+            .collect::<Vec<_>>()
     };
-    let agents = Vec::from_iter(fleet.agents.iter().cloned().zip((0..).map(queries)));
+    let agents: Vec<_> = fleet
+        .agents
+        .iter()
+        .cloned()
+        .zip((0..).map(queries))
+        .collect();
     let _resolvers = JoinSet::from_iter((0..).zip(agents.iter().cloned()).map(resolve));
     await_views(&agents).await?;
     sleep(5 * SETTLE).await;
@@ -244,17 +253,15 @@ async fn change_steadily(
     status: &str,
     report: &mut Report,
 ) -> Result<()> {
-    let (mut changer, mut ticks) = (
-        Connection::open(servers.http()).await?,
-        interval(CHANGE_EVERY),
-    );
-    let (before, began, mut changes) = (servers.used()?, Instant::now(), 0_u32);
+    let mut changer = Connection::open(servers.http()).await?;
+    let mut ticks = interval(CHANGE_EVERY);
+    let before = servers.used()?;
+    let began = Instant::now();
+    let mut changes = 0_u32;
     while began.elapsed() < STEADY_TIME {
         ticks.tick().await;
-        let (service, round) = (
-            changes as usize % servers.services,
-            changes as usize / servers.services,
-        );
+        let service = changes as usize % servers.services;
+        let round = changes as usize / servers.services;
         changer
             .ask("PUT", REGISTER, &instance(service, round % 10, status))
             .await?

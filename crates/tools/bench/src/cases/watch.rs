@@ -78,11 +78,10 @@ pub async fn each_its_service(options: &Options, report: &mut Report) -> Result<
 
 /// Readers of the feed, against as many waiting requests at the bare server.
 pub async fn feed_readers(options: &Options, report: &mut Report) -> Result<()> {
-    let (server, count) = (
-        Server::agent(&options.program, Mode::Durable)?,
-        options.size(READERS),
-    );
-    let (mut changer, mut readers) = (server.connect().await?, JoinSet::new());
+    let server = Server::agent(&options.program, Mode::Durable)?;
+    let count = options.size(READERS);
+    let mut changer = server.connect().await?;
+    let mut readers = JoinSet::new();
     tokio::time::sleep(SETTLE).await;
     let before = server.rss()?;
     for _ in 0..count {
@@ -204,10 +203,12 @@ async fn wake(
     tokio::time::sleep(SETTLE).await;
     let changed = Instant::now();
     changer.ask("PUT", path, body).await?.good()?;
-    let (mut last, mut bytes) = (None, 0);
+    let mut last = None;
+    let mut bytes = 0;
     while let Some(woken) = waiting.join_next().await {
         let (at, length) = woken??;
-        (last, bytes) = (last.max(Some(at)), length);
+        last = last.max(Some(at));
+        bytes = length;
     }
     let last = last.context("nobody waited")?;
     Ok((millis(last.saturating_duration_since(changed)), bytes))

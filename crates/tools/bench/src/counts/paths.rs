@@ -111,13 +111,13 @@ impl Workload {
         program: &Path,
         counted: &Path,
     ) -> Result<Workload> {
-        let (agent, origin) = (Server::agent(program, Mode::Dev)?, Server::bare(1024)?);
-        let (mut api, mut run) = (agent.connect().await?, command(counted));
+        let agent = Server::agent(program, Mode::Dev)?;
+        let origin = Server::bare(1024)?;
+        let mut api = agent.connect().await?;
+        let mut run = command(counted);
         let [own, entry, public] = [origin.http.port(), free_port(), free_port()];
-        let (listen, mut sidecar) = (
-            SocketAddr::from((Ipv4Addr::LOCALHOST, entry)),
-            String::new(),
-        );
+        let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, entry));
+        let mut sidecar = String::new();
         if is_sidecar {
             let defaults = br#"{"Kind": "service-defaults", "Name": "web", "Protocol": "http"}"#;
             api.ask("PUT", "/v1/config", defaults).await?.good()?;
@@ -179,7 +179,8 @@ impl Workload {
     pub async fn operate(&mut self) -> Result<Duration> {
         let mut began = Instant::now();
         self.count += 1;
-        let (client, count) = (&mut self.client, self.count);
+        let client = &mut self.client;
+        let count = self.count;
         match &mut self.operation {
             Operation::Put => {
                 _ = client

@@ -43,7 +43,8 @@ pub fn lead(address: SocketAddr, file: &Path, followers: &[SocketAddr]) -> Resul
         .build()?;
     runtime.block_on(async {
         let commits = Arc::new(Commits::new(1 + followers.len()));
-        let (mut tasks, mut streams) = (JoinSet::new(), Vec::new());
+        let mut tasks = JoinSet::new();
+        let mut streams = Vec::new();
         for (process, follower) in (LEADER + 1..).zip(followers) {
             let stream = TcpStream::connect(follower).await?;
             stream.set_nodelay(true)?;
@@ -99,7 +100,8 @@ fn write_batches(
     mut followers: Vec<OwnedWriteHalf>,
     commits: &Commits<Vec<Client>>,
 ) -> Result<()> {
-    let (runtime, mut batch) = (Handle::current(), Vec::new());
+    let runtime = Handle::current();
+    let mut batch = Vec::new();
     while let Ok(first) = queue.recv() {
         batch.clear();
         let mut clients = Vec::new();

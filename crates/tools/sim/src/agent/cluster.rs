@@ -51,7 +51,8 @@ pub fn propose(world: &mut World, command: Command) {
         return;
     };
     world.cluster.writes += 1;
-    let (number, epoch) = (world.cluster.writes, world.host.epoch);
+    let number = world.cluster.writes;
+    let epoch = world.host.epoch;
     let write_behavior = match world.cluster.write_behavior {
         WriteBehavior::Slow => WriteBehavior::Slow,
         write_behavior if world.rng.latency.chance(BADLY_PER_MILLE) => write_behavior,

@@ -73,7 +73,8 @@ fn begin(world: &mut World) {
 
 fn run_all(world: &mut World) -> RuleResult {
     begin(world);
-    let (storm, sync) = (world.setup.storm, world.setup.sync_interval);
+    let storm = world.setup.storm;
+    let sync = world.setup.sync_interval;
     let calm = CALM + sync * 5 / 2 + world.setup.output_interval * 2;
     while world.now() < world.setup.duration {
         nemesis::enable(world);

@@ -248,7 +248,8 @@ pub fn after(world: &mut World, summary: &InputSummary, now: Moment) -> RuleResu
     for item in &world.model.touched {
         match item {
             Item::Service(id) => {
-                let (row, expected) = (agent.services.get(id), world.model.services.get(id));
+                let row = agent.services.get(id);
+                let expected = world.model.services.get(id);
                 let same = match (row, expected) {
                     (Some(row), Some(expected)) => shows_service(expected, row),
                     (row, expected) => row.is_some() == expected.is_some(),
@@ -256,7 +257,8 @@ pub fn after(world: &mut World, summary: &InputSummary, now: Moment) -> RuleResu
                 result::shown(same, || format!("{expected:?} is shown as {row:?}"))?;
             }
             Item::Check(id) => {
-                let (row, expected) = (agent.checks.get(id), world.model.checks.get(id));
+                let row = agent.checks.get(id);
+                let expected = world.model.checks.get(id);
                 let same = match (row, expected) {
                     (Some(row), Some(expected)) => {
                         let follows = matches!(expected.desired.kind, Kind::Alias(_));

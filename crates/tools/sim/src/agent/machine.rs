@@ -229,7 +229,8 @@ impl Host {
 
     /// The monotonic clock jumps.
     pub fn clock_gap(&mut self, now: Duration, gap: Duration) {
-        let (real, clock) = (now, self.monotonic(now));
+        let real = now;
+        let clock = self.monotonic(now);
         if self.at.0 <= now {
             self.at = (real, clock + gap);
         } else {

@@ -277,7 +277,8 @@ fn set_timer(world: &mut World) {
     }
     agent.timer_at = due;
     agent.timer += 1;
-    let (epoch, timer) = (world.host.epoch, agent.timer);
+    let epoch = world.host.epoch;
+    let timer = agent.timer;
     if let Some(due) = due {
         world
             .queue

@@ -98,9 +98,10 @@ pub fn try_once(world: &mut World, request: &ProbeRequest, number: u64) -> (Prob
         Behavior::Refuses => (CheckStatus::Critical, "connection refused", quick),
         Behavior::Slowly => {
             let takes = rng.between(Duration::ZERO, request.timeout * 5 / 4);
-            match takes > request.timeout {
-                true => (CheckStatus::Critical, "timed out", limit),
-                false => (CheckStatus::Passing, "well", takes),
+            if takes > request.timeout {
+                (CheckStatus::Critical, "timed out", limit)
+            } else {
+                (CheckStatus::Passing, "well", takes)
             }
         }
         Behavior::Hangs => (CheckStatus::Critical, "timed out", limit),
@@ -113,7 +114,8 @@ pub fn try_once(world: &mut World, request: &ProbeRequest, number: u64) -> (Prob
     } else {
         text.to_owned()
     };
-    let (check, generation) = (request.check.clone(), request.generation);
+    let check = request.check.clone();
+    let generation = request.generation;
     let waited = Duration::ZERO;
     (
         ProbeResult {

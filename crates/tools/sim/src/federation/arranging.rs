@@ -17,7 +17,8 @@ use crate::simulated::Simulated as _;
 use crate::violation::RuleResult;
 
 pub fn review(world: &mut World, process: Process) -> RuleResult {
-    let (now, place) = (world.now(), process.datacenter);
+    let now = world.now();
+    let place = process.datacenter;
     let pool =
         [0, 1, 2].map(|other| other == place || !world.network.link(place, other).is_cut(now));
     let server = &mut world.datacenters[place].servers[process.server];
@@ -48,7 +49,8 @@ fn advance(
     process: Process,
     decide: &dyn Fn(&mut Arranger, Site<'_>) -> ArrangeStep,
 ) -> RuleResult {
-    let (now, own) = (world.now(), &mut world.datacenters[process.datacenter]);
+    let now = world.now();
+    let own = &mut world.datacenters[process.datacenter];
     let (site, machines) = own.split(process.server, now, 0);
     let step = decide(machines.arranger, site);
     own.servers[process.server].is_arranging = !matches!(step, ArrangeStep::Idle);
@@ -164,10 +166,8 @@ pub fn catch_up(
     let (query, token) = world.ask(process, |site| {
         (promotion::query(site, &scope, &peer), site.token())
     });
-    let (ends, call) = (
-        (process.datacenter, place_of(&peer)),
-        Call::Copies(query.clone(), token, None),
-    );
+    let ends = (process.datacenter, place_of(&peer));
+    let call = Call::Copies(query.clone(), token, None);
     network::call(world, ends, call, move |world, reply| {
         let go_on = move |world: &mut World, is_stored: bool| {
             let then = move |world: &mut World, is_rest: bool| then(world, is_stored && is_rest);

@@ -47,17 +47,16 @@ pub fn operate(world: &mut World) -> RuleResult {
             Ok(())
         }
         _ => {
-            let (write, began) = (choose(world, place), world.now());
+            let write = choose(world, place);
+            let began = world.now();
             submit(world, process, write, began)
         }
     }
 }
 
 fn plain_write(world: &mut World) -> RuleResult {
-    let (ends, number) = (
-        LINKS[world.rng.place(LINKS.len())],
-        world.network.next_number(),
-    );
+    let ends = LINKS[world.rng.place(LINKS.len())];
+    let number = world.network.next_number();
     network::call(world, ends, Call::PlainWrite, move |world, reply| {
         if reply.is_err() {
             world.stats.count("requests with an unknown outcome", 1);
@@ -75,11 +74,11 @@ fn plain_write(world: &mut World) -> RuleResult {
 /// Shows a token of any datacenter.
 fn use_token(world: &mut World, process: Process) -> RuleResult {
     let view = &world.datacenters[world.rng.place(NAMES.len())].view;
-    let tokens = Vec::from_iter(
-        view.acl()
-            .list(AclKind::Token)
-            .filter_map(|row| row.token()),
-    );
+    let tokens: Vec<_> = view
+        .acl()
+        .list(AclKind::Token)
+        .filter_map(|row| row.token())
+        .collect();
     let caller = world
         .rng
         .pick(&tokens)
@@ -134,8 +133,10 @@ pub fn look_up(world: &mut World, process: Process, caller: Caller, round: usize
 
 /// A write of a client that knows the rows of this datacenter.
 pub fn choose(world: &mut World, place: usize) -> Write {
-    let (serial, rng) = (world.ledger.next_serial(), &mut world.rng);
-    let (service, caller) = (["web", "db"][rng.place(2)], ["a", "b", "c"][rng.place(3)]);
+    let serial = world.ledger.next_serial();
+    let rng = &mut world.rng;
+    let service = ["web", "db"][rng.place(2)];
+    let caller = ["a", "b", "c"][rng.place(3)];
     let intention = |write| Write::Entry(rows::intention(write, (caller, service), serial));
     let delete = |kind: &str| {
         Write::Entry(EntryWrite::Delete {
@@ -169,7 +170,9 @@ pub fn choose(world: &mut World, place: usize) -> Write {
 /// Policies and roles have few names, so that rows of different datacenters compete for them.
 fn choose_access(world: &mut World, place: usize, kind: AclKind, serial: u64) -> Write {
     let all = world.datacenters[place].view.acl().list(kind);
-    let all = Vec::from_iter(all.filter(|row| row.description.parse::<u64>().is_ok()));
+    let all: Vec<_> = all
+        .filter(|row| row.description.parse::<u64>().is_ok())
+        .collect();
     let name = format!("name-{}", world.rng.below(4));
     let command = match (world.rng.pick(&all), world.rng.below(3)) {
         (Some(row), 0) => {
@@ -264,17 +267,16 @@ fn write_here(world: &mut World, forwarding: Forwarding) {
 fn write_here_too(world: &mut World, mut forwarding: Forwarding) {
     let site = world.datacenters[forwarding.process.datacenter].lead();
     let is_entry = matches!(forwarding.write, Write::Entry(_));
-    match is_entry && way_of(site, &mut forwarding.write) == Some(EntryRoute::Primary) {
-        true => world.stats.done("copied row written"),
-        false => write_here(world, forwarding),
+    if is_entry && way_of(site, &mut forwarding.write) == Some(EntryRoute::Primary) {
+        world.stats.done("copied row written")
+    } else {
+        write_here(world, forwarding)
     }
 }
 
 fn forward(world: &mut World, owner: usize, forwarding: Forwarding) -> RuleResult {
-    let (place, call) = (
-        forwarding.process.datacenter,
-        Call::Forward(forwarding.write.clone()),
-    );
+    let place = forwarding.process.datacenter;
+    let call = Call::Forward(forwarding.write.clone());
     network::call(world, (place, owner), call, move |world, reply| {
         match reply {
             _ if forwarding.way == EntryRoute::PrimaryAndHere => write_here_too(world, forwarding),
@@ -362,14 +364,18 @@ fn keep_request(
     delay: Duration,
     action: impl FnOnce(&mut World) -> RuleResult + 'static,
 ) {
-    world.after(delay, move |world| match world.runs(process) {
-        true => action(world),
-        false => network::reset(world, sender.link),
+    world.after(delay, move |world| {
+        if world.runs(process) {
+            action(world)
+        } else {
+            network::reset(world, sender.link)
+        }
     });
 }
 
 fn must_wait(world: &World, process: Process, write: &Write, began: Duration) -> bool {
-    let (now, own) = (world.now(), &world.datacenters[process.datacenter]);
+    let now = world.now();
+    let own = &world.datacenters[process.datacenter];
     !matches!(write, Write::Command(Command::Kv(_)))
         && now < began + SERVER_WAIT
         && own.servers[process.server]

@@ -130,7 +130,9 @@ impl Datacenter {
             started_at,
             ..
         } = &self.servers[server];
-        let (view, raft_id, is_leader) = (&self.view, raft_id(server), server == self.leader);
+        let view = &self.view;
+        let raft_id = raft_id(server);
+        let is_leader = server == self.leader;
         let (now, wall_ms) = (now - *started_at, wall_ms(now));
         Site {
             settings,
@@ -152,7 +154,9 @@ impl Datacenter {
             started_at,
             ..
         } = &mut self.servers[server];
-        let (view, raft_id, is_leader) = (&self.view, raft_id(server), server == self.leader);
+        let view = &self.view;
+        let raft_id = raft_id(server);
+        let is_leader = server == self.leader;
         let (now, wall_ms) = (now - *started_at, wall_ms(now));
         let site = Site {
             settings,
@@ -212,7 +216,8 @@ impl Datacenter {
 
     /// All its servers start with this state.
     pub fn restart_with(&mut self, store: Store, now: Duration) {
-        (self.view, self.store) = (store.view(), store);
+        self.view = store.view();
+        self.store = store;
         self.resolver = Resolver::new(self.resolver.settings.clone());
         (0..self.servers.len()).for_each(|server| self.restart(server, now));
     }
@@ -225,7 +230,8 @@ impl Datacenter {
             view.records().for_each(|record| record.put(&mut bytes));
             bytes
         };
-        let (saved, mut restore) = (bytes(&self.view), Restore::default());
+        let saved = bytes(&self.view);
+        let mut restore = Restore::default();
         let store = restore.load(&saved).and_then(|()| restore.finish());
         let store = store.map_err(|why| Violation {
             rule: RULE,

@@ -27,7 +27,9 @@ struct StepId {
 pub fn review(world: &mut World, process: Process) -> RuleResult {
     let now = world.now();
     let (site, machines) = world.datacenters[process.datacenter].split(process.server, now, 0);
-    let (sources, mut ended, mut woken) = (site.sources(), Vec::new(), Vec::new());
+    let sources = site.sources();
+    let mut ended = Vec::new();
+    let mut woken = Vec::new();
     machines.followers.retain(|scope, running| {
         let stays = sources.get(scope) == Some(&running.follower.status().source);
         let is_woken = stays && running.wait != Wait::Busy && running.follower.is_outdated(site);
@@ -75,7 +77,9 @@ fn advance(
     if !world.runs(id.process) {
         return Ok(());
     }
-    let (now, random, number) = (world.now(), world.rng.any(), world.network.next_number());
+    let now = world.now();
+    let random = world.rng.any();
+    let number = world.network.next_number();
     let Process {
         datacenter, server, ..
     } = id.process;
@@ -93,7 +97,8 @@ fn advance(
     if let Some(read_at) = read_at.filter(|_| has_no_news && status.behind_since.is_none()) {
         running.current_as_of = read_at;
     }
-    (running.step, id.step) = (random, random);
+    running.step = random;
+    id.step = random;
     let is_interruptible = running.follower.is_interruptible();
     running.wait = match step {
         FollowStep::Ask(..) if is_interruptible => Wait::Read(number),
@@ -102,7 +107,8 @@ fn advance(
         FollowStep::Pause(_) => Wait::Pause,
         _ => Wait::Busy,
     };
-    let (ends, token) = ((datacenter, place_of(&status.source)), site.token());
+    let ends = (datacenter, place_of(&status.source));
+    let token = site.token();
     let call = match step {
         FollowStep::Ask(query, index) => Call::Copies(query, token, index),
         FollowStep::AskStanding => Call::Standing,

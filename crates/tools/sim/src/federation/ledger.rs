@@ -364,7 +364,8 @@ impl Ledger {
         counts: &dyn Fn(&Successor) -> bool,
         is_wanted: &dyn Fn(u64) -> bool,
     ) -> bool {
-        let (mut seen, mut next) = (BTreeSet::from([from]), vec![from]);
+        let mut seen = BTreeSet::from([from]);
+        let mut next = vec![from];
         while let Some(serial) = next.pop() {
             if is_wanted(serial) {
                 return true;

@@ -49,11 +49,10 @@ pub fn strike(world: &mut World) -> RuleResult {
         earlier.insert(0, own.store.clone());
         earlier.truncate(4);
     }
-    let faults = Vec::from_iter(
-        FAULTS
-            .iter()
-            .filter(|(it, _)| !world.nemesis.absent.contains(it)),
-    );
+    let faults: Vec<_> = FAULTS
+        .iter()
+        .filter(|(it, _)| !world.nemesis.absent.contains(it))
+        .collect();
     let Some(&&(fault, name)) = world.rng.pick(&faults) else {
         return Ok(());
     };
@@ -68,16 +67,16 @@ pub fn strike(world: &mut World) -> RuleResult {
 }
 
 fn cause(world: &mut World, fault: Fault, place: usize) -> RuleResult {
-    let (now, process) = (world.now(), world.any_server(place));
+    let now = world.now();
+    let process = world.any_server(place);
     let until = now
         + world
             .rng
             .between(Duration::from_millis(200), FAULT_TIME_MAX);
-    let (link, direction) = (world.rng.place(LINKS.len()), world.rng.place(2));
-    let (other, paths) = (
-        (place + 1 + direction) % NAMES.len(),
-        &mut world.network.links[link].paths,
-    );
+    let link = world.rng.place(LINKS.len());
+    let direction = world.rng.place(2);
+    let other = (place + 1 + direction) % NAMES.len();
+    let paths = &mut world.network.links[link].paths;
     match fault {
         Fault::LinkLost => paths
             .iter_mut()
@@ -137,10 +136,8 @@ fn isolate(world: &mut World, place: usize, until: Duration) {
 /// The successor may be cut off from the primary first, so that it lags behind the third.
 fn promote_after_loss(world: &mut World, place: usize, until: Duration) {
     let primary = place_of(world.datacenters[place].lead().primary());
-    let (lag, until) = (
-        world.rng.around(Duration::from_secs(1)),
-        until + FAULT_TIME_MAX / 2,
-    );
+    let lag = world.rng.around(Duration::from_secs(1));
+    let until = until + FAULT_TIME_MAX / 2;
     for link in world
         .network
         .links
@@ -164,10 +161,8 @@ fn promote_after_loss(world: &mut World, place: usize, until: Duration) {
 /// The documented steps, in any order. An operator may forget a datacenter, or its token.
 fn configure_all(world: &mut World, primary: usize) {
     for place in 0..NAMES.len() {
-        let (delay, is_complete) = (
-            world.rng.around(Duration::from_secs(2)),
-            world.rng.chance(900),
-        );
+        let delay = world.rng.around(Duration::from_secs(2));
+        let is_complete = world.rng.chance(900);
         if world.rng.chance(900) {
             world.after(delay, move |world| {
                 operator::name_primary(world, place, primary, is_complete);
@@ -181,9 +176,12 @@ fn configure_all(world: &mut World, primary: usize) {
 fn wipe(world: &mut World, place: usize, repair_time: Duration) -> RuleResult {
     world.promises.logins.note_lost_lineage(place);
     operator::start_empty(world, place)?;
-    world.after(repair_time, move |world| match world.rng.chance(500) {
-        true => operator::restore(world, place, place, true),
-        false => operator::create_replication_tokens(world, place),
+    world.after(repair_time, move |world| {
+        if world.rng.chance(500) {
+            operator::restore(world, place, place, true)
+        } else {
+            operator::create_replication_tokens(world, place)
+        }
     });
     Ok(())
 }

@@ -87,8 +87,11 @@ pub fn call(
     call: Call,
     then: impl FnOnce(&mut World, Result<Reply, Failure>) -> RuleResult + 'static,
 ) -> RuleResult {
-    let (began, link, network) = (world.now(), link_between(from, to), &mut world.network);
-    let (number, call) = (network.next_number, Rc::new(call));
+    let began = world.now();
+    let link = link_between(from, to);
+    let network = &mut world.network;
+    let number = network.next_number;
+    let call = Rc::new(call);
     network.next_number += 1;
     let caller = RequestId(number as u64);
     let body = Bytes::copy_from_slice(&caller.0.to_be_bytes());
@@ -214,7 +217,8 @@ fn arrive(world: &mut World, link: usize, connection: ConnectionId, packet: Pack
         Packet::Dial => send(world, link, connection, Packet::Accept),
         Packet::AskStatus(number) => send(world, link, connection, Packet::Status(number)),
         Packet::Request(request, call) => {
-            let (to, number) = (*to, number_in(&request.body));
+            let to = *to;
+            let number = number_in(&request.body);
             (world.actors.serve)(
                 world,
                 to,
@@ -231,9 +235,10 @@ fn arrive(world: &mut World, link: usize, connection: ConnectionId, packet: Pack
         Packet::Answer(number, reply) => {
             requests.received(now, connection);
             let is_refusal = reply.names_owner();
-            let answered = match is_refusal {
-                true => requests.declined(connection, number),
-                false => requests.answered(connection, number),
+            let answered = if is_refusal {
+                requests.declined(connection, number)
+            } else {
+                requests.answered(connection, number)
             };
             if let Some(AnsweredRequest {
                 callers,
@@ -265,7 +270,8 @@ fn end(world: &mut World, number: usize, result: Result<Reply, Failure>) -> Rule
     else {
         return Ok(());
     };
-    let (took, good_since) = (world.now() - began, world.network.links[link].good_since());
+    let took = world.now() - began;
+    let good_since = world.network.links[link].good_since();
     let is_healthy = began > good_since + RECOVERY_TIME;
     // A refusal waits for the answer of a second server that has got the write meanwhile.
     let round_trips = if result.as_ref().is_ok_and(Reply::names_owner) {

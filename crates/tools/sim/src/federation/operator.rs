@@ -135,7 +135,8 @@ pub fn restore(world: &mut World, place: usize, saved_in: usize, has_lineage: bo
     else {
         return Ok(());
     };
-    let (present, mut tokens) = (world.datacenters[place].view.acl(), saved.acl().clone());
+    let present = world.datacenters[place].view.acl();
+    let mut tokens = saved.acl().clone();
     let of_caller = fingerprint(rows::management_token(0).expose());
     let usage = TokenUse {
         of_caller,
@@ -150,11 +151,9 @@ pub fn restore(world: &mut World, place: usize, saved_in: usize, has_lineage: bo
     others
         .chain(tokens.all().cloned().map(Row::Acl))
         .for_each(|row| row.put(&mut bytes));
-    let (id, length, scope) = (
-        world.rng.any(),
-        bytes.len() as u64,
-        RestoreScope::All(saved.index()),
-    );
+    let id = world.rng.any();
+    let length = bytes.len() as u64;
+    let scope = RestoreScope::All(saved.index());
     let part = BackupCommand::Part {
         id,
         offset: 0,
@@ -200,7 +199,8 @@ pub fn configure(world: &mut World, place: usize, change: impl Fn(&mut Settings)
     for server in 0..world.datacenters[place].servers.len() {
         let settings = settings.clone();
         world.after(delay, move |world| {
-            let (now, own) = (world.now(), &mut world.datacenters[place]);
+            let now = world.now();
+            let own = &mut world.datacenters[place];
             own.servers[server].settings = settings;
             own.restart(server, now);
             let leader = world.rng.place(own.servers.len());
@@ -257,7 +257,7 @@ pub fn settle(world: &mut World, place: usize, is_final: bool) -> RuleResult {
     let name = |row: &Difference| format!("{}/{}", row.kind, row.name);
     let chosen = world.ask(process, |site| {
         let choose = |names| settle::choose(site, &Rights::All, &Settlement { keep, names });
-        match choose(Vec::from_iter(one.map(name))) {
+        match choose(one.map(name).into_iter().collect::<Vec<_>>()) {
             // A deleted row returns only if it is named.
             Err(SettleError::Deleted(_) | SettleError::Unrelated(_)) => {
                 choose(all.iter().map(name).collect())
@@ -330,10 +330,8 @@ fn send_kept_rows(world: &mut World, settling: Settling, mut commands: Vec<Comma
         );
         return Ok(());
     }
-    let (ends, call) = (
-        (process.datacenter, *source),
-        Call::Adopt(commands.remove(0)),
-    );
+    let ends = (process.datacenter, *source);
+    let call = Call::Adopt(commands.remove(0));
     network::call(world, ends, call, move |world, reply| match reply {
         Ok(Reply::Written(Outcome::Flag(true))) if world.runs(settling.process) => {
             send_kept_rows(world, settling, commands)

@@ -58,7 +58,9 @@ impl Promises {
 
     /// An operator has changed the data or the settings of a datacenter.
     pub fn interrupt(&mut self) {
-        (self.planned, self.handover, self.revoked_tokens) = (None, None, Default::default());
+        self.planned = None;
+        self.handover = None;
+        self.revoked_tokens = Default::default();
     }
 }
 

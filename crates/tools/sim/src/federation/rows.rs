@@ -107,7 +107,9 @@ pub fn defaults(service: &str, serial: u64) -> EntryWrite {
 pub fn access_row(kind: AclKind, serial: u64, name: String) -> AclRow {
     let details = match kind {
         AclKind::Policy => {
-            let (text, rules, datacenters) = (String::new(), Vec::new().into(), Vec::new());
+            let text = String::new();
+            let rules = Vec::new().into();
+            let datacenters = Vec::new();
             Details::Policy(PolicyDetails {
                 text,
                 rules,
@@ -200,7 +202,7 @@ impl fmt::Display for Brief<'_> {
         match command {
             CopyCommand::Store(part) => {
                 let is_foreign = matches!(&part.end, PartEnd::Finish(end) if end.learned.is_none());
-                let changes = Vec::from_iter(part.changes.iter().map(change));
+                let changes: Vec<_> = part.changes.iter().map(change).collect();
                 write!(out, "{:?} foreign: {is_foreign} {changes:?}", part.scope)
             }
             CopyCommand::Arrange(arrangement) => {

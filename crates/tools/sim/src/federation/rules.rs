@@ -29,7 +29,8 @@ pub fn note_handover(world: &mut World, from: usize, claim: &Claim) {
     if world.datacenters[from].lead().claim() == Some(claim)
         && let Some(claim) = world.promises.planned.take_if(|planned| planned == claim)
     {
-        let (at, writes) = (world.now(), owned_writes(world, from));
+        let at = world.now();
+        let writes = owned_writes(world, from);
         let ended_tokens = BTreeSet::new();
         world.promises.handover = Some(Handover {
             from,
@@ -128,7 +129,8 @@ pub fn audit(world: &mut World) -> RuleResult {
         serving::wake(world, copy, &[])?;
         check_replication_token(world, copy)?;
         for (scope, source) in world.datacenters[copy].lead().sources() {
-            let (source, own) = (place_of(&source), &world.datacenters[copy]);
+            let source = place_of(&source);
+            let own = &world.datacenters[copy];
             let accepts = |server| {
                 let token = own.site(server, now, 0).token();
                 !token.is_anonymous() && world.datacenters[source].rights(&token).is_ok()
@@ -185,7 +187,8 @@ fn check_revocations(
     if !is_calm || !world.datacenters[source].lead().is_primary() {
         return Ok(());
     }
-    let (now, mut checked) = (world.now(), 0);
+    let now = world.now();
+    let mut checked = 0;
     for (cell, serial) in world
         .ledger
         .present(copy)
@@ -226,7 +229,8 @@ fn check_replication_token(world: &World, copy: usize) -> RuleResult {
     let Some((source, id, at)) = &world.promises.revoked_tokens[copy] else {
         return Ok(());
     };
-    let (own, theirs) = (&world.datacenters[copy], &world.datacenters[*source]);
+    let own = &world.datacenters[copy];
+    let theirs = &world.datacenters[*source];
     if place_of(own.lead().primary()) != *source || !theirs.lead().is_primary() {
         return Ok(());
     }
@@ -258,7 +262,8 @@ fn check_status(
         is_calm,
     }: Pair<'_>,
 ) -> RuleResult {
-    let (now, own) = (world.now(), &world.datacenters[copy]);
+    let now = world.now();
+    let own = &world.datacenters[copy];
     let followers = own
         .servers
         .iter()
@@ -281,7 +286,8 @@ fn check_status(
     if is_named || world.datacenters[source].disturbed_at >= as_of {
         return Ok(());
     }
-    let (ledger, lacks_tokens) = (&world.ledger, own.lead().lacks_tokens());
+    let ledger = &world.ledger;
+    let lacks_tokens = own.lead().lacks_tokens();
     let cells = ledger
         .present(copy)
         .chain(ledger.present(source))

@@ -86,14 +86,13 @@ fn plain_write(
 }
 
 fn read(world: &mut World, place: usize, mut parked: ParkedRead) -> RuleResult {
-    let (now, call) = (world.now(), parked.call.clone());
+    let now = world.now();
+    let call = parked.call.clone();
     let Call::Copies(query, caller, wait) = &*call else {
         return Ok(());
     };
-    let (own, query) = (
-        &mut world.datacenters[place],
-        Query::Copies(query.clone().into()),
-    );
+    let own = &mut world.datacenters[place];
+    let query = Query::Copies(query.clone().into());
     let rights = own.rights(caller);
     let reply = match rights.and_then(|it| may_ask(own.access(), &it, &query).map(|()| it)) {
         Ok(rights) => {
@@ -123,7 +122,8 @@ fn read(world: &mut World, place: usize, mut parked: ParkedRead) -> RuleResult {
 
 /// Answers the reads that these events concern, and those whose time is over.
 pub fn wake(world: &mut World, place: usize, events: &[Event]) -> RuleResult {
-    let (now, mut touched) = (world.now(), Vec::new());
+    let now = world.now();
+    let mut touched = Vec::new();
     events
         .iter()
         .for_each(|event| watch::touched(event, |topic| touched.push(topic)));

@@ -9,7 +9,9 @@ use crate::violation::RuleResult;
 use crate::workload::Scale;
 
 pub fn world(seed: u64, scale: Scale) -> World {
-    let (serve, arranged, wake) = (serving::serve, rules::check_handover, serving::wake);
+    let serve = serving::serve;
+    let arranged = rules::check_handover;
+    let wake = serving::wake;
     World::new(
         seed,
         scale,

@@ -114,7 +114,8 @@ impl World {
 
     /// Calls the shipped code as one server.
     pub(super) fn ask<T>(&mut self, process: Process, decide: impl FnOnce(Site<'_>) -> T) -> T {
-        let (now, random) = (self.queue.now(), self.rng.any());
+        let now = self.queue.now();
+        let random = self.rng.any();
         decide(self.datacenters[process.datacenter].site(process.server, now, random))
     }
 

@@ -68,7 +68,8 @@ impl Agent {
     }
 
     pub fn restart(&mut self, now: Duration) {
-        let (moment, age_max) = (self.moment(now), self.copies.age_max);
+        let moment = self.moment(now);
+        let age_max = self.copies.age_max;
         let saved = self
             .copies
             .views
@@ -107,7 +108,8 @@ impl Agent {
         server: Option<&Server>,
         caller: &Caller,
     ) -> Option<Rights> {
-        let (moment, cache) = (self.moment(now), &mut self.copies.rights);
+        let moment = self.moment(now);
+        let cache = &mut self.copies.rights;
         let mut renew = |cache: &mut RightsCache| {
             let rights = history.rights(server?.index(), caller);
             cache.confirm(moment.now, caller, &rights);
@@ -134,7 +136,8 @@ impl Agent {
         caller: &Caller,
         found: &Found,
     ) -> RuleResult {
-        let (position, query) = (found.content.position, topic.query());
+        let position = found.content.position;
+        let query = topic.query();
         let before = self
             .positions
             .insert((topic.clone(), position.scope), position.index);

@@ -187,7 +187,8 @@ fn policy(number: usize, is_narrow: bool) -> AclRow {
 }
 
 fn registration(rng: &mut Rng) -> Register {
-    let (id, service) = (format!("s{}", rng.below(3)), any_of(rng, &SERVICES).into());
+    let id = format!("s{}", rng.below(3));
+    let service = any_of(rng, &SERVICES).into();
     let service_id = if rng.chance(700) {
         id.clone()
     } else {

@@ -36,10 +36,13 @@ impl StaleRead<'_> {
         list: Option<SealedRows>,
         is_dns: bool,
     ) -> Result<&'static str, Violation> {
-        let (query, caller) = (self.topic.query(), self.caller.clone());
-        let (key, moment) = (encode_query(&query, &caller), self.agent.moment(self.now));
+        let query = self.topic.query();
+        let caller = self.caller.clone();
+        let key = encode_query(&query, &caller);
+        let moment = self.agent.moment(self.now);
         if is_dns {
-            let (mut memory, token) = (DnsMemory::<()>::default(), (&caller, &caller.digest()));
+            let mut memory = DnsMemory::<()>::default();
+            let token = (&caller, &caller.digest());
             if let Some(MemoryCopy::View(view)) =
                 memory.find(&mut self.agent.copies, &moment, &query, token)
             {
@@ -53,10 +56,8 @@ impl StaleRead<'_> {
             is_blocking: false,
             is_internal: false,
         };
-        let (mut read, mut input) = (
-            ClientRead::new(&query, &caller, &key, mode),
-            ReadInput::Start,
-        );
+        let mut read = ClientRead::new(&query, &caller, &key, mode);
+        let mut input = ReadInput::Start;
         loop {
             input = match (
                 read.step(&mut self.agent.copies, &moment, input),
@@ -114,7 +115,8 @@ impl StaleRead<'_> {
 
     fn ask_server(&mut self, server: &Server, read: &ClientRead, key: &Bytes) {
         self.agent.heard_at = self.now;
-        let (query, moment) = (self.topic.query(), self.agent.moment(self.now));
+        let query = self.topic.query();
+        let moment = self.agent.moment(self.now);
         let rights = self.history.rights(server.index(), &self.caller);
         if let Err(why) = may_ask(&self.agent.copies.rights.resolver.settings, &rights, &query) {
             return self.agent.copies.deny(key, &self.caller, &why);
@@ -147,10 +149,8 @@ impl StaleRead<'_> {
         self.check_stated_age(age.unwrap_or_default(), self.time_without_server())?;
         self.check_age_limits(age.unwrap_or_default())?;
         if self.agent.copies.is_outdated(key, view) {
-            let (moment, answer) = (
-                self.agent.moment(self.now),
-                view.content.answer(&self.topic.query()),
-            );
+            let moment = self.agent.moment(self.now);
+            let answer = view.content.answer(&self.topic.query());
             let rows = answer.and_then(|answer| encode_answer(&answer, usize::MAX));
             self.agent
                 .copies
@@ -178,7 +178,8 @@ impl StaleRead<'_> {
     fn check_last_answer(&self, key: &Bytes, rows: &Bytes, age: Duration) -> RuleResult {
         self.check_stated_age(age, self.time_without_server())?;
         self.check_down_policy(self.time_without_server())?;
-        let (told, answer) = (&self.agent.told, decode_answer(rows));
+        let told = &self.agent.told;
+        let answer = decode_answer(rows);
         let is_permitted = self.agent.down_policy == DownPolicy::Allow
             || told.of_answers.get(key) == Some(&told.fetched.get(&self.caller).cloned())
             || answer

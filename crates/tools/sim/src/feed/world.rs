@@ -63,11 +63,9 @@ pub struct World {
 
 impl World {
     pub fn new(seed: u64, scale: Scale) -> World {
-        let (mut rng, history, mut queue) = (
-            Rng::new(seed, Stream::Clients),
-            History::new(),
-            Queue::default(),
-        );
+        let mut rng = Rng::new(seed, Stream::Clients);
+        let history = History::new();
+        let mut queue = Queue::default();
         let maintenance = (0..AGENTS)
             .map(Event::Maintain)
             .chain((0..SERVERS).map(Event::Apply));
@@ -157,7 +155,8 @@ impl World {
     }
 
     fn operate(&mut self) -> RuleResult {
-        let (agent, server) = (self.rng.place(AGENTS), self.rng.place(SERVERS));
+        let agent = self.rng.place(AGENTS);
+        let server = self.rng.place(SERVERS);
         match self.rng.below(10) {
             0..2 => {
                 self.history.write(&mut self.rng);
@@ -184,11 +183,10 @@ impl World {
     }
 
     fn read_view(&mut self, number: usize) -> RuleResult {
-        let (topic, now) = (any_topic(&mut self.rng), self.uptime(number));
-        let (caller, agent) = (
-            Caller::from(any_of(&mut self.rng, &TOKENS)),
-            &mut self.agents[number],
-        );
+        let topic = any_topic(&mut self.rng);
+        let now = self.uptime(number);
+        let caller = Caller::from(any_of(&mut self.rng, &TOKENS));
+        let agent = &mut self.agents[number];
         let found = agent.copies.views.find(now, 0, &topic, &caller.digest());
         if let Some(found) = &found {
             agent.check_view(&self.history, &topic, &caller, found)?;
@@ -225,24 +223,19 @@ impl World {
         // Most decisions are made without a server.
         let cut_off = self.agents.iter().position(|agent| agent.server.is_none());
         let number = cut_off.filter(|_| self.rng.chance(700)).unwrap_or(number);
-        let (topic, keeper) = (
-            any_topic(&mut self.rng),
-            &self.agents[self.rng.place(AGENTS)],
-        );
-        let (views, keepers) = (
-            &keeper.copies.views,
-            keeper.keepers.iter().map(String::as_str),
-        );
+        let topic = any_topic(&mut self.rng);
+        let keeper = &self.agents[self.rng.place(AGENTS)];
+        let views = &keeper.copies.views;
+        let keepers = keeper.keepers.iter().map(String::as_str);
         let list = match &topic {
             FeedTopic::Service(service) => views.hand_out(service, &keeper.name, keepers).cloned(),
             _ => None,
         };
-        let (agent, caller) = (
-            &mut self.agents[number],
-            any_of(&mut self.rng, &TOKENS).into(),
-        );
+        let agent = &mut self.agents[number];
+        let caller = any_of(&mut self.rng, &TOKENS).into();
         let server = agent.server.and_then(|it| self.servers[it].as_ref());
-        let (history, now) = (&self.history, self.queue.now());
+        let history = &self.history;
+        let now = self.queue.now();
         let read = StaleRead {
             agent,
             server,
@@ -257,11 +250,9 @@ impl World {
     }
 
     fn fault(&mut self) {
-        let (agent, server, now) = (
-            self.rng.place(AGENTS),
-            self.rng.place(SERVERS),
-            self.queue.now(),
-        );
+        let agent = self.rng.place(AGENTS);
+        let server = self.rng.place(SERVERS);
+        let now = self.queue.now();
         let name = match self.rng.below(10) {
             0..2 => {
                 self.kill(server);
@@ -278,7 +269,7 @@ impl World {
             }
             5..7 => {
                 let all = self.agents.iter().map(|agent| agent.name.clone());
-                let all = Vec::from_iter(all.filter(|_| self.rng.chance(700)));
+                let all: Vec<_> = all.filter(|_| self.rng.chance(700)).collect();
                 self.agents
                     .iter_mut()
                     .for_each(|agent| agent.keepers.clone_from(&all));
@@ -304,7 +295,12 @@ impl World {
     }
 
     fn disconnect(&mut self, number: usize) {
-        for id in Vec::from_iter(self.agents[number].streams.keys().cloned()) {
+        for id in self.agents[number]
+            .streams
+            .keys()
+            .cloned()
+            .collect::<Vec<_>>()
+        {
             self.end_stream(number, &id);
         }
         if self.agents[number].server.take().is_some() {
@@ -328,8 +324,10 @@ impl World {
     }
 
     fn maintain(&mut self, number: usize) {
-        let (now, other, is_calm) = (self.uptime(number), self.rng.place(SERVERS), self.is_calm());
-        let all = Vec::from_iter(self.agents.iter().map(|agent| agent.name.clone()));
+        let now = self.uptime(number);
+        let other = self.rng.place(SERVERS);
+        let is_calm = self.is_calm();
+        let all: Vec<_> = self.agents.iter().map(|agent| agent.name.clone()).collect();
         let agent = &mut self.agents[number];
         if is_calm {
             agent.keepers = all;
@@ -443,13 +441,13 @@ impl World {
     /// Every followed view has the newest rows that its token may read now, and every service has
     /// its keepers.
     fn check_end(&mut self) -> RuleResult {
-        let (newest, now) = (self.history.newest(), self.queue.now());
+        let newest = self.history.newest();
+        let now = self.queue.now();
         for _ in 0..200 {
-            let (topic, agent) = (
-                any_topic(&mut self.rng),
-                &mut self.agents[self.rng.place(AGENTS)],
-            );
-            let (caller, query) = (Caller::from(any_of(&mut self.rng, &TOKENS)), topic.query());
+            let topic = any_topic(&mut self.rng);
+            let agent = &mut self.agents[self.rng.place(AGENTS)];
+            let caller = Caller::from(any_of(&mut self.rng, &TOKENS));
+            let query = topic.query();
             let found = agent.copies.views.find(now, 0, &topic, &caller.digest());
             let Some(found) = found.filter(|found| found.is_followed) else {
                 continue;

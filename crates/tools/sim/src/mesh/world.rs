@@ -132,7 +132,8 @@ impl World {
                 .copied()
                 .unwrap_or(WILDCARD)
         };
-        let (source, destination) = (name(), name());
+        let source = name();
+        let destination = name();
         if destination != WILDCARD && self.rng.chance(250) {
             self.servers
                 .write_resolver(destination, 1 + self.rng.below(9));

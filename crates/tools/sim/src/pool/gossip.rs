@@ -95,7 +95,8 @@ pub fn step(world: &mut World, machine: usize, input: GossipInput) -> RuleResult
             id,
             bytes,
         } => {
-            let (now, from) = (world.queue.now(), address(&world.machines[asker]));
+            let now = world.queue.now();
+            let from = address(&world.machines[asker]);
             let answer =
                 node(world, machine).map(|node| node.answer(now - node.since, from, bytes));
             let refused = (Err("the connection was refused".to_owned()), Vec::new());
@@ -259,7 +260,9 @@ pub fn update(world: &mut World, machine: usize) -> RuleResult {
     let Some(node) = node(world, machine) else {
         return Ok(());
     };
-    let (members, is_complete, now) = (node.begin_update(), node.knows_pool, now - node.since);
+    let members = node.begin_update();
+    let is_complete = node.knows_pool;
+    let now = now - node.since;
     if world.machines[machine].is_server() {
         let agents = agents::agents(&members, DATACENTER);
         let pool = Box::new(ReplicaInput::Pool {
@@ -276,7 +279,8 @@ pub fn update(world: &mut World, machine: usize) -> RuleResult {
     own_cluster.is_joining = !is_complete;
     let before = own_cluster.id();
     replacement.update(now, own_cluster, &members, DATACENTER);
-    let (has_changed, deadline) = (own_cluster.id() != before, replacement.next_deadline());
+    let has_changed = own_cluster.id() != before;
+    let deadline = replacement.next_deadline();
     if has_changed {
         describe(world, machine)?;
     }

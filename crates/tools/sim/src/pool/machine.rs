@@ -86,9 +86,12 @@ impl Machine {
     /// Deletes the data.
     pub fn wipe(&mut self, rng: &mut Rng) {
         self.disk.state().wipe();
-        (self.raft_id, self.boot_count) = (rng.any(), 0);
-        (self.cluster, self.own_cluster) = (ClusterTag::Empty, OwnCluster::default());
-        (self.successor, self.is_lost) = (None, false);
+        self.raft_id = rng.any();
+        self.boot_count = 0;
+        self.cluster = ClusterTag::Empty;
+        self.own_cluster = OwnCluster::default();
+        self.successor = None;
+        self.is_lost = false;
     }
 
     /// True if it may start a cluster alone.

@@ -56,7 +56,8 @@ pub fn move_server(world: &mut World, machine: usize) {
 /// A rolling restart begins, in which each server of the cluster gets another address. Returns the
 /// time until the last one has ended.
 pub fn move_all(world: &mut World) -> Duration {
-    let (pause, mut time) = (world.rng.between(ROLLING.0, ROLLING.1), Duration::ZERO);
+    let pause = world.rng.between(ROLLING.0, ROLLING.1);
+    let mut time = Duration::ZERO;
     for machine in 0..world.machines.len() {
         if world.machines[machine].is_own_server() {
             time += pause;

@@ -148,7 +148,8 @@ fn start_server(world: &mut World, machine: usize) -> Result<Server, String> {
 }
 
 fn config(machine: &Machine, seed: u64) -> ReplicaConfig {
-    let (name, raft_id) = (machine.name(), machine.raft_id);
+    let name = machine.name();
+    let raft_id = machine.raft_id;
     let server = ServerRow {
         raft_id,
         node_id: Uuid::from_u128(machine.number as u128 + 1),
@@ -461,7 +462,8 @@ fn dial(world: &mut World, machine: usize) {
         let Some(to) = at(world, address).filter(|to| *to != machine) else {
             continue;
         };
-        let (epoch, raft_id) = (world.machines[to].epoch, world.machines[to].raft_id);
+        let epoch = world.machines[to].epoch;
+        let raft_id = world.machines[to].raft_id;
         if running(world, to).is_none_or(|other| other.introduction.is_none()) {
             continue;
         }

@@ -42,7 +42,8 @@ pub fn check(world: &mut World, machine: usize) -> RuleResult {
         return Ok(());
     };
     let view = server.replica.view();
-    let (cluster, members) = (view.system().cluster_id, server.replica.members().clone());
+    let cluster = view.system().cluster_id;
+    let members = server.replica.members().clone();
     if !is_own || cluster.is_nil() {
         return Ok(());
     }
@@ -93,7 +94,8 @@ pub fn uses_own_servers(world: &World, agent: usize) -> RuleResult {
 /// If that is not so.
 pub fn works(world: &mut World) -> RuleResult {
     for machine in 0..world.machines.len() {
-        let (host, now) = (&world.machines[machine], world.queue.now());
+        let host = &world.machines[machine];
+        let now = world.queue.now();
         let runs = host
             .process
             .as_ref()
@@ -105,7 +107,8 @@ pub fn works(world: &mut World) -> RuleResult {
         let Some(server) = process::server(world, machine) else {
             continue;
         };
-        let (role, why) = (server.role, server.no_leader.clone());
+        let role = server.role;
+        let why = server.no_leader.clone();
         hold("every server has a leader", works, || {
             format!("server {machine}: {role:?}: {why}")
         })?;
@@ -142,7 +145,8 @@ pub fn waits(world: &mut World) -> RuleResult {
         let Some(server) = process::server(world, machine) else {
             continue;
         };
-        let (leader, why) = (server.role.leader, server.no_leader.clone());
+        let leader = server.role.leader;
+        let why = server.no_leader.clone();
         hold("servers wait for the operator", leader == 0, || {
             format!("server {machine} follows {leader}")
         })?;

@@ -43,7 +43,8 @@ impl Part {
         }
         self.passed += 1;
         if options.verbose {
-            let (seed, trace) = (finished.seed, finished.trace);
+            let seed = finished.seed;
+            let trace = finished.trace;
             let done = finished.stats.acknowledged();
             println!("seed {seed}: {done} operations, trace {trace:016x}");
         }
@@ -84,7 +85,8 @@ pub fn simulate(options: &Options) -> Result<bool> {
     let worlds = options.worlds();
     let budget = options.budget()?;
     let started = Instant::now();
-    let (mut passed, mut failed) = (0, 0);
+    let mut passed = 0;
+    let mut failed = 0;
     for (at, world) in worlds.iter().enumerate() {
         let left = budget.map(|budget| budget.saturating_sub(started.elapsed()));
         let later = u32::try_from(worlds.len() - at).unwrap_or(1);
@@ -168,7 +170,8 @@ fn of_one_kind(options: &Options, world: WorldName, budget: Option<Duration>) ->
 /// Runs the seeds that once failed, in addition to the requested hours and operations. Also returns
 /// the worlds of this scale, which need not run again.
 fn stories(options: &Options, world: WorldName, scale: Scale) -> (Part, Vec<WorldResult>) {
-    let (mut part, mut of_scale) = (Part::default(), Vec::new());
+    let mut part = Part::default();
+    let mut of_scale = Vec::new();
     let mut stories = seeds::stories()
         .into_iter()
         .filter(|story| story.world == world && !options.short);

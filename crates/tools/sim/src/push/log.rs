@@ -23,7 +23,8 @@ pub struct Log {
 
 impl Log {
     pub fn new() -> Log {
-        let (store, never_restarted) = (Store::default(), Store::default());
+        let store = Store::default();
+        let never_restarted = Store::default();
         Log {
             views: vec![store.view()],
             store,
@@ -56,7 +57,8 @@ impl Log {
         )?;
         self.views.push(self.store.view());
         self.model.apply(self.wall_ms, &entry.command, &outcome)?;
-        let (all, truth) = (Key::default(), self.model.state(self.model.newest()));
+        let all = Key::default();
+        let truth = self.model.state(self.model.newest());
         let rows = self.view().kv().under(&all);
         let keys: Keys = rows
             .map(|it| (it.key_owned(), (value_of(it), it.modify_index)))
@@ -74,7 +76,8 @@ impl Log {
     }
 
     fn check_rollouts(&self) -> RuleResult {
-        let (all, model) = (self.read(query::rollouts(Key::default()))?, &self.model);
+        let all = self.read(query::rollouts(Key::default()))?;
+        let model = &self.model;
         let running = self.view().pushes().running().map(|rollout| &rollout.id);
         hold("steps", running.eq(model.running.keys()), || {
             format!("{all:?}")
@@ -88,7 +91,8 @@ impl Log {
                     (_, true) => Ending::Undone,
                     (_, false) => Ending::Failed,
                 });
-            let (id, found) = (rollout.id, (&rollout.begun, ending));
+            let id = rollout.id;
+            let found = (&rollout.begun, ending);
             let truth = (
                 &model.rollout(id).begun,
                 model.ended.get(&id).map(|ended| ended.1),

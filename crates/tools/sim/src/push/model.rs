@@ -154,7 +154,10 @@ impl Model {
                 ..
             }) if is_done => {
                 let keys = self.keys.keys().filter(|key| key.0.starts_with(&prefix.0));
-                let free = Vec::from_iter(keys.filter(|key| !self.held.contains(key)).cloned());
+                let free: Vec<_> = keys
+                    .filter(|key| !self.held.contains(key))
+                    .cloned()
+                    .collect();
                 free.iter().for_each(|key| self.set(key, None));
                 (true, false)
             }
@@ -203,7 +206,8 @@ impl Model {
                 }
                 KvCommand::DeleteTree(prefix) => {
                     let keys = self.keys.keys().filter(|key| key.0.starts_with(&prefix.0));
-                    Vec::from_iter(keys.cloned())
+                    keys.cloned()
+                        .collect::<Vec<_>>()
                         .iter()
                         .for_each(|key| self.set(key, None));
                 }
@@ -224,9 +228,12 @@ impl Model {
             return (false, true);
         };
         let is_newer = |key: &Key| cas.is_some_and(|cas| self.past.last_change(key) > cas);
-        let keys = Vec::from_iter(self.past.keys(target).cloned());
+        let keys: Vec<_> = self.past.keys(target).cloned().collect();
         let may_refuse = keys.iter().any(is_newer) || !self.past.must_answer(target, index);
-        let keys = Vec::from_iter(keys.into_iter().filter(|key| self.past.has_history(key)));
+        let keys: Vec<_> = keys
+            .into_iter()
+            .filter(|key| self.past.has_history(key))
+            .collect();
         // The store may have forgotten a delete before the index. The undo leaves that key absent.
         let is_known =
             |key: &Key| self.keys.contains_key(key) || self.past.last_change(key) > index;
@@ -306,17 +313,16 @@ impl Model {
         plan: Option<&Arc<RolloutPlan>>,
         is_done: bool,
     ) -> bool {
-        let (mut edits, mut is_free) = (Edits::new(), true);
+        let mut edits = Edits::new();
+        let mut is_free = true;
         for Edit {
             row,
             is_delete,
             expected,
         } in all
         {
-            let (old, new) = (
-                self.keys.get(&row.key_owned()),
-                (!is_delete).then(|| value_of(row)),
-            );
+            let old = self.keys.get(&row.key_owned());
+            let new = (!is_delete).then(|| value_of(row));
             is_free &= expected.is_none_or(|index| index == old.map_or(Index(0), |old| old.1));
             edits.extend((old.map(|old| old.0) != new).then(|| (row.key_owned(), new)));
         }
@@ -330,7 +336,8 @@ impl Model {
         };
 
         if is_done {
-            let (id, critical) = (Index(self.states.len() as u64), self.critical.clone());
+            let id = Index(self.states.len() as u64);
+            let critical = self.critical.clone();
             let prefix = prefix.clone();
             self.running.insert(
                 id,

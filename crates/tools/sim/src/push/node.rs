@@ -79,7 +79,8 @@ impl Node {
             self.target.key.to_string(),
             self.has_staging,
         );
-        let (status, report_at) = (updater.status().clone(), Duration::ZERO);
+        let status = updater.status().clone();
+        let report_at = Duration::ZERO;
         let new = Process {
             updater,
             input: None,
@@ -179,7 +180,8 @@ impl Node {
                 position.0 += if rng.chance(600) { lag } else { rng.below(lag) };
             }
         }
-        let (prefix, positions @ [keys_at, steps_at]) = (&self.target.key, self.positions);
+        let prefix = &self.target.key;
+        let positions @ [keys_at, steps_at] = self.positions;
         let (index, rows) = log.read_at(keys_at, query::kv_list(prefix.clone()))?;
         let steps = query::node_steps(prefix.clone(), self.name.clone());
         let (steps_index, steps) = log.read_at(steps_at, steps)?;
@@ -210,7 +212,8 @@ impl Node {
                 .iter()
                 .filter(|id| !version.pushes.contains(id));
             self.lost.extend(gone.map(|id| Index(*id)).filter(|id| {
-                let (rollout, old) = (model.rollout(*id), model.state(old_keys_at));
+                let rollout = model.rollout(*id);
+                let old = model.state(old_keys_at);
                 let mut between = old_keys_at.min(keys_at).0..=old_keys_at.max(keys_at).0;
                 let has_write = between.any(|at| rollout.differs(old, model.state(Index(at))));
                 let is_written = rollout.written().is_some_and(|written| written <= keys_at);
@@ -230,7 +233,8 @@ impl Node {
         let Some(Input { version, files, .. }) = &process.input else {
             return;
         };
-        let (fails, differs) = (self.failing_step == Some(step), self.files != *files);
+        let fails = self.failing_step == Some(step);
+        let differs = self.files != *files;
         match step {
             Step::Stage => self.has_staging |= differs && !fails,
             Step::Rename if fails => rename_some(&mut self.files, files, rng),
@@ -242,16 +246,18 @@ impl Node {
             self.had.0.extend(&version.pushes);
             self.had.1 = self.had.1.max(version.index);
         }
-        let result = match fails {
-            true => Err(format!("{step:?} has failed")),
-            false => Ok(differs || step != Step::Stage),
+        let result = if fails {
+            Err(format!("{step:?} has failed"))
+        } else {
+            Ok(differs || step != Step::Stage)
         };
         process.step = process.updater.next(step, result);
         if process.step.is_none() {
             self.has_staging &= process.updater.owes_reload();
             process.retry_at = process.updater.retry_after().map(|after| now + after);
             if process.status != *process.updater.status() {
-                (process.status, process.report_at) = (process.updater.status().clone(), now);
+                process.status = process.updater.status().clone();
+                process.report_at = now;
             }
         }
     }

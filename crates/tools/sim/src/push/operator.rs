@@ -53,20 +53,21 @@ impl Operator {
             0..20 => {
                 // The value is new, so that the history has each change of a lock.
                 let set = kv_set(keys.swap_remove(rng.place(keys.len())), any_new_value(rng));
-                match model.held.contains(&set.key) {
-                    true => (
+                if model.held.contains(&set.key) {
+                    (
                         "release",
                         Command::Kv(KvCommand::Unlock(set, SESSION.to_string())),
-                    ),
-                    false => (
+                    )
+                } else {
+                    (
                         "lock",
                         Command::Kv(KvCommand::Lock(set, SESSION.to_string())),
-                    ),
+                    )
                 }
             }
             20..450 => ("write", Command::Kv(any_write(&target, &keys, rng))),
             450..600 => {
-                let mut writes = Vec::from_iter((0..3).map(|_| any_write(&target, &keys, rng)));
+                let mut writes: Vec<_> = (0..3).map(|_| any_write(&target, &keys, rng)).collect();
                 let wrong_cas = KvCommand::Cas(kv_set(keys.pop()?, 0), Index(u64::MAX));
                 writes.extend(rng.chance(100).then_some(wrong_cas));
                 let ops = writes
@@ -133,9 +134,10 @@ impl Operator {
 }
 
 pub fn any_target(rng: &mut Rng) -> KeyOrPrefix {
-    match rng.chance(400) {
-        true => KeyOrPrefix::prefix(any_prefix(rng)),
-        false => KeyOrPrefix::key(KEYS[rng.place(KEYS.len())]),
+    if rng.chance(400) {
+        KeyOrPrefix::prefix(any_prefix(rng))
+    } else {
+        KeyOrPrefix::key(KEYS[rng.place(KEYS.len())])
     }
 }
 
@@ -204,7 +206,9 @@ fn any_push(
     target: &KeyOrPrefix,
     rng: &mut Rng,
 ) -> VecDeque<PushCommand> {
-    let (id, prefix, mut edits) = (rng.any(), &target.key, Vec::new());
+    let id = rng.any();
+    let prefix = &target.key;
+    let mut edits = Vec::new();
     for key in keys_of(target) {
         let index = model
             .state(model.newest())
@@ -231,7 +235,8 @@ fn any_push(
     let plan = rng
         .chance(500)
         .then(|| any_plan(nodes, prefix, &edits, rng));
-    let (mut commands, mut staged) = (VecDeque::new(), 0);
+    let mut commands = VecDeque::new();
+    let mut staged = 0;
     while !edits.is_empty() && rng.chance(400) {
         let edits = Vec::from_iter(edits.pop());
         let part = PushCommand::Part {

@@ -104,7 +104,8 @@ impl Past {
 /// Checks the keys at an index. False if the answer is refused.
 pub fn check_at(log: &Log, target: &KeyOrPrefix, index: Index) -> Result<bool, Violation> {
     let answer = log.read(query::kv_at(target.clone(), index))?;
-    let (past, mut truth) = (&log.model.past, log.model.values(target, index));
+    let past = &log.model.past;
+    let mut truth = log.model.values(target, index);
     // Of the keys without history, the answer has those that are unchanged.
     truth.retain(|key, _| past.has_history(key) || past.last_change(key) <= index);
     let answer = answer.map(|rows| values_of(&rows));
@@ -123,17 +124,15 @@ pub fn check_diff(
     target: &KeyOrPrefix,
     (from, to): (Option<Index>, Option<Index>),
 ) -> Result<bool, Violation> {
-    let (answer, model) = (
-        log.read(query::kv_diff(target.clone(), from, to))?,
-        &log.model,
-    );
+    let answer = log.read(query::kv_diff(target.clone(), from, to))?;
+    let model = &log.model;
     let pair = |KeyDiff { key, before, after }| {
         (
             key,
             [before, after].map(|row: Option<Arc<KvRow>>| row.map(|row| value_of(&row))),
         )
     };
-    let answer = answer.map(|found| Vec::from_iter(found.into_iter().map(pair)));
+    let answer = answer.map(|found| found.into_iter().map(pair).collect::<Vec<_>>());
     let Some(from) = from.or(model.past.before_last(target)) else {
         return hold("exact past", answer.is_err(), || format!("{answer:?}")).map(|()| false);
     };
@@ -144,7 +143,9 @@ pub fn check_diff(
         .keys(target)
         .filter(|key| model.past.has_history(key));
     let truth = keys.map(|key| (key.clone(), sides.each_ref().map(|it| it.get(key).copied())));
-    let truth = Vec::from_iter(truth.filter(|(_, [before, after])| before != after));
+    let truth: Vec<_> = truth
+        .filter(|(_, [before, after])| before != after)
+        .collect();
     judge(
         &answer,
         &truth,

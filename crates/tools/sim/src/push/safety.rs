@@ -42,7 +42,8 @@ pub fn check_write(model: &Model, command: &Command, is_done: bool) -> Result<bo
         .keys(&target)
         .filter(|key| cas.is_some_and(|cas| model.past.last_change(key) > cas))
         .filter(|key| !model.held.contains(key));
-    let (newer, keys) = (Vec::from_iter(newer), model.state(model.newest()));
+    let newer = Vec::from_iter(newer);
+    let keys = model.state(model.newest());
     // The store may have forgotten a deleted key.
     let mixes = is_staged || newer.iter().any(|key| keys.contains_key(key));
     hold("no mix", !(is_done && mixes), || {
@@ -63,11 +64,9 @@ fn check_undo(model: &Model, target: &KeyOrPrefix, is_done: bool) -> Result<bool
     let Some(index) = model.past.before_last(target) else {
         return Ok(true);
     };
-    let (then, now, last) = (
-        model.state(index),
-        model.values(target, model.newest()),
-        Index(index.0 + 1),
-    );
+    let then = model.state(index);
+    let now = model.values(target, model.newest());
+    let last = Index(index.0 + 1);
     let is_wrong = |(id, (rollout, ending)): (&Index, &(Rollout, Ending))| {
         let returns = |(key, (value, at)): (&Key, &(u64, Index))| {
             Some(*at) == rollout.written()
@@ -113,7 +112,9 @@ pub fn check_evidence(model: &Model, id: Index, rollout: &Rollout) -> RuleResult
 
 /// Each node that counts as current for a write has reported files with its values.
 pub fn check_wait(log: &Log, written: Written, reports: &[HeldReport]) -> RuleResult {
-    let (model, index, all) = (&log.model, Index(written.index), Key::default());
+    let model = &log.model;
+    let index = Index(written.index);
+    let all = Key::default();
     let goal = Goal::written(written, log.read(query::intact_keys(all.clone(), index))?);
     for follower in log.read(query::followers(all))? {
         let found = progress(
@@ -159,10 +160,8 @@ pub fn commit_after_dry_run(log: &mut Log, command: Command) -> Result<Outcome, 
     let has_other_risks = matches!(&command,
         Command::Push(PushCommand::FinishIf { staged, edits, plan, .. })
             if *staged > 0 || plan.is_some() || edits.iter().any(|edit| edit.expected.is_some()));
-    let (predicted, outcome) = (
-        log.read(query::kv_trial(trial.clone()))?,
-        log.commit(command)?,
-    );
+    let predicted = log.read(query::kv_trial(trial.clone()))?;
+    let outcome = log.commit(command)?;
     let is_right = match (&predicted, &outcome, &trial) {
         (Err(_), Outcome::Refused(_), _) => true,
         (Ok(_), Outcome::Refused(_), _) => has_other_risks,

@@ -162,7 +162,8 @@ impl World {
             }
             Event::Repair(number) => {
                 let node = &mut self.nodes[number];
-                (node.failing_step, node.stalled) = (None, None);
+                node.failing_step = None;
+                node.stalled = None;
                 node.start();
                 self.set_health(number, |_| [false; 2])?;
             }
@@ -198,8 +199,10 @@ impl World {
     }
 
     fn operate(&mut self) -> RuleResult {
-        let (log, rng) = (&mut self.log, &mut self.rng);
-        let (target, index) = (any_target(rng), any_index(&log.model, rng));
+        let log = &mut self.log;
+        let rng = &mut self.rng;
+        let target = any_target(rng);
+        let index = any_index(&log.model, rng);
         let (name, is_done) = match rng.below(20) {
             0..5 => ("read at an index", check_at(log, &target, index)?),
             5..10 => {
@@ -248,7 +251,8 @@ impl World {
 
     fn fault(&mut self) -> RuleResult {
         let number = self.rng.place(NODES.len());
-        let (node, rng) = (&mut self.nodes[number], &mut self.rng);
+        let node = &mut self.nodes[number];
+        let rng = &mut self.rng;
         let name = match rng.below(23) {
             20 => {
                 node.crash(rng);
@@ -271,7 +275,8 @@ impl World {
                 ][which]
             }
             4..8 => {
-                let (was_updating, is_noticed) = (node.crash(rng), rng.chance(300));
+                let was_updating = node.crash(rng);
+                let is_noticed = rng.chance(300);
                 self.set_health(number, |[down, critical]| [down || is_noticed, critical])?;
                 if was_updating {
                     "node killed in an update"
@@ -327,7 +332,8 @@ impl World {
 
     /// Changes whether a node is down, and whether its check is critical.
     fn set_health(&mut self, number: usize, change: impl Fn([bool; 2]) -> [bool; 2]) -> RuleResult {
-        let (node, model) = (self.nodes[number].name.clone(), &mut self.log.model);
+        let node = self.nodes[number].name.clone();
+        let model = &mut self.log.model;
         if model.gone.remove(&node.folded()).is_some() {
             model.gone_until.insert(node.folded(), model.newest());
         }
@@ -418,7 +424,8 @@ impl World {
     /// No rollout runs, every node has the newest keys, and the leader knows that.
     fn check_end(&mut self) -> RuleResult {
         self.log.restart()?;
-        let (model, all) = (&self.log.model, Key::default());
+        let model = &self.log.model;
+        let all = Key::default();
         hold("end", model.running.is_empty(), || {
             format!("{:?}", model.running)
         })?;

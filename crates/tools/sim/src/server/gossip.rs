@@ -27,7 +27,8 @@ const SERVER_PORT: &str = "8300";
 const JOIN_AGAIN: Duration = Duration::from_secs(5);
 
 fn describe_machine(world: &World, machine: Machine) -> Description {
-    let (name, address) = (name(world, machine), address(world, machine));
+    let name = name(world, machine);
+    let address = address(world, machine);
     let tags = match world.servers.get(machine) {
         Some(server) => {
             let disk = server
@@ -72,7 +73,8 @@ pub fn start(world: &mut World, machine: Machine) {
         return;
     }
     let now = world.now();
-    let (description, seed) = (describe_machine(world, machine), world.rng.gossip.seed());
+    let description = describe_machine(world, machine);
+    let seed = world.rng.gossip.seed();
     let clock = host(world, machine).clock(now);
     world.nodes[machine] = Node::start(description, clock, now, seed);
     for server in (0..world.servers.len()).filter(|server| *server != machine) {
@@ -172,7 +174,8 @@ fn answer(
     (asker, epoch, id): (Machine, u64, ExchangeId),
     bytes: Vec<u8>,
 ) -> RuleResult {
-    let (now, from) = (world.now(), address(world, asker));
+    let now = world.now();
+    let from = address(world, asker);
     let clock = host(world, machine).clock(now);
     let mut reply = Err("the connection was refused".to_owned());
     if let Some(node) = &mut world.nodes[machine] {
@@ -184,7 +187,8 @@ fn answer(
         schedule(world, machine, clock);
     }
     if world.network.connects(machine, asker) {
-        let (delay, event) = (world.network.stream_delay(), GossipEvent::Reply(id, reply));
+        let delay = world.network.stream_delay();
+        let event = GossipEvent::Reply(id, reply);
         world.queue.after(
             delay,
             Event::Gossip {
@@ -203,7 +207,8 @@ fn schedule(world: &mut World, machine: Machine, clock: Duration) {
         return;
     };
     let wait = node.next_deadline().saturating_sub(clock);
-    let (now, delay) = (world.now(), host(world, machine).until(wait));
+    let now = world.now();
+    let delay = host(world, machine).until(wait);
     if world.nodes[machine]
         .as_mut()
         .is_some_and(|node| node.schedule_tick(now + delay))
@@ -330,7 +335,8 @@ fn update(world: &mut World, machine: Machine) -> RuleResult {
     let Some(node) = &mut world.nodes[machine] else {
         return Ok(());
     };
-    let (members, is_complete) = (node.begin_update(), node.knows_pool);
+    let members = node.begin_update();
+    let is_complete = node.knows_pool;
     if let Some(agent) = machine.checked_sub(world.servers.len()) {
         let own_cluster = &mut world.agents[agent].cluster;
         let before = own_cluster.id();

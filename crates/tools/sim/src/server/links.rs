@@ -78,7 +78,8 @@ impl Network {
         self.cut.clear();
         self.unseen = None;
         self.delay = self.usual_delay;
-        (self.lost_per_mille, self.repeated_per_mille) = (0, 0);
+        self.lost_per_mille = 0;
+        self.repeated_per_mille = 0;
     }
 
     /// Loses the messages between these senders and receivers, in addition to others.

@@ -35,7 +35,8 @@ pub fn inject(world: &mut World, server: usize) {
         disk,
         ..
     } = &mut world.servers[server];
-    (identity.raft_id, identity.boot_count) = (raft_id, 0);
+    identity.raft_id = raft_id;
+    identity.boot_count = 0;
     identity.cluster = ClusterTag::Empty;
     if is_replaced {
         identity.node = new_node;
@@ -59,7 +60,8 @@ fn may_lose(world: &World, lost: usize) -> bool {
             return false;
         };
         let members = process.replica.members();
-        let (voters, learners) = (&members.voters, &members.learners);
+        let voters = &members.voters;
+        let learners = &members.learners;
         let all = voters.iter().chain(learners).chain(&members.old_voters);
         let is_gone = |id: &&u64| **id == lost_id || addresses::server_of(world, **id).is_none();
         let gone = all.filter(is_gone).count();

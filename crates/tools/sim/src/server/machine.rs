@@ -197,7 +197,8 @@ impl Host {
             self.count_running(now);
         }
         self.clock = self.monotonic(now);
-        (self.rated_at, self.rate) = (now, rate);
+        self.rated_at = now;
+        self.rate = rate;
     }
 
     /// Changes the wall clock.

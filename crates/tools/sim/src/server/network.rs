@@ -143,7 +143,8 @@ pub fn deliver(world: &mut World, from: usize, to: usize, bytes: &[u8]) -> RuleR
 
 /// Begins a fault, which ends the one before.
 pub fn inject(world: &mut World, fault: NetworkFault) {
-    let (servers, machines) = (world.servers.len(), world.nodes.len());
+    let servers = world.servers.len();
+    let machines = world.nodes.len();
     let leader = world
         .leader()
         .unwrap_or_else(|| world.rng.nemesis.place(servers));

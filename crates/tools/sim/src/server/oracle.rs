@@ -159,7 +159,8 @@ impl Oracle {
     fn commit(&mut self, at: u64, term: u64) -> Result<CommittedEntry, Violation> {
         let GivenEntry { entry, given } = &self.entries[&(at, term)];
         self.model.at = at;
-        let (mut changes, mut context) = (Vec::new(), None);
+        let mut changes = Vec::new();
+        let mut context = None;
         if entry.kind == KIND_COMMAND && !entry.data.is_empty() {
             let (stamp, command) = decode_entry(&entry.data).map_err(|error| {
                 let what = format!("entry {at}: {error}");

@@ -28,7 +28,8 @@ pub fn begin(world: &mut World, time: Duration) {
         .copied()
         .unwrap_or(TroubleKind::Hangs);
     let kind = world.trouble.unwrap_or(kind);
-    let (now, machines) = (world.now(), world.nodes.len());
+    let now = world.now();
+    let machines = world.nodes.len();
     world.note("trouble", server as u64, format_args!("{kind:?}"));
     match kind {
         TroubleKind::Hangs => world.servers[server].host.pause(now, now + time),

@@ -10,7 +10,8 @@ use tribune_sim::workload::{Scale, WORLDS, WorldName};
 
 fn check(world: WorldName, seed: u64) -> WorldResult {
     println!("{} SEED={seed}", world.name());
-    let (duration, scenario) = (Duration::from_secs(5 * 60), Scenario::default());
+    let duration = Duration::from_secs(5 * 60);
+    let scenario = Scenario::default();
     run(
         world,
         seed,

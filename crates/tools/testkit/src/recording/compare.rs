@@ -75,7 +75,8 @@ impl Comparison<'_> {
     /// Whether a comparison finds no difference. Only then does it store values of placeholders.
     fn fits(&mut self, compare: impl FnOnce(&mut Comparison<'_>)) -> bool {
         let mut bindings = self.bindings.clone();
-        let (modes, differences) = (self.modes, Vec::new());
+        let modes = self.modes;
+        let differences = Vec::new();
         let mut attempt = Comparison {
             modes,
             bindings: &mut bindings,
@@ -97,7 +98,8 @@ impl Comparison<'_> {
         real: &'v [T],
         compare: impl Fn(&mut Comparison<'_>, &T, &T),
     ) -> (Vec<&'v T>, Vec<&'v T>) {
-        let (mut missing, mut owners) = (Vec::new(), vec![None; real.len()]);
+        let mut missing = Vec::new();
+        let mut owners = vec![None; real.len()];
         for wanted in recorded {
             if !self.assign(wanted, real, &mut owners, &mut BTreeSet::new(), &compare) {
                 missing.push(wanted);
@@ -140,7 +142,8 @@ impl Comparison<'_> {
         let body = body_at.map_or(String::new(), |at| recorded[at + 1..].join("\n"));
         let status = head.first().map_or("", String::as_str);
         if real.status.to_string() != status {
-            let (got, said) = (real.status, real.text());
+            let got = real.status;
+            let said = real.text();
             self.note(format!("status: expected {status}, got {got} {said:?}"));
         }
         if self.modes.status || is_of_another_decoder(&body) {
@@ -157,9 +160,10 @@ impl Comparison<'_> {
                 .iter()
                 .filter(|(real, _)| real.eq_ignore_ascii_case(name));
             let values: Vec<&str> = named.map(|(_, value)| value.as_str()).collect();
-            match values.is_empty() {
-                true => self.note(format!("header {name}: missing, expected {value}")),
-                false => self.text(&format!("header {name}"), value, &values.join(", ")),
+            if values.is_empty() {
+                self.note(format!("header {name}: missing, expected {value}"))
+            } else {
+                self.text(&format!("header {name}"), value, &values.join(", "))
             }
         }
         // A recorded answer without a body allows any text, which has no types.
@@ -232,7 +236,8 @@ impl Comparison<'_> {
         let (real_head, real_sections) = dns_sections(real);
         if self.modes.status {
             if head.first() != real_head.first() {
-                let (expected, got) = (head.first(), real_head.first());
+                let expected = head.first();
+                let got = real_head.first();
                 self.note(format!("expected {expected:?}, got {got:?}"));
             }
             return;
@@ -343,7 +348,8 @@ impl Comparison<'_> {
             };
         }
         if recorded.len() != real.len() {
-            let (expected, got) = (recorded.len(), real.len());
+            let expected = recorded.len();
+            let got = real.len();
             self.note(format!("{at}: expected {expected} elements, got {got}"));
         } else if self.modes.sorted {
             // The order is random.
@@ -352,7 +358,8 @@ impl Comparison<'_> {
             });
             for element in missing {
                 let differences = free.iter().map(|real| {
-                    let (modes, mut bindings) = (self.modes, self.bindings.clone());
+                    let modes = self.modes;
+                    let mut bindings = self.bindings.clone();
                     let differences = Vec::new();
                     let mut attempt = Comparison {
                         modes,

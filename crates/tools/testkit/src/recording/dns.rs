@@ -175,7 +175,8 @@ fn lines(message: &Message) -> Vec<String> {
     if let Some(edns) = &message.edns {
         lines.push(format!("edns udp {}", edns.max_payload()));
         if let Some(EdnsOption::Subnet(subnet)) = edns.option(EdnsCode::Subnet) {
-            let (address, source) = (subnet.addr(), subnet.source_prefix());
+            let address = subnet.addr();
+            let source = subnet.source_prefix();
             lines.push(format!(
                 "subnet {address}/{source}/{}",
                 subnet.scope_prefix()
@@ -184,7 +185,8 @@ fn lines(message: &Message) -> Vec<String> {
     }
     lines.push("question".to_owned());
     for query in &message.queries {
-        let (class, kind) = (query.query_class(), query.query_type());
+        let class = query.query_class();
+        let kind = query.query_type();
         lines.push(format!("  {} {class} {kind}", query.name().to_ascii()));
     }
     for (name, records) in [
@@ -201,8 +203,10 @@ fn lines(message: &Message) -> Vec<String> {
 }
 
 fn record(record: &Record) -> String {
-    let (name, ttl) = (record.name.to_ascii(), record.ttl);
-    let (class, kind) = (record.dns_class, record.record_type());
+    let name = record.name.to_ascii();
+    let ttl = record.ttl;
+    let class = record.dns_class;
+    let kind = record.record_type();
     format!("  {name} {ttl} {class} {kind} {}", data(&record.data))
 }
 

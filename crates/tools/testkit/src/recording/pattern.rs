@@ -128,7 +128,9 @@ pub fn matches(recorded: &str, real: &str, bindings: &mut Bindings) -> Result<()
     if recorded == real || before.is_some_and(|before| !before.is_empty() && before == real) {
         return Ok(());
     }
-    let (mut expression, mut names, mut end) = (r"(?s)\A".to_owned(), Vec::new(), 0);
+    let mut expression = r"(?s)\A".to_owned();
+    let mut names = Vec::new();
+    let mut end = 0;
     for found in PLACEHOLDER.find_iter(recorded) {
         let literal = escape(&recorded[end..found.start()]);
         expression.push_str(&format!("{literal}({})", allowed(found.as_str())));

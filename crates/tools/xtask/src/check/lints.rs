@@ -62,7 +62,8 @@ mod tests {
         ignore = "needs cargo, which does not start in `.ci/like-a-mac`"
     )]
     fn a_package_is_missed_until_clippy_has_accepted_all_its_targets() {
-        let (packages, folder) = (Package::all().unwrap(), tempfile::tempdir().unwrap());
+        let packages = Package::all().unwrap();
+        let folder = tempfile::tempdir().unwrap();
         let http = packages
             .iter()
             .filter(|package| package.name == "tribune-http-api")

@@ -26,7 +26,8 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> Result<()> {
-    let (started, changed) = (Instant::now(), changed_files(&options.since)?);
+    let started = Instant::now();
+    let changed = changed_files(&options.since)?;
     let files: Vec<&str> = changed.split_terminator('\0').collect();
     if files.is_empty() {
         println!(
@@ -81,7 +82,8 @@ fn build_and_test(
                 .collect::<Vec<_>>()
         };
         let mut workers: Vec<_> = (0..parallel::cores()).map(|_| scope.spawn(work)).collect();
-        let (mut later, mut has_examples) = (Vec::new(), false);
+        let mut later = Vec::new();
+        let mut has_examples = false;
         let built = TestProgram::build(packages, selection, lints, |program| {
             has_examples |= program.has_examples;
             if program.name == "cluster" {
@@ -164,7 +166,8 @@ impl Job<'_> {
 
     /// Prints one line, or all output after a failure.
     fn run(&self) -> Result<()> {
-        let ((name, mut command), started) = (self.name_and_command(), Instant::now());
+        let (name, mut command) = self.name_and_command();
+        let started = Instant::now();
         // Real processes have real deadlines: the unit tests give way to them.
         let is_urgent = !matches!(self, Job::Tests(_)) || name == "cluster";
         if !is_urgent {

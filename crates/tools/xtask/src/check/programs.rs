@@ -57,7 +57,9 @@ impl<'a> TestProgram<'a> {
                 filters: selection.get(package.name.as_str())?,
             })
         };
-        let (mut complaints, mut waiting, mut has_binary) = (BTreeSet::new(), Vec::new(), false);
+        let mut complaints = BTreeSet::new();
+        let mut waiting = Vec::new();
+        let mut has_binary = false;
         for line in BufReader::new(cargo.stdout.take().context("no output")?).lines() {
             let message: Value = serde_json::from_str(&line?)?;
             // A library and its tests report the same.
@@ -83,7 +85,8 @@ impl<'a> TestProgram<'a> {
 
     /// The command that runs it as cargo does.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        let (mut command, folder) = (Command::new(&self.path), self.package.folder());
+        let mut command = Command::new(&self.path);
+        let folder = self.package.folder();
         command
             .current_dir(folder)
             .env("CARGO_MANIFEST_DIR", folder)

@@ -104,7 +104,8 @@ fn numbers_of(text: &str, count: usize) -> Result<BTreeSet<usize>> {
     let mut numbers = BTreeSet::new();
     for part in text.split(',') {
         let (from, to) = part.split_once('-').unwrap_or((part, part));
-        let (from, to): (usize, usize) = (from.parse()?, to.parse()?);
+        let from: usize = from.parse()?;
+        let to: usize = to.parse()?;
         numbers.extend(from..=to.min(count));
     }
     Ok(numbers)
@@ -147,9 +148,12 @@ pub fn ranges(numbers: &BTreeSet<usize>) -> String {
             _ => parts.push((*number, *number)),
         }
     }
-    let part = |(from, to): &(usize, usize)| match from == to {
-        true => from.to_string(),
-        false => format!("{from}-{to}"),
+    let part = |(from, to): &(usize, usize)| {
+        if from == to {
+            from.to_string()
+        } else {
+            format!("{from}-{to}")
+        }
     };
     parts.iter().map(part).collect::<Vec<_>>().join(",")
 }

@@ -151,16 +151,18 @@ fn broken_promises(played: &Played, promised: &Numbers) -> Numbers {
 }
 
 fn report(played: &Played, options: &Options) {
-    let (mut all, mut good) = (0, 0);
+    let mut all = 0;
+    let mut good = 0;
     for (file, outcomes) in played {
         let failed = outcomes
             .iter()
             .filter(|outcome| !outcome.differences.is_empty());
         let failed: BTreeSet<usize> = failed.map(|outcome| outcome.number).collect();
         let kept = outcomes.len() - failed.len();
-        let tail = match failed.is_empty() {
-            true => String::new(),
-            false => format!("  differ: {}", corpus::ranges(&failed)),
+        let tail = if failed.is_empty() {
+            String::new()
+        } else {
+            format!("  differ: {}", corpus::ranges(&failed))
         };
         println!("{file:<24} {kept:>3}/{:<3}{tail}", outcomes.len());
         all += outcomes.len();
@@ -227,7 +229,8 @@ fn check_floor(played: &Played, counted: &Numbers, floor: &Floor) -> Result<()> 
         // `random/kv` of `random/kv7`, and any other file's own name.
         for group in [file.trim_end_matches(|c: char| c.is_ascii_digit()), ALL] {
             let (kept, of_group) = groups.entry(group).or_default();
-            (*kept, *of_group) = (*kept + good, *of_group + numbers.len());
+            *kept += good;
+            *of_group += numbers.len();
         }
     }
     let mut low = Vec::new();

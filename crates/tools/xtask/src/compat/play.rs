@@ -117,7 +117,9 @@ impl Player {
         if transcript.exchanges.iter().any(reads_shape_of_metrics) {
             wait_for_timed_request(&agent)?;
         }
-        let (http, dns, folder) = (command.http(), command.dns(), folder.join("work"));
+        let http = command.http();
+        let dns = command.dns();
+        let folder = folder.join("work");
         let client = Client {
             http,
             dns,

@@ -59,7 +59,8 @@ impl Client {
     /// Fetches and compiles everything, unless that is done already.
     pub fn prepare(of: Module, program: Option<&Path>) -> Result<Self> {
         let folder = workspace::target().join(of.folder);
-        let (bin, module) = (folder.join("bin"), folder.join("module"));
+        let bin = folder.join("bin");
+        let module = folder.join("module");
         workspace::empty_folder(&bin)?;
         if let Some(program) = program {
             std::os::unix::fs::symlink(program, bin.join("consul"))?;

@@ -51,9 +51,10 @@ pub fn run(options: &Options) -> Result<()> {
     if let Some(only) = &options.only {
         tests.retain(|test| test.name.contains(only));
     }
-    let program = match options.no_program || options.prepare {
-        true => None,
-        false => Some(workspace::program_or(options.program.as_deref())?),
+    let program = if options.no_program || options.prepare {
+        None
+    } else {
+        Some(workspace::program_or(options.program.as_deref())?)
     };
     let module = if options.v2 {
         client::V2

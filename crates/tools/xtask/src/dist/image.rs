@@ -18,7 +18,8 @@ const PORTS: [&str; 8] = [
 ];
 
 pub(super) fn write(release: &Release<'_>) -> Result<()> {
-    let (work, layout) = (&release.work, &release.work.join("oci"));
+    let work = &release.work;
+    let layout = &release.work.join("oci");
     write_layer(release)?;
     let layer_id = format!("sha256:{}", sha256(&fs::read(work.join("layer.tar"))?));
     tool(work, "gzip", &["-n", "layer.tar"])?;

@@ -36,7 +36,8 @@ pub(super) struct Parts(Vec<Part>);
 
 impl Parts {
     pub fn find(architectures: &[Architecture]) -> Result<Parts> {
-        let (mut tree, mut metadata) = (workspace::cargo(), workspace::cargo());
+        let mut tree = workspace::cargo();
+        let mut metadata = workspace::cargo();
         tree.args([
             "tree",
             "--package=tribune",

@@ -125,7 +125,8 @@ pub fn run(options: &Options) -> Result<()> {
         out.join(format!("tribune_{VERSION}.cdx.json")),
         format!("{:#}\n", parts.sbom()),
     )?;
-    let (licenses, native_program) = (&parts.texts()?, &programs[0]);
+    let licenses = &parts.texts()?;
+    let native_program = &programs[0];
     for (architecture, program) in architectures.into_iter().zip(&programs) {
         let work = std::path::absolute(workspace::target().join("packaging"))?;
         workspace::empty_folder(&work)?;

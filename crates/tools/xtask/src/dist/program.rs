@@ -84,7 +84,8 @@ pub fn glibc_version() -> Result<(u32, u32)> {
 }
 
 fn compile(architecture: Architecture, folder: &Path, options: &[&str]) -> Result<PathBuf> {
-    let (target, mut build) = (architecture.target(), workspace::cargo());
+    let target = architecture.target();
+    let mut build = workspace::cargo();
     build.args([
         "build",
         "--quiet",
@@ -112,7 +113,8 @@ fn compile(architecture: Architecture, folder: &Path, options: &[&str]) -> Resul
 
 /// Runs the benchmarks against a program with counters, and returns the file with the counts.
 fn train(program: &Path, folder: &Path) -> Result<PathBuf> {
-    let (bench, raw) = (workspace::program("tribune-bench")?, folder.join("raw"));
+    let bench = workspace::program("tribune-bench")?;
+    let raw = folder.join("raw");
     workspace::empty_folder(&raw)?;
     for arguments in TRAINING {
         let mut run = Command::new(&bench);

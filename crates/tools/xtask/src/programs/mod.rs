@@ -155,7 +155,14 @@ mod tests {
         let [whole, split] = ["vault", "migration"].map(|name| Suite {
             name: name.to_owned(),
         });
-        let names = |suite: &Suite| Vec::from_iter(suite.jobs().unwrap().iter().map(Job::name));
+        let names = |suite: &Suite| {
+            suite
+                .jobs()
+                .unwrap()
+                .iter()
+                .map(Job::name)
+                .collect::<Vec<_>>()
+        };
         assert_eq!(names(&whole), ["vault"]);
         assert_eq!(names(&split).len(), split.summaries().unwrap().len());
         assert!(names(&split).contains(&"migration/test_move.py".to_owned()));

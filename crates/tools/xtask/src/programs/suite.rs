@@ -107,7 +107,8 @@ impl Suite {
 
     /// Installs what is missing, and returns the directories with the suite's programs.
     pub fn prepare(&self) -> Result<Vec<PathBuf>> {
-        let (source, output) = (self.source(), self.output());
+        let source = self.source();
+        let output = self.output();
         let declared = |name| Some(source.join(name)).filter(|file| file.exists());
         fs::create_dir_all(&output)?;
         let mut requirements = vec![sources().join("requirements.txt")];

@@ -58,7 +58,8 @@ impl fmt::Display for Findings {
                 false if measured > promised => "  over, on this machine",
                 false => "",
             };
-            let (promised, measured) = (promised.as_secs_f64(), measured.as_secs_f64());
+            let promised = promised.as_secs_f64();
+            let measured = measured.as_secs_f64();
             writeln!(
                 f,
                 "{what:width$}  {promised:>6.1} s  {measured:>6.3} s{verdict}"

@@ -12,7 +12,8 @@ use crate::workspace::{self, Tree};
 
 /// Creates or updates the copy with this name.
 pub fn with_edits(name: &str, list: &'static str) -> Result<Tree> {
-    let (root, folder) = (workspace::root(), workspace::target().join(name));
+    let root = workspace::root();
+    let folder = workspace::target().join(name);
     let copy = Tree {
         root: folder.join("source"),
         target: folder.join("build"),

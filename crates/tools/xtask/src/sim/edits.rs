@@ -51,7 +51,8 @@ struct Edit {
 }
 
 fn edits(text: &'static str) -> Option<Vec<Edit>> {
-    let (mut file, mut edits) = ("", Vec::new());
+    let mut file = "";
+    let mut edits = Vec::new();
     for line in text.lines() {
         match line.split_at_checked(2) {
             Some(("@ ", path)) => file = path,

@@ -28,7 +28,8 @@ pub fn run() -> Result<()> {
             }
             anyhow::Ok(printed.contains(result))
         };
-        let (passes, fails) = (says("", " 1 passed")?, says(name, " 1 failed")?);
+        let passes = says("", " 1 passed")?;
+        let fails = says(name, " 1 failed")?;
         println!("{name}: passes with its guard: {passes}, fails without: {fails}");
         is_proven &= passes && fails;
     }

@@ -101,7 +101,8 @@ fn plant(options: &Options) -> Result<()> {
         options.args.is_empty() || is_trace && bugs.len() == 1,
         "a search takes its options from crates/tools/sim/planted-bugs.txt; --trace needs --bug"
     );
-    let (simulator, seed) = (build(&planted()?)?, options.seed.unwrap_or(1));
+    let simulator = build(&planted()?)?;
+    let seed = options.seed.unwrap_or(1);
     if is_trace {
         let mut world = search::world(&simulator, &bugs[0], seed);
         return workspace::step("sim", world.args(&options.args));

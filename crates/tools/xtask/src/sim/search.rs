@@ -31,7 +31,9 @@ pub fn run(simulator: &Path, bugs: &[Bug], first_seed: u64, times: u64) -> Resul
 
 /// Describes how soon the bug is found, and by which rules.
 fn find(simulator: &Path, bug: &Bug, first_seed: u64, times: u64) -> Result<String> {
-    let (started, mut found, mut rules) = (Instant::now(), 0, BTreeSet::new());
+    let started = Instant::now();
+    let mut found = 0;
+    let mut rules = BTreeSet::new();
     let worlds_max = WORLDS_MAX.saturating_mul(times);
     for worlds in 1..=worlds_max {
         let seed = first_seed.wrapping_add(worlds - 1);
@@ -47,7 +49,8 @@ fn find(simulator: &Path, bug: &Bug, first_seed: u64, times: u64) -> Result<Stri
         rules.insert(rule);
         found += 1;
         if found == times {
-            let (took, rules) = (started.elapsed(), Vec::from_iter(rules).join("; "));
+            let took = started.elapsed();
+            let rules = Vec::from_iter(rules).join("; ");
             return Ok(format!(
                 "{found} of {worlds} worlds, {took:.1?}, seed {seed}: {rules}"
             ));

@@ -93,7 +93,8 @@ fn the_tables_of_limits_match_the_code() {
     let names = include_str!("limits.txt")
         .lines()
         .filter(|line| !line.starts_with('#'));
-    let (rows, names): (Vec<&str>, Vec<&str>) = (rows.collect(), names.collect());
+    let rows: Vec<&str> = rows.collect();
+    let names: Vec<&str> = names.collect();
     assert_eq!(
         rows.len(),
         names.len(),

@@ -28,7 +28,7 @@ fn every_source_file_in_the_docs_exists() {
         .iter()
         .filter(|folder| folder.is_dir())
         .flat_map(|folder| files_below(folder));
-    let sources = Vec::from_iter(sources.map(|path| short(&path.to_string_lossy())));
+    let sources: Vec<_> = sources.map(|path| short(&path.to_string_lossy())).collect();
     let mut pages = files_below(&root().join("docs"));
     pages.extend(["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].map(|name| root().join(name)));
     let mut missing = Vec::new();

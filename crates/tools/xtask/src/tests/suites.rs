@@ -29,7 +29,8 @@ fn texts(directory: &str, extension: &str) -> String {
 
 #[test]
 fn the_pages_have_every_block_that_a_suite_uses() {
-    let (suites, pages) = (texts("tests/programs", "py"), texts("docs/user", "md"));
+    let suites = texts("tests/programs", "py");
+    let pages = texts("docs/user", "md");
     let fences: Vec<&str> = pages
         .lines()
         .filter(|line| line.starts_with("```"))

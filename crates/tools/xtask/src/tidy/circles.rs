@@ -24,21 +24,26 @@ struct Module<'a> {
 
 pub fn judge(files: &[Source]) -> Vec<Complaint> {
     let modules: Modules = files.iter().filter_map(module).collect();
-    let imports = BTreeMap::from_iter(modules.iter().map(|(name, module)| {
-        let found = module
-            .used
-            .iter()
-            .filter_map(|path| resolve(&modules, name, path, 0));
-        (module.file, found.collect())
-    }));
-    let reached = BTreeMap::from_iter(imports.keys().map(|file| (*file, reach(&imports, file))));
-    let complaint = |Module { file, .. }: &Module| {
-        let circle = Vec::from_iter(
-            reached[file]
+    let imports: BTreeMap<_, _> = modules
+        .iter()
+        .map(|(name, module)| {
+            let found = module
+                .used
                 .iter()
-                .copied()
-                .filter(|it| reached[it].contains(file)),
-        );
+                .filter_map(|path| resolve(&modules, name, path, 0));
+            (module.file, found.collect())
+        })
+        .collect();
+    let reached: BTreeMap<_, _> = imports
+        .keys()
+        .map(|file| (*file, reach(&imports, file)))
+        .collect();
+    let complaint = |Module { file, .. }: &Module| {
+        let circle: Vec<_> = reached[file]
+            .iter()
+            .copied()
+            .filter(|it| reached[it].contains(file))
+            .collect();
 
         (circle.len() > CIRCLE_FILES_MAX && circle[0] == *file).then(|| {
             let found = format!(
@@ -146,7 +151,8 @@ fn paths_in(code: &str) -> Vec<ItemPath> {
 
 /// `a::{b, c::d as e}` gives `a::b` and `a::c::d`.
 fn expand(tree: &str) -> Vec<ItemPath> {
-    let (mut prefixes, mut all) = (Vec::<ItemPath>::new(), Vec::new());
+    let mut prefixes = Vec::<ItemPath>::new();
+    let mut all = Vec::new();
     for piece in tree.split_inclusive(['{', ',', '}']) {
         let name = piece
             .trim_end_matches(['{', ',', '}'])
@@ -207,7 +213,8 @@ fn resolve<'a>(
 }
 
 fn reach<'a>(imports: &BTreeMap<&str, BTreeSet<&'a str>>, file: &'a str) -> BTreeSet<&'a str> {
-    let (mut open, mut reached) = (vec![file], BTreeSet::new());
+    let mut open = vec![file];
+    let mut reached = BTreeSet::new();
     while let Some(next) = open.pop() {
         open.extend(imports[next].iter().filter(|it| reached.insert(**it)));
     }

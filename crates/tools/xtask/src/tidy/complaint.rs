@@ -14,7 +14,8 @@ pub struct Complaint {
 
 impl Complaint {
     pub fn new(path: &str, line: usize, found: impl Into<String>, instead: &str) -> Self {
-        let (path, instead) = (path.to_owned(), instead.to_owned());
+        let path = path.to_owned();
+        let instead = instead.to_owned();
         Self {
             path,
             line,

@@ -9,7 +9,8 @@ use crate::workspace;
 
 pub fn check() -> Result<()> {
     check_client()?;
-    let (built, tested) = (tree(&["--edges=normal,build"])?, tree(&[])?);
+    let built = tree(&["--edges=normal,build"])?;
+    let tested = tree(&[])?;
     let tested: BTreeSet<&str> = tested.lines().collect();
     let rebuilt: BTreeSet<&str> = built
         .lines()
@@ -53,10 +54,8 @@ fn intrusions(tree: &str) -> Vec<String> {
     let mut found = Vec::new();
     for line in tree.lines() {
         let mut words = line.split(' ');
-        let (name, features) = (
-            words.next().unwrap_or_default(),
-            words.nth(1).unwrap_or_default(),
-        );
+        let name = words.next().unwrap_or_default();
+        let features = words.nth(1).unwrap_or_default();
         for (library, feature) in INTRUSIVE {
             if name == *library && features.split(',').any(|enabled| enabled == *feature) {
                 found.push(format!("feature {feature} of {library}"));

@@ -48,7 +48,8 @@ pub fn judge(files: &[Source]) -> Vec<Complaint> {
     let manifests = Manifest::all(files);
     let mut complaints = Vec::new();
     for manifest in manifests.values() {
-        let (path, folder) = (manifest.path, manifest.folder);
+        let path = manifest.path;
+        let folder = manifest.folder;
         if Layer::of(folder).is_none() {
             let instead = "move it into the folder of a layer; ARCHITECTURE.md lists them";
             complaints.push(Complaint::new(

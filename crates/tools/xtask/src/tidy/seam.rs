@@ -72,7 +72,11 @@ struct Pattern {
 impl Pattern {
     /// The lines of code that match, with their numbers, counted from zero.
     fn lines<'a>(&self, file: &'a Source) -> Vec<(usize, &'a str)> {
-        let clues = Vec::from_iter(self.clues.iter().filter(|clue| file.text.contains(**clue)));
+        let clues: Vec<_> = self
+            .clues
+            .iter()
+            .filter(|clue| file.text.contains(**clue))
+            .collect();
         if clues.is_empty() {
             return Vec::new();
         }

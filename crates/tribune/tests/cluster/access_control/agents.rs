@@ -16,7 +16,8 @@ fn a_client_agent_keeps_only_what_each_token_may_see() {
             .config(CLOSED)
             .config(config)
     };
-    let (server, command) = (servers[0].start().unwrap(), client("usual", ""));
+    let server = servers[0].start().unwrap();
+    let command = client("usual", "");
     let strict = client("strict", r#"acl { down_policy = "deny" }"#)
         .start()
         .unwrap();
@@ -28,7 +29,8 @@ fn a_client_agent_keeps_only_what_each_token_may_see() {
         .unwrap();
     let off = client("off", "acl { enabled = false }").start().unwrap();
     let usual = command.start().unwrap();
-    let (root, issuer) = (User::of(&usual, ROOT), Issuer::new());
+    let root = User::of(&usual, ROOT);
+    let issuer = Issuer::new();
     issuer.trust(&root);
     let web = root.with(text(&parsed(&issuer.login(&root, &json!({})))["SecretID"]));
 
@@ -66,7 +68,8 @@ fn a_client_agent_keeps_only_what_each_token_may_see() {
     let dns = root.token(&json!({ "TemplatedPolicies": [{ "TemplateName": "builtin/dns" }] }));
     root.write("/v1/agent/token/dns", &json!({ "Token": dns.secret }));
     assert!((0..20).all(|_| addresses().unwrap() == 1));
-    let (path, at_strict) = ("/v1/catalog/services?stale", User::of(&strict, &web.secret));
+    let path = "/v1/catalog/services?stale";
+    let at_strict = User::of(&strict, &web.secret);
     [&web, &dns, &at_strict]
         .iter()
         .for_each(|user| user.await_text(path, "web", true));
@@ -170,7 +173,9 @@ fn tokens_outlast_a_restart_and_a_lost_one_is_replaced() {
 
 #[test]
 fn archives_have_the_tokens_in_both_formats() {
-    let ((_agent, root), dir, issuer) = (closed(""), temp_dir(), Issuer::new());
+    let (_agent, root) = closed("");
+    let dir = temp_dir();
+    let issuer = Issuer::new();
     issuer.trust(&root);
     let user = root.grant(r#"key "a" { policy = "write" }"#);
     user.write("/v1/kv/a", &json!(1));
@@ -243,10 +248,8 @@ fn a_service_whose_token_is_gone_is_named() {
 
 #[test]
 fn dns_and_load_balancers_follow_their_token_at_once() {
-    let (instance, address) = (
-        closed("").0,
-        SocketAddr::from(([127, 0, 0, 1], free_port())),
-    );
+    let instance = closed("").0;
+    let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let command = AgentCommand::dev(program_path())
         .config(CLOSED)
         .config(&format!(
@@ -298,7 +301,8 @@ fn a_caller_without_rights_writes_nothing_to_the_log() {
         root.write("/v1/kv/a", &json!(value));
         root.get("/v1/kv/a").index()
     };
-    let (before, nobody) = (index_of_a_write(1), root.with(""));
+    let before = index_of_a_write(1);
+    let nobody = root.with("");
     for _ in 0..50 {
         let path = format!("/v1/session/destroy/{}", uuid::Uuid::new_v4());
         assert_eq!(nobody.put(&path, &Value::Null), 200);

@@ -70,9 +70,10 @@ fn follower(refusals: usize, refusal: &'static str) -> SocketAddr {
                 .find_map(|line| line.strip_prefix("content-length: "));
             let length = length.unwrap_or("0").parse().expect("a length");
             stream.read_exact(&mut vec![0; length]).expect("the body");
-            let (status, body) = match head[0].starts_with("get") {
-                true => ("200 OK", "[]"),
-                false => writes.next().unwrap_or(("200 OK", "{}")),
+            let (status, body) = if head[0].starts_with("get") {
+                ("200 OK", "[]")
+            } else {
+                writes.next().unwrap_or(("200 OK", "{}"))
             };
             let headers = format!("Connection: close\r\nContent-Length: {}", body.len());
             write!(

@@ -41,7 +41,8 @@ fn each_change_and_refusal_has_one_line_in_any_spelling_and_no_secret() {
         )
     };
     let token = eventually(agent.http, "root", "PUT", "/v1/acl/token", "{}");
-    let (secret, accessor) = (token["SecretID"].as_str().unwrap(), &token["AccessorID"]);
+    let secret = token["SecretID"].as_str().unwrap();
+    let accessor = &token["AccessorID"];
     for path in [
         "/v1/kv/a/b",
         "/v1/k%76/a/b",
@@ -182,7 +183,8 @@ fn keys_that_are_deleted_with_their_session_are_named_however_it_ends() {
             "agent/check/register",
             r#"{"Name": "c", "TTL": "1h", "Status": "passing"}"#,
         );
-        let (released, id) = (lock(node, "release", ""), lock(node, "delete", ""));
+        let released = lock(node, "release", "");
+        let id = lock(node, "delete", "");
         put(&path.replace("ID", &id), body);
         let named = lines(&dir.path().join("client.json")).pop().unwrap()["names"].to_string();
         assert!(

@@ -85,10 +85,8 @@ fn views_and_keepers_serve_only_tokens_that_the_agent_knows() {
     }
     let keeper = client("keeper", &root, "keeper = true").start().unwrap();
     let asking = client("asker", &all, "");
-    let (asker, outsider) = (
-        asking.start().unwrap(),
-        client("outsider", &web, "").start().unwrap(),
-    );
+    let asker = asking.start().unwrap();
+    let outsider = client("outsider", &web, "").start().unwrap();
     let read = |agent, user: &User, service| {
         let answer =
             User::of(agent, &user.secret).get(&format!("/v1/health/service/{service}?stale"));

@@ -104,10 +104,8 @@ fn a_recursive_delete_needs_every_key_below() {
 fn a_registration_leaves_the_rows_of_others_alone() {
     let (_agent, root) = closed("");
     seed(&root);
-    let (user, before) = (
-        root.grant(WRITES_A),
-        root.get("/v1/health/service/web").text(),
-    );
+    let user = root.grant(WRITES_A);
+    let before = root.get("/v1/health/service/web").text();
     user.write("/v1/agent/service/register", &json!({ "Name": "a" }));
     let check = |id: &str| json!({ "Node": "node1", "CheckID": id, "ServiceID": "a" });
     let service = json!({ "ID": "web", "Service": "a" });
@@ -218,7 +216,8 @@ fn a_lost_right_ends_waiting_queries_and_streams() {
     let (agent, root) = closed("");
     seed(&root);
     let reader = json!({ "Policies": [{ "Name": "builtin/global-read-only" }] });
-    let (user, twin) = (root.token(&reader), root.token(&reader));
+    let user = root.token(&reader);
+    let twin = root.token(&reader);
     let index = root.get("/v1/health/service/web").index();
     let blocking = || crate::agent::shutdown::gauge(&agent, ROOT, "rpc.queries_blocking");
     thread::scope(|scope| {
@@ -297,7 +296,8 @@ fn every_spelling_of_a_path_gets_the_same_verdict() {
 
 #[test]
 fn names_are_data() {
-    let ((_agent, root), issuer) = (closed(""), Issuer::new());
+    let (_agent, root) = closed("");
+    let issuer = Issuer::new();
     issuer.trust(&root);
     for name in [
         "a\" {} key_prefix \"",
@@ -408,10 +408,8 @@ fn a_file_for_tls_is_a_plain_file_and_in_no_error() {
 #[test]
 fn a_leaf_certificate_needs_the_right_each_time() {
     let (_agent, root) = closed("");
-    let (writer, reader) = (
-        root.grant(WRITES_A),
-        root.grant(r#"service "a" { policy = "read" }"#),
-    );
+    let writer = root.grant(WRITES_A);
+    let reader = root.grant(r#"service "a" { policy = "read" }"#);
     let statuses =
         [&writer, &reader, &writer].map(|user| user.get("/v1/agent/connect/ca/leaf/a").status);
     assert_eq!(statuses, [200, 403, 200]);

@@ -38,7 +38,8 @@ impl Issuer {
         let message = [json!({ "alg": algorithm }), all]
             .map(|part| BASE64.encode(part.to_string()))
             .join(".");
-        let (random, der) = (SystemRandom::new(), self.0.serialized_der());
+        let random = SystemRandom::new();
+        let der = self.0.serialized_der();
         let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, der, &random)
             .expect("a key");
         format!(
@@ -169,7 +170,8 @@ fn service_of(token: &Answer) -> Value {
 
 #[test]
 fn a_jwt_needs_its_signature_times_and_audience() {
-    let ((_agent, root), issuer) = (closed(""), Issuer::new());
+    let (_agent, root) = closed("");
+    let issuer = Issuer::new();
     issuer.trust(&root);
     assert_eq!(service_of(&issuer.login(&root, &json!({}))), "web");
     let late = 4_000_000_000_u64;
@@ -222,9 +224,11 @@ fn a_jwt_needs_its_signature_times_and_audience() {
 
 #[test]
 fn keys_are_renewed_and_a_failing_provider_says_so() {
-    let ((_agent, root), provider) = (closed(""), Provider::start());
+    let (_agent, root) = closed("");
+    let provider = Provider::start();
     let url = format!("{}/keys", provider.url);
-    let (old, new) = (Issuer::new(), Issuer::new());
+    let old = Issuer::new();
+    let new = Issuer::new();
     let await_text = |issuer: &Issuer, text: &str| {
         wait_until_equal(text, &true, || {
             Ok(issuer.login(&root, &json!({})).text().contains(text))
@@ -262,7 +266,8 @@ fn keys_are_renewed_and_a_failing_provider_says_so() {
 
 #[test]
 fn logins_and_webhooks_go_through_the_proxy_of_the_environment() {
-    let (listener, issuer) = (TcpListener::bind("127.0.0.1:0").unwrap(), Issuer::new());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let issuer = Issuer::new();
     let address = format!("http://ann:pw@{}", listener.local_addr().unwrap());
     let proxy = Arc::new(Provider::default());
     proxy.serve("http://idp.invalid/keys", &issuer.keys());
@@ -337,7 +342,8 @@ fn a_real_kubernetes_vouches_for_its_service_accounts() {
 
 #[test]
 fn kubernetes_names_the_service_account() {
-    let ((_agent, root), api) = (closed(""), Provider::start());
+    let (_agent, root) = closed("");
+    let api = Provider::start();
     method(
         &root,
         "kubernetes",
@@ -374,8 +380,11 @@ fn kubernetes_names_the_service_account() {
 
 #[test]
 fn a_person_logs_in_by_browser() {
-    let ((agent, root), provider, issuer) = (closed(""), Provider::start(), Issuer::new());
-    let (url, dir) = (&provider.url, crate::temp_dir());
+    let (agent, root) = closed("");
+    let provider = Provider::start();
+    let issuer = Issuer::new();
+    let url = &provider.url;
+    let dir = crate::temp_dir();
     let back = SocketAddr::from(([127, 0, 0, 1], tribune_testkit::free_port()));
     provider.serve("/keys", &issuer.keys());
     let discovery = json!({
@@ -455,8 +464,11 @@ fn a_person_logs_in_by_browser() {
 
 #[test]
 fn a_claim_that_the_provider_withholds_passes_no_rule_and_ends_no_login() {
-    let ((_agent, root), provider, issuer) = (closed(""), Provider::start(), Issuer::new());
-    let (url, back) = (&provider.url, "http://localhost/back");
+    let (_agent, root) = closed("");
+    let provider = Provider::start();
+    let issuer = Issuer::new();
+    let url = &provider.url;
+    let back = "http://localhost/back";
     provider.serve("/keys", &issuer.keys());
     let discovery = json!({
         "issuer": url, "jwks_uri": format!("{url}/keys"),
@@ -535,7 +547,8 @@ fn a_claim_that_the_provider_withholds_passes_no_rule_and_ends_no_login() {
 
 #[test]
 fn a_selector_with_an_unmapped_name_lets_nobody_in() {
-    let ((_agent, root), issuer) = (closed(""), Issuer::new());
+    let (_agent, root) = closed("");
+    let issuer = Issuer::new();
     let mut config = json!({ "JWTValidationPubKeys": [issuer.0.public_key_pem()] });
     let mut map = |to: &str| {
         config["ClaimMappings"] = json!({ "user": to });
@@ -565,7 +578,8 @@ fn a_selector_with_an_unmapped_name_lets_nobody_in() {
 
 #[test]
 fn each_operator_handles_absent_null_and_empty_claims() {
-    let ((_agent, root), issuer) = (closed(""), Issuer::new());
+    let (_agent, root) = closed("");
+    let issuer = Issuer::new();
     let config = json!({
         "JWTValidationPubKeys": [issuer.0.public_key_pem()],
         "ClaimMappings": { "x": "x" }, "ListClaimMappings": { "xs": "x" },

@@ -220,7 +220,9 @@ fn every_route_answers_every_kind_of_token_as_its_table_says() {
         ("recovery", root.with(RECOVERY)),
         ("expired", expiring),
     ];
-    let (mut cells, mut wrong, mut session) = (0, Vec::new(), seed(&root));
+    let mut cells = 0;
+    let mut wrong = Vec::new();
+    let mut session = seed(&root);
     for (kind, user) in &users {
         if *kind == "expired" {
             assert!((0..20).any(|_| user.get("/v1/kv/web?index=99999&wait=5s").status == 403));

@@ -15,7 +15,11 @@ fn snapshot(at: &User, folder: &Path, words: &str) -> String {
 }
 
 fn snapshot_as(name: &str, at: &User, folder: &Path, words: &str) -> String {
-    let mut command = program(&Vec::from_iter(format!("snapshot {words} file").split(' ')));
+    let mut command = program(
+        &format!("snapshot {words} file")
+            .split(' ')
+            .collect::<Vec<_>>(),
+    );
     command
         .env("CONSUL_HTTP_ADDR", at.http.to_string())
         .env("CONSUL_HTTP_TOKEN", &at.secret);
@@ -36,7 +40,9 @@ fn works(user: &User) -> bool {
 
 #[test]
 fn a_login_ends_with_its_method_or_is_named_with_it() {
-    let ((_agent, root), dir, issuer) = (closed(""), temp_dir(), Issuer::new());
+    let (_agent, root) = closed("");
+    let dir = temp_dir();
+    let issuer = Issuer::new();
     snapshot(&root, dir.path(), "save");
     issuer.trust(&root);
     let login = || root.with(text(&parsed(&issuer.login(&root, &json!({})))["SecretID"]));
@@ -72,7 +78,8 @@ fn a_restore_asks_the_agents_for_their_tokens_and_names_a_silent_one() {
         .config(&format!("acl {{ tokens {{ agent = {ROOT:?} }} }}"))
         .start()
         .unwrap();
-    let (root, at_client) = (User::of(&server, ROOT), User::of(&client, ROOT));
+    let root = User::of(&server, ROOT);
+    let at_client = User::of(&client, ROOT);
     // After a restart, only this check tells the server that the node has an agent. The leader adds
     // it a moment after the agent has registered its node.
     at_client.await_text("/v1/health/node/web", "serfHealth", true);
@@ -112,7 +119,8 @@ fn a_restore_asks_the_agents_for_their_tokens_and_names_a_silent_one() {
 
 #[test]
 fn a_dry_run_and_a_diff_show_intentions_and_settings_but_no_secret() {
-    let ((_agent, root), dir) = (closed(""), temp_dir());
+    let (_agent, root) = closed("");
+    let dir = temp_dir();
     let intend = |source: &str, action: &str| {
         let path = format!("/v1/connect/intentions/exact?source={source}&destination=db");
         root.write(&path, &json!({ "Action": action }));
@@ -174,7 +182,9 @@ added    setting  history limits of app/
 
 #[test]
 fn a_method_with_single_strings_works_after_a_restore_from_the_format_of_consul() {
-    let ((_agent, root), dir, issuer) = (closed(""), temp_dir(), Issuer::new());
+    let (_agent, root) = closed("");
+    let dir = temp_dir();
+    let issuer = Issuer::new();
     let config = json!({
         "JWTValidationPubKeys": issuer.0.public_key_pem(), "JWTSupportedAlgs": "ES256",
         "BoundAudiences": "a", "ClaimMappings": [{ "user": "user" }], "ExpirationLeeway": "60",

@@ -25,7 +25,8 @@ impl Machine {
     fn work(&self, ends: &AtomicBool) -> usize {
         let mut requests = 0;
         while !ends.load(Ordering::Relaxed) {
-            let (_running, user) = (self.agent.read(), self.user());
+            let _running = self.agent.read();
+            let user = self.user();
             let key = format!("/v1/kv/app/{}", user.http.port());
             user.write(&key, &json!(requests));
             assert_eq!(parsed(&user.get(&format!("{key}?raw"))), requests);
@@ -58,7 +59,9 @@ impl Machine {
 #[test]
 #[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn a_cluster_under_load_closes_without_a_failed_request() {
-    let (dir, program, ends) = (crate::temp_dir(), program_path(), AtomicBool::new(false));
+    let dir = crate::temp_dir();
+    let program = program_path();
+    let ends = AtomicBool::new(false);
     let servers = AgentCommand::cluster(&program, dir.path(), 3);
     let clients = ["a", "b"]
         .map(|name| AgentCommand::client(&program, name, &dir.path().join(name), &servers));

@@ -113,7 +113,8 @@ impl Poller {
     fn start(address: SocketAddr, begins: &'static str, expected: usize) -> Poller {
         let (stop, stopped) = mpsc::channel();
         let thread = std::thread::spawn(move || {
-            let (mut client, mut answers) = (None, 0);
+            let mut client = None;
+            let mut answers = 0;
             while stopped.recv_timeout(Duration::from_millis(1)) == Err(RecvTimeoutError::Timeout) {
                 let open = client.take().or_else(|| Connection::open(address).ok());
                 let Some(mut open) = open else { continue };
@@ -319,10 +320,12 @@ fn the_command_line_filters_the_catalog() {
 #[test]
 fn commands_reach_an_agent_by_https_if_they_trust_it() {
     let folder = Folder::new();
-    let (address, port) = ("127.0.0.1", free_port());
+    let address = "127.0.0.1";
+    let port = free_port();
     let names = [address.to_owned(), "agent".to_owned()];
     let made = rcgen::generate_simple_self_signed(names).expect("a certificate");
-    let (cert, key) = (folder.path("cert.pem"), folder.path("key.pem"));
+    let cert = folder.path("cert.pem");
+    let key = folder.path("key.pem");
     std::fs::write(&cert, made.cert.pem()).expect("written");
     std::fs::write(&key, made.signing_key.serialize_pem()).expect("written");
     folder.write(&format!(

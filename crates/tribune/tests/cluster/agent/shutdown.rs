@@ -122,9 +122,10 @@ fn a_monitor_ends_well_with_its_agent() {
         let mut line = String::new();
         // Read something first, to be sure that it listens.
         get_until(&agent, &mut lines, &mut line);
-        match is_killed {
-            true => agent.process.kill(),
-            false => stop(agent),
+        if is_killed {
+            agent.process.kill()
+        } else {
+            stop(agent)
         }
         let ended = monitor.wait_with_output().expect("its end");
         let said = String::from_utf8_lossy(&ended.stderr).into_owned();
@@ -144,7 +145,8 @@ fn a_monitor_ends_well_with_its_agent() {
 
 /// Reads the first line of a log stream. A request causes the line, once the stream is open.
 fn get_until(agent: &Agent, lines: &mut impl std::io::BufRead, line: &mut String) {
-    let (address, (done, is_done)) = (agent.http, std::sync::mpsc::channel::<()>());
+    let address = agent.http;
+    let (done, is_done) = std::sync::mpsc::channel::<()>();
     let asking = std::thread::spawn(move || {
         let pause = Duration::from_millis(20);
         let over = std::sync::mpsc::RecvTimeoutError::Timeout;

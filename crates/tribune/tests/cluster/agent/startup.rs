@@ -27,7 +27,8 @@ fn an_agent_starts_while_the_killed_one_still_ends() {
 
 #[test]
 fn a_client_agent_is_ready_once_it_uses_a_server() {
-    let (dir, data) = (temp_dir(), temp_dir());
+    let dir = temp_dir();
+    let data = temp_dir();
     let command = server(dir.path());
     let client = AgentCommand::client(
         program_path(),
@@ -54,7 +55,9 @@ fn a_client_agent_is_ready_once_it_uses_a_server() {
 
 #[test]
 fn the_end_of_a_duplicate_leaves_the_first_agent_alone() {
-    let (dir, first, second) = (temp_dir(), temp_dir(), temp_dir());
+    let dir = temp_dir();
+    let first = temp_dir();
+    let second = temp_dir();
     let command = server(dir.path());
     let server = start(&command);
     let client = |data| {
@@ -74,7 +77,8 @@ fn the_end_of_a_duplicate_leaves_the_first_agent_alone() {
         .expect("a warning");
     duplicate.process.signal(Signal::TERM).expect("it runs");
     duplicate.process.wait().expect("its end");
-    let (mut index, until) = (0, Instant::now() + Duration::from_secs(5));
+    let mut index = 0;
+    let until = Instant::now() + Duration::from_secs(5);
     let mut connection = server.connect().expect("a connection");
     while Instant::now() < until {
         // Any change ends the wait.
@@ -297,7 +301,8 @@ fn validate_refuses_what_would_stop_the_start() {
 
 #[test]
 fn an_agent_that_has_no_token_yet_logs_no_warning_for_it() {
-    let (dir, data) = (temp_dir(), temp_dir());
+    let dir = temp_dir();
+    let data = temp_dir();
     let closed = r#"acl { enabled = true default_policy = "deny" }"#;
     let command = server(dir.path()).config(closed);
     let _server = command.start().unwrap();
@@ -325,7 +330,8 @@ fn the_wildcard_address_serves_an_advertised_ipv6_address() {
         // The unit tests of the sockets cover a machine without IPv6.
         return;
     }
-    let (dir, data) = (temp_dir(), temp_dir());
+    let dir = temp_dir();
+    let data = temp_dir();
     let everywhere = |command: AgentCommand, advertised: &str| {
         command
             .arg("-bind=0.0.0.0")

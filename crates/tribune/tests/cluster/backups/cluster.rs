@@ -9,10 +9,8 @@ use crate::{program_path, start, temp_dir};
 #[test]
 fn a_restore_reaches_waiting_queries_and_a_server_that_was_away() {
     let mut cluster = Cluster::start("");
-    let (data, file) = (
-        cluster.data.path().join("c"),
-        cluster.data.path().join("backup.snap"),
-    );
+    let data = cluster.data.path().join("c");
+    let file = cluster.data.path().join("backup.snap");
     let client = start(&AgentCommand::client(
         program_path(),
         "c",

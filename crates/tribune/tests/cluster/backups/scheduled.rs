@@ -93,7 +93,8 @@ fn a_disk_that_fills_up_keeps_no_incomplete_file() {
         }
     }
     let folder = temp_dir();
-    let (disk, mut mount) = (Mount(folder.path()), Command::new("mount"));
+    let disk = Mount(folder.path());
+    let mut mount = Command::new("mount");
     mount
         .args(["-t", "tmpfs", "-o", "size=32k", "tmpfs"])
         .arg(disk.0);

@@ -20,8 +20,11 @@ pub struct Reader(Runtime, Feed);
 
 impl Reader {
     pub fn new(http: SocketAddr, token: &str, topics: &[&str]) -> Reader {
-        let mut config = Config::default();
-        (config.address, config.token) = (http.to_string(), Some(Token::new(token)));
+        let config = Config {
+            address: http.to_string(),
+            token: Some(Token::new(token)),
+            ..Config::default()
+        };
         let feed = Feed::new(&Client::new(config).expect("a client"), topics);
         Reader(
             Builder::new_current_thread()
@@ -62,7 +65,10 @@ impl Reader {
             let detail = detail.map(|it| format!(" {sign}{}", it.to_string().trim_matches('"')));
             name + &detail.unwrap_or_default()
         };
-        Vec::from_iter((0..count).map(|_| words(self.event()))).join(", ")
+        (0..count)
+            .map(|_| words(self.event()))
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 }
 
@@ -187,13 +193,15 @@ fn a_reader_with_a_later_position_keeps_no_change_from_others() {
 #[test]
 fn a_view_shows_own_writes_and_outlasts_servers_and_a_restart() {
     let mut clients = Clients::start(1);
-    let (agent, path) = (&clients.agents[0], "/v1/health/service/web?stale");
+    let agent = &clients.agents[0];
+    let path = "/v1/health/service/web?stale";
     for round in 1..=30 {
         register(agent, "web", round);
         agent
             .put("/v1/kv/key", &round.to_string())
             .expect("written");
-        let (own, of_leader) = (get(agent, path), get(agent, "/v1/health/service/web"));
+        let own = get(agent, path);
+        let of_leader = get(agent, "/v1/health/service/web");
         assert_eq!(
             (own.text(), own.index()),
             (of_leader.text(), of_leader.index())
@@ -265,7 +273,8 @@ fn a_view_shows_own_writes_and_outlasts_servers_and_a_restart() {
 #[test]
 fn a_view_has_all_changes_after_its_agent_stood_still() {
     let clients = Clients::start(1);
-    let (agent, server) = (&clients.agents[0], &clients.cluster.agents[0]);
+    let agent = &clients.agents[0];
+    let server = &clients.cluster.agents[0];
     let write = |number| server.put(&format!("/v1/kv/a/{number}"), &"v".repeat(40_000));
     let keys = || Ok(agent.get("/v1/kv/a/?keys&stale")?.matches("a/").count());
     write(0).expect("written");

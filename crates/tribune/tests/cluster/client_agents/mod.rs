@@ -39,7 +39,8 @@ impl Clients {
 
     /// Starts three servers. [`Clients::restart`] starts the agents.
     pub fn prepare(count: usize) -> Clients {
-        let (cluster, data) = (Cluster::start(""), temp_dir());
+        let cluster = Cluster::start("");
+        let data = temp_dir();
         let client = |number: usize| {
             let name = format!("client{number}");
             let data = data.path().join(&name);
@@ -125,7 +126,8 @@ const LEADER_NAMED_WITHIN: Duration = Duration::from_secs(2);
 #[test]
 fn an_idle_client_agent_names_a_new_leader_as_soon_as_its_server_does() {
     let clients = Clients::start(1);
-    let (servers, own) = (&clients.cluster.agents, clients.server_of(0, None));
+    let servers = &clients.cluster.agents;
+    let own = clients.server_of(0, None);
     let mut delays = Vec::new();
     let mut await_named = || {
         let leader = |agent: &Agent| agent.get("/v1/status/leader");
@@ -260,7 +262,8 @@ fn the_services_of_a_killed_client_agent_are_soon_found_nowhere() {
 
 #[test]
 fn an_agent_that_joined_by_hand_joins_again_after_a_crash() {
-    let (cluster, data) = (Cluster::start(""), temp_dir());
+    let cluster = Cluster::start("");
+    let data = temp_dir();
     let command = AgentCommand::client(program_path(), "client1", &data.path().join("a"), &[]);
     let agent = command.spawn().expect("it starts");
     let path = format!("/v1/agent/join/{}", cluster.commands[0].gossip());
@@ -304,7 +307,8 @@ fn a_second_agent_with_the_same_name_does_not_remove_the_services_of_the_first()
     clients.agents[0]
         .put("/v1/agent/service/register", WEB)
         .expect("registered");
-    let (servers, data) = (&clients.cluster.commands, temp_dir());
+    let servers = &clients.cluster.commands;
+    let data = temp_dir();
     let second = AgentCommand::client(program_path(), "client1", data.path(), servers);
     let mut second = second.spawn().expect("it starts");
     let warned = second
@@ -438,7 +442,8 @@ fn the_catalog_is_right_again_after_all_servers_were_gone() {
         "TRIBUNE_GONE_SECONDS",
         GONE_SECONDS,
     )));
-    let (servers, started) = (clients.cluster.commands.iter(), Instant::now());
+    let servers = clients.cluster.commands.iter();
+    let started = Instant::now();
     clients.cluster.agents = servers
         .map(|server| server.spawn().expect("it starts"))
         .collect();

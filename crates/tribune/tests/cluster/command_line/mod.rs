@@ -57,7 +57,8 @@ fn run_as(program: &str, line: &str) -> (u8, String, String) {
 /// Runs a command line against the agent at this address.
 fn run_at(program: &str, agent: String, line: &str) -> (u8, Stream, Stream) {
     let words: Vec<String> = line.split_whitespace().map(str::to_string).collect();
-    let (out, err) = (Stream::default(), Stream::default());
+    let out = Stream::default();
+    let err = Stream::default();
     let variables = move |name: &str| (name == "CONSUL_HTTP_ADDR").then(|| agent.clone());
     let console = Console::for_test(out.clone(), err.clone(), Cursor::new(Vec::new()), variables);
     (
@@ -155,7 +156,7 @@ fn the_help_has_each_command_in_one_group_and_begins_with_three() {
         let rows = help
             .lines()
             .filter_map(|line| line.strip_prefix("    ")?.split(' ').next());
-        Vec::from_iter(rows.map(str::to_owned))
+        rows.map(str::to_owned).collect::<Vec<_>>()
     };
     let (code, help, err) = run_as("tribune", "--help");
     assert_eq!((code, err.as_str()), (0, ""));
@@ -196,7 +197,8 @@ fn further_hints_keep_the_exit_code_and_are_not_for_scripts_of_consul() {
         ("kv get list", 1, ""),
         ("kv -help", 0, ""),
     ] {
-        let (consul, tribune) = (run(line), run_as("tribune", line));
+        let consul = run(line);
+        let tribune = run_as("tribune", line);
         assert_eq!((consul.0, tribune.0), (code, code), "{line}");
         assert_eq!(
             tribune.2,
@@ -347,7 +349,8 @@ fn flags_without_an_effect_are_refused() {
 
 #[test]
 fn no_text_from_outside_commands_a_terminal() {
-    let (out, err) = (Stream::default(), Stream::default());
+    let out = Stream::default();
+    let err = Stream::default();
     let mut console =
         Console::for_test(out.clone(), err.clone(), Cursor::new(Vec::new()), |_| None);
     let hostile = "\u{1b}[2Jall\npassing";
@@ -365,7 +368,8 @@ fn no_text_from_outside_commands_a_terminal() {
 
 #[test]
 fn a_name_in_an_error_stays_on_its_line() {
-    let (out, err) = (Stream::default(), Stream::default());
+    let out = Stream::default();
+    let err = Stream::default();
     let mut console = Console::for_test(out, err.clone(), Cursor::new(Vec::new()), |_| None);
     let words = ["kv", "put", "/a\nSuccess!", "1"].map(str::to_owned);
     assert_eq!(dispatch::run(&mut console, &words), 1);
@@ -683,7 +687,7 @@ fn the_table_in_the_docs_has_the_commands_of_the_program() {
             row.split([',', '|'])
                 .map_while(|cell| cell.split('`').nth(1))
         });
-        BTreeSet::from_iter(cells.into_iter().flatten())
+        cells.into_iter().flatten().collect::<BTreeSet<_>>()
     };
     let names = COMMANDS
         .iter()

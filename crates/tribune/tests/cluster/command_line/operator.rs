@@ -36,7 +36,8 @@ fn members_have_the_type_server_or_client() {
         "tribune",
         json!([member("s", "consul", 1), member("c", "node", 4)]),
     );
-    let (server, client) = (row(&table, 1), row(&table, 2));
+    let server = row(&table, 1);
+    let client = row(&table, 2);
     assert_eq!(
         server[..7],
         [

@@ -24,7 +24,9 @@ fn check(cases: &[(&str, &[&str])]) {
     let found = cases
         .iter()
         .map(|(line, expected)| (line, suggested(line), expected));
-    let wrong = Vec::from_iter(found.filter(|(_, found, expected)| found != *expected));
+    let wrong: Vec<_> = found
+        .filter(|(_, found, expected)| found != *expected)
+        .collect();
     assert!(wrong.is_empty(), "typed, suggested, expected: {wrong:?}");
 }
 
@@ -104,12 +106,11 @@ fn every_command_is_found_with_two_letters_swapped() {
         let typed = String::from_utf8(typed).unwrap();
         typed != command.name && !suggested(&typed).contains(&command.name)
     };
-    let missed = Vec::from_iter(
-        COMMANDS
-            .iter()
-            .filter(is_missed)
-            .map(|command| command.name),
-    );
+    let missed: Vec<_> = COMMANDS
+        .iter()
+        .filter(is_missed)
+        .map(|command| command.name)
+        .collect();
     assert_eq!(missed, [""; 0]);
 }
 

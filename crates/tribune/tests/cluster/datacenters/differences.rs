@@ -11,7 +11,8 @@ fn with_keys() -> String {
 #[test]
 fn a_restore_of_the_primary_rolls_no_copy_back_until_an_operator_decides() {
     let sites = Sites::start("dc2", &with_keys());
-    let (home, far) = (sites.home.http, sites.far.http);
+    let home = sites.home.http;
+    let far = sites.far.http;
     let [revoked, later] = [(); 2].map(|()| Token::create(home));
     eventually(home, "root", "PUT", "/v1/kv/app/color", "blue");
     intend(home, "allow");
@@ -103,7 +104,8 @@ Settle 3 rows with -datacenter=dc2 and -keep=copy or -keep=source
 #[test]
 fn a_restored_secondary_fetches_the_revocations_since_its_backup() {
     let sites = Sites::start("dc2", &with_keys());
-    let (home, far) = (sites.home.http, sites.far.http);
+    let home = sites.home.http;
+    let far = sites.far.http;
     let token = Token::create(home);
     eventually(home, "root", "PUT", "/v1/kv/app/old", "");
     await_text(far, "root", "/v1/kv/app/?keys", "app/old");
@@ -130,7 +132,8 @@ fn a_restored_secondary_fetches_the_revocations_since_its_backup() {
 #[test]
 fn a_restored_secondary_names_as_lost_only_the_tokens_that_do_not_return() {
     let sites = Sites::start("dc2", SECONDARY);
-    let (home, far) = (sites.home.http, sites.far.http);
+    let home = sites.home.http;
+    let far = sites.far.http;
     Token::create(home).await_state(far, true);
     sites.await_link();
     sites.command("snapshot save", "old.snap").unwrap();
@@ -213,9 +216,11 @@ fn a_first_copy_names_the_own_keys_and_later_writes_are_refused() {
 #[test]
 fn a_purge_reaches_the_copies_or_names_them() {
     let sites = Sites::start("dc2", &with_keys());
-    let (home, far) = (sites.home.http, sites.far.http);
+    let home = sites.home.http;
+    let far = sites.far.http;
     // "leaked" in base64.
-    let (history, leaked) = ("/v1/kv/app/password?history", "bGVha2Vk");
+    let history = "/v1/kv/app/password?history";
+    let leaked = "bGVha2Vk";
     let has_leak = || {
         Ok(send(far, "root", "GET", history, "")?
             .good()?
@@ -242,13 +247,15 @@ fn a_purge_reaches_the_copies_or_names_them() {
 
 #[test]
 fn a_secondary_has_no_door_that_the_primary_cannot_close() {
-    let (own, copying) = ("own-management", "9f0c54d6-6e0b-4c2f-8a57-3d1f0b7e2a41");
+    let own = "own-management";
+    let copying = "9f0c54d6-6e0b-4c2f-8a57-3d1f0b7e2a41";
     let config = SECONDARY.replace(
         r#"replication = "root""#,
         &format!("replication = {copying:?} initial_management = {own:?}"),
     );
     let mut sites = Sites::start("dc2", &config);
-    let (home, far) = (sites.home.http, sites.far.http);
+    let home = sites.home.http;
+    let far = sites.far.http;
     sites
         .far
         .process
@@ -285,7 +292,8 @@ fn a_secondary_has_no_door_that_the_primary_cannot_close() {
 #[test]
 fn settling_keeps_policies_that_swap_or_lose_their_names_and_breaks_no_chain() {
     let sites = Sites::start("dc2", SECONDARY);
-    let (home, far) = (sites.home.http, sites.far.http);
+    let home = sites.home.http;
+    let far = sites.far.http;
     let write = |path: &str, body: Value| eventually(home, "root", "PUT", path, &body.to_string());
     let name = |id: &str, name| write(&format!("/v1/acl/policy{id}"), json!({ "Name": name }));
     let redirect = |from, to| {
@@ -403,7 +411,8 @@ fn the_status_names_another_server_whose_replication_token_does_not_work() {
 #[test]
 fn a_copy_of_keys_is_not_kept_as_a_whole_if_another_is_newer_or_silent() {
     let sites = Sites::start("dc2", &with_keys());
-    let (folder, home) = (sites.folder.path(), sites.home.http);
+    let folder = sites.folder.path();
+    let home = sites.home.http;
     run(folder, "tls cert create -server -dc=dc3");
     let command = far_server(folder, "third", "dc3", &sites.home_command);
     let command = command.arg("-datacenter=dc3").config(&with_keys());

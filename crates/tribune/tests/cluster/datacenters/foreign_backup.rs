@@ -38,7 +38,8 @@ fn a_restore_warns_of_the_backup_of_a_running_datacenter_and_asks_on_a_terminal(
     eventually(east.http, "", "PUT", "/v1/kv/a?dc=west", "west");
     await_text(west.http, "", "/v1/catalog/service/consul", "west-1");
     sites.command(&west, "snapshot save", "west.snap").unwrap();
-    let (folder, program) = (sites.folder.path(), program_path());
+    let folder = sites.folder.path();
+    let program = program_path();
     let restore = format!(
         "{} snapshot restore -http-addr={}",
         program.display(),

@@ -64,7 +64,8 @@ fn a_running_server_that_the_wan_pool_does_not_reach_stops_a_change_of_the_key()
     let (sites, east) = PlainSites::start();
     let first = sites.west("west-1");
     let mut second = sites.west("west-2").arg("-bootstrap-expect=0").join(&first);
-    let (west, cut_off) = (first.start().unwrap(), second.start().unwrap());
+    let west = first.start().unwrap();
+    let cut_off = second.start().unwrap();
     let known = sites.folder.path().join("east-1/known-wan-servers.json");
     let knows_both = || {
         let text = std::fs::read_to_string(&known)?;
@@ -83,7 +84,8 @@ fn a_running_server_that_the_wan_pool_does_not_reach_stops_a_change_of_the_key()
     [east, west, cut_off].into_iter().for_each(stop);
     second.ports.remove("serf_wan");
     let cut_off = second.arg("-serf-wan-port=-1").spawn().unwrap();
-    let (_west, east) = (first.spawn().unwrap(), sites.east_command.start().unwrap());
+    let _west = first.spawn().unwrap();
+    let east = sites.east_command.start().unwrap();
     await_text(
         east.http,
         "",
@@ -131,25 +133,24 @@ fn a_datacenter_without_a_leader_stops_a_change_of_the_key() {
 fn no_datacenter_changes_its_key_while_another_one_cannot() {
     let sites = Sites::start("dc2", "");
     sites.await_link();
-    let (home, far) = (sites.home.http, sites.far.http);
+    let home = sites.home.http;
+    let far = sites.far.http;
     let manager = r#"{"Policies":[{"Name":"global-management"}]}"#;
     // Each of these tokens changes the WAN pool and its own datacenter, and skips the other one.
     let [of_home, of_far] = [home, far].map(|at| {
         let token = eventually(at, "root", "PUT", "/v1/acl/token", manager);
         token["SecretID"].as_str().unwrap().to_owned()
     });
-    let (route, body) = ("/v1/operator/keyring", |key| {
-        json!({ "Key": key }).to_string()
-    });
+    let route = "/v1/operator/keyring";
+    let body = |key| json!({ "Key": key }).to_string();
     let in_use = || {
         let pools = eventually(home, "root", "GET", route, "");
-        Vec::from_iter(
-            pools
-                .as_array()
-                .unwrap()
-                .iter()
-                .map(|pool| pool["PrimaryKeys"].clone()),
-        )
+        pools
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|pool| pool["PrimaryKeys"].clone())
+            .collect::<Vec<_>>()
     };
     let before = in_use();
     eventually(home, &of_home, "POST", route, &body(NEW_KEY));

@@ -34,7 +34,7 @@ fn time(work: impl FnOnce()) -> Duration {
 }
 
 fn median(mut work: impl FnMut()) -> Duration {
-    let mut times = Vec::from_iter((0..41).map(|_| time(&mut work)));
+    let mut times: Vec<_> = (0..41).map(|_| time(&mut work)).collect();
     times.sort();
     times[times.len() / 2]
 }
@@ -120,10 +120,9 @@ fn measure_three_distant_datacenters() {
                 "dc3"
             )
         };
-        let failovers = Vec::from_iter(
-            std::iter::repeat_with(|| time(failover))
-                .take_while(|_| began.elapsed().as_secs() < 45),
-        );
+        let failovers: Vec<_> = std::iter::repeat_with(|| time(failover))
+            .take_while(|_| began.elapsed().as_secs() < 45)
+            .collect();
         println!(
             "failover from a frozen one: slowest {:?}, last {:?}",
             failovers.iter().max(),

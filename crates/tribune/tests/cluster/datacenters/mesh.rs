@@ -7,7 +7,8 @@ use crate::mesh::{cli, proxy, register, register_web, write_entry};
 #[test]
 fn a_secondary_shares_the_entries_and_the_root_and_signs_without_the_primary() {
     let sites = Sites::start("dc2", SECONDARY);
-    let (home, far) = (sites.client.http, sites.far.http);
+    let home = sites.client.http;
+    let far = sites.far.http;
     register(far, "db", json!({}));
     let upstream = register_web(home, "db");
     let _proxies = [

@@ -176,7 +176,8 @@ impl Sites {
 #[test]
 fn requests_reach_the_other_datacenter_and_obey_its_tokens() {
     let sites = Sites::start("dc2", "");
-    let (client, far) = (sites.client.http, sites.far.http);
+    let client = sites.client.http;
+    let far = sites.far.http;
     for (agent, key) in [(client, "a"), (sites.home.http, "b")] {
         eventually(
             agent,
@@ -271,7 +272,8 @@ fn a_silent_datacenter_fails_at_once_and_returns_by_itself() {
     let path = "/v1/health/service/db?dc=dc2";
     assert_eq!(sites.ask("GET", path, "").status, 500);
     // A request that waited for the servers would take this long.
-    let (began, refused) = (Instant::now(), sites.ask("GET", path, ""));
+    let began = Instant::now();
+    let refused = sites.ask("GET", path, "");
     assert!(began.elapsed().as_secs() < 7 && refused.text().contains(r#"in datacenter "dc2""#));
     assert!(lookup("db.service.dc2").contains("SERVFAIL"));
     eventually(sites.client.http, "root", "PUT", "/v1/kv/home", "1");
@@ -325,7 +327,8 @@ Broken: TLS name from dc1 to dc2
 #[test]
 fn a_secondary_copies_tokens_and_goes_on_without_the_primary() {
     let sites = Sites::start("dc2", SECONDARY);
-    let (home, far) = (sites.home.http, sites.far.http);
+    let home = sites.home.http;
+    let far = sites.far.http;
     await_text(
         sites.client.http,
         "",

@@ -10,10 +10,8 @@ const CONFLICT: &str = "2 separate clusters are named \"west\": one has west-1.w
 #[test]
 fn two_clusters_with_one_name_are_reported_and_get_no_requests_until_one_leaves() {
     let (sites, mut east) = PlainSites::start();
-    let (data, servers) = (
-        sites.folder.path().join("client"),
-        [sites.east_command.clone()],
-    );
+    let data = sites.folder.path().join("client");
+    let servers = [sites.east_command.clone()];
     let client = AgentCommand::client(program_path(), "client", &data, &servers);
     let client = client
         .arg("-datacenter=east")

@@ -148,7 +148,8 @@ fn keys_are_copied_and_a_push_waits_for_the_nodes_of_all_datacenters() {
         "dc2",
         &format!(r#"{SECONDARY} {sync} kv_replication = {{ "app/" = "dc1" }}"#),
     );
-    let (source, far) = (sites.folder.path().join("source"), sites.far.http);
+    let source = sites.folder.path().join("source");
+    let far = sites.far.http;
     std::fs::create_dir(&source).unwrap();
     await_text(far, "root", "/v1/kv/app/?applied", "current");
     for (name, other) in [("a", "b"), ("b", "a")] {
@@ -308,10 +309,8 @@ fn a_circle_of_copies_is_refused_and_loses_no_key() {
 #[test]
 fn a_token_of_one_datacenter_rotates_its_key_and_serves_dns_without_losing_the_other() {
     let sites = Sites::start("dc2", "");
-    let (client, manager) = (
-        sites.client.http,
-        r#"{"Policies":[{"Name":"global-management"}]}"#,
-    );
+    let client = sites.client.http;
+    let manager = r#"{"Policies":[{"Name":"global-management"}]}"#;
     let token = eventually(client, "root", "PUT", "/v1/acl/token", manager);
     let secret = token["SecretID"].as_str().unwrap();
     sites.register("dc2", 1, json!({}));
@@ -450,10 +449,8 @@ fn the_primary_can_be_moved() {
         r#""Running":true,"SourceDatacenter":"dc2""#,
     );
 
-    let (secret, path) = (
-        kept["SecretID"].as_str().unwrap(),
-        format!("/v1/acl/token/{}", deleted["AccessorID"].as_str().unwrap()),
-    );
+    let secret = kept["SecretID"].as_str().unwrap();
+    let path = format!("/v1/acl/token/{}", deleted["AccessorID"].as_str().unwrap());
     eventually(home.http, secret, "DELETE", &path, "");
     [&far, &home]
         .iter()
@@ -510,7 +507,8 @@ fn balancers_and_the_feed_use_the_wan_addresses_of_another_datacenter() {
 fn dns_prefers_the_zone_of_the_caller_and_ignores_a_mass_failure() {
     let config = r#"dns_config { prefer_zone = true udp_answer_limit = 4 }
         locality { region = "eu" zone = "a" }"#;
-    let (data, server) = (temp_dir(), AgentCommand::dev(program_path()));
+    let data = temp_dir();
+    let server = AgentCommand::dev(program_path());
     let command = AgentCommand::client(
         program_path(),
         "client",
@@ -518,7 +516,8 @@ fn dns_prefers_the_zone_of_the_caller_and_ignores_a_mass_failure() {
         std::slice::from_ref(&server),
     );
     let command = command.config(config);
-    let (_server, agent) = (server.start().unwrap(), command.start().unwrap());
+    let _server = server.start().unwrap();
+    let agent = command.start().unwrap();
     await_text(agent.http, "", "/v1/catalog/nodes", "client");
     let set = |host: u8, zone: &str, check: &str, status: &str| {
         let node = json!({
@@ -536,7 +535,9 @@ fn dns_prefers_the_zone_of_the_caller_and_ignores_a_mass_failure() {
             .unwrap()
             .join("\n")
             + "\n";
-        Vec::from_iter((2..6).filter(|host| found.contains(&format!("A 127.0.0.{host}\n"))))
+        (2..6)
+            .filter(|host| found.contains(&format!("A 127.0.0.{host}\n")))
+            .collect::<Vec<_>>()
     };
     [(2, "a"), (3, "b"), (4, "far"), (5, "far")]
         .iter()

@@ -21,9 +21,12 @@ struct Fleet {
 
 impl Fleet {
     fn start() -> Fleet {
-        let (folder, mut root, mut servers) = (temp_dir(), String::new(), Vec::<Agent>::new());
+        let folder = temp_dir();
+        let mut root = String::new();
+        let mut servers = Vec::<Agent>::new();
         for (name, host) in NAMES.into_iter().zip(1..) {
-            let (place, ip) = (folder.path().join(name), Ipv4Addr::new(127, 0, 58, host));
+            let place = folder.path().join(name);
+            let ip = Ipv4Addr::new(127, 0, 58, host);
             let setup = format!("setup -datacenter={name} -servers={ip} -out=out");
             if let Some(primary) = servers.first() {
                 let advice = run(&place, &format!("{setup} -primary=../east/out"));
@@ -57,7 +60,8 @@ impl Fleet {
 
     /// Starts a service in each datacenter that calls the one in the next. Returns their upstreams.
     fn start_mesh(&self) -> (Vec<SocketAddr>, Vec<Process>) {
-        let (mut upstreams, mut proxies) = (Vec::new(), Vec::new());
+        let mut upstreams = Vec::new();
+        let mut proxies = Vec::new();
         let callees = NAMES.into_iter().cycle().skip(1);
         for ((server, name), next) in self.servers.iter().zip(NAMES).zip(callees) {
             let port = free_port();
@@ -121,7 +125,8 @@ fn use_once(server: SocketAddr, upstream: SocketAddr, root: &str, id: &str) -> a
 fn no_call_fails_and_no_write_is_lost() {
     let fleet = Fleet::start();
     let (upstreams, _proxies) = fleet.start_mesh();
-    let (is_over, rounds) = (AtomicBool::new(false), NAMES.map(|_| AtomicUsize::new(0)));
+    let is_over = AtomicBool::new(false);
+    let rounds = NAMES.map(|_| AtomicUsize::new(0));
     let counts = || rounds.each_ref().map(|count| count.load(Ordering::Relaxed));
     let await_rounds = || {
         let wanted = counts().map(|count| count + ROUNDS);
@@ -135,15 +140,19 @@ fn no_call_fails_and_no_write_is_lost() {
     };
     let (moves, failures) = std::thread::scope(|scope| {
         let users = [0, 1, 2].map(|site| {
-            let (server, upstream, count) =
-                (fleet.servers[site].http, upstreams[site], &rounds[site]);
-            let (root, is_over) = (&fleet.root, &is_over);
+            let server = fleet.servers[site].http;
+            let upstream = upstreams[site];
+            let count = &rounds[site];
+            let root = &fleet.root;
+            let is_over = &is_over;
             scope.spawn(move || {
                 let ids = (0..).map(|round| format!("made-{site}-{round}"));
                 let ids = ids.take_while(|_| !is_over.load(Ordering::Relaxed));
                 let results = ids.map(|id| use_once(server, upstream, root, &id));
                 let results = results.inspect(|_| _ = count.fetch_add(1, Ordering::Relaxed));
-                Vec::from_iter(results.filter_map(|it| it.err().map(|why| format!("{why:#}"))))
+                results
+                    .filter_map(|it| it.err().map(|why| format!("{why:#}")))
+                    .collect::<Vec<_>>()
             })
         });
         let moves = ["west", "north"]

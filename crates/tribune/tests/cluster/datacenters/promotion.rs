@@ -7,7 +7,8 @@ use crate::stop;
 #[test]
 fn one_command_moves_the_primary_there_and_back() {
     let mut sites = Sites::start("dc2", SECONDARY);
-    let (home, far) = (sites.home.http, sites.far.http);
+    let home = sites.home.http;
+    let far = sites.far.http;
     let [first, second] = [(); 2].map(|()| Token::create(home));
     intend(home, "allow");
     ["", "mesh entries"]

@@ -11,10 +11,8 @@ fn a_server_that_was_down_learns_that_a_datacenter_was_removed() {
     let (sites, east) = PlainSites::start();
     let west_command = sites.west("west-1");
     let north_command = sites.west("north-1").arg("-datacenter=north");
-    let (west, north) = (
-        west_command.start().unwrap(),
-        north_command.start().unwrap(),
-    );
+    let west = west_command.start().unwrap();
+    let north = north_command.start().unwrap();
     let listed = |agent: &Agent, expected: &[&str]| {
         let names = || {
             let text = agent.get("/v1/catalog/datacenters")?;

@@ -6,7 +6,8 @@ use crate::kv::assert_has;
 #[test]
 fn a_token_that_a_restore_keeps_gets_no_permission_back_in_the_copy() {
     let sites = Sites::start("dc2", SECONDARY);
-    let (home, far) = (sites.home.http, sites.far.http);
+    let home = sites.home.http;
+    let far = sites.far.http;
     let write = |path: &str, body: Value| eventually(home, "root", "PUT", path, &body.to_string());
     for (name, resource) in [("keys", "key"), ("nodes", "node"), ("services", "service")] {
         let rules = format!(r#"{resource}_prefix "" {{ policy = "write" }}"#);
@@ -58,7 +59,8 @@ fn a_token_that_a_restore_keeps_gets_no_permission_back_in_the_copy() {
 #[test]
 fn a_copy_that_does_not_follow_cannot_be_written_into_its_source() {
     let sites = Sites::start("dc2", SECONDARY);
-    let (home, far) = (sites.home.http, sites.far.http);
+    let home = sites.home.http;
+    let far = sites.far.http;
     sites.command("snapshot save", "old.snap").unwrap();
     let token = Token::create(home);
     token.await_state(far, true);
@@ -90,7 +92,8 @@ fn a_copy_that_does_not_follow_cannot_be_written_into_its_source() {
 #[test]
 fn a_promotion_that_is_forced_without_a_replication_token_loses_no_revocation() {
     let sites = Sites::start("dc2", SECONDARY);
-    let (home, far) = (sites.home.http, sites.far.http);
+    let home = sites.home.http;
+    let far = sites.far.http;
     let revoked = Token::create(home);
     revoked.await_state(far, true);
     sites.await_copy("mesh entries", is_current);
@@ -116,7 +119,8 @@ fn a_promotion_that_is_forced_without_a_replication_token_loses_no_revocation() 
 #[test]
 fn deleting_an_intention_that_a_restore_has_removed_reaches_the_copy() {
     let sites = Sites::start("dc2", SECONDARY);
-    let (home, far) = (sites.home.http, sites.far.http);
+    let home = sites.home.http;
+    let far = sites.far.http;
     sites.command("snapshot save", "old.snap").unwrap();
     intend(home, "allow");
     await_text(far, "root", INTENTION_CHECK, r#""Allowed":true"#);
@@ -131,11 +135,9 @@ fn deleting_an_intention_that_a_restore_has_removed_reaches_the_copy() {
 fn entries_that_only_the_copy_has_can_be_deleted_there_while_the_primary_does_the_same() {
     let config = format!(r#"{SECONDARY} kv_replication = {{ "app/" = "dc1" }}"#);
     let sites = Sites::start("dc2", &config);
-    let (home, far, names) = (
-        sites.home.http,
-        sites.far.http,
-        ["a", "b", "c", "d", "e", "f"],
-    );
+    let home = sites.home.http;
+    let far = sites.far.http;
+    let names = ["a", "b", "c", "d", "e", "f"];
     sites.command("snapshot save", "old.snap").unwrap();
     for name in names {
         let entry = json!({ "Kind": "service-defaults", "Name": name });

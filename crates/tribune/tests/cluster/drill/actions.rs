@@ -262,7 +262,7 @@ pub fn expiring_token(site: &mut Site) {
     );
     site.expiring
         .push((token.clone(), Instant::now() + Duration::from_secs(61)));
-    let hosts = Vec::from_iter(site.running.keys().copied());
+    let hosts: Vec<_> = site.running.keys().copied().collect();
     wait_until_equal("the token works", &hosts, || {
         promises::hosts_that_accept(site, &token)
     })

@@ -137,10 +137,8 @@ pub fn is_current(site: &Site) -> Result<()> {
         ];
         Ok(format!("{rows:?}"))
     });
-    let (here, there) = (
-        here?,
-        there.map_err(|error| error.context(status.to_string()))?,
-    );
+    let here = here?;
+    let there = there.map_err(|error| error.context(status.to_string()))?;
     ensure!(here == there, "dc2 has {there} for {here}: {status}");
     Ok(())
 }

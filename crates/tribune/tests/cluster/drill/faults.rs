@@ -16,7 +16,8 @@ fn kill_in_update(site: &mut Site) -> u8 {
     let host = site.any_agent();
     site.avoid(host);
     site.version = site.new_version("good");
-    let (push, began) = (site.spawn(PUSH), Instant::now());
+    let push = site.spawn(PUSH);
+    let began = Instant::now();
     let first = site.path(&format!("{host}/etc/common/10"));
     while read(&first).trim() != site.version && began.elapsed() < Duration::from_secs(10) {
         std::thread::yield_now();
@@ -108,7 +109,8 @@ pub fn servers_lost(site: &mut Site) {
     backup(site);
     SERVERS.into_iter().for_each(|server| site.wipe(server));
     SERVERS.into_iter().for_each(|server| site.boot(server));
-    (site.entry, site.token) = (site.any_server(), String::new());
+    site.entry = site.any_server();
+    site.token = String::new();
     site.token = word_after(&site.await_output("acl bootstrap", "SecretID"), "SecretID:");
     let (file, _) = site.backups.last().expect("a backup");
     site.run(0, &format!("snapshot restore -only=acl {file}"));

@@ -63,7 +63,7 @@ fn the_promises_hold_after_any_actions_and_faults() {
     };
     for seed in (env_number("SEED", 1)..).take_while(|_| Instant::now() < end) {
         println!("SEED={seed}");
-        let mut steps = Vec::from_iter(STEPS.iter().filter(is_chosen));
+        let mut steps: Vec<_> = STEPS.iter().filter(is_chosen).collect();
         assert!(!steps.is_empty(), "DRILL_STEPS names no step");
         let mut site = Site::start(seed);
         while !steps.is_empty() {

@@ -33,7 +33,7 @@ pub fn check(site: &Site) {
             "on {host}"
         );
         for reload in read(&site.path(&format!("{host}.seen"))).lines() {
-            let seen = Vec::from_iter(reload.split(' '));
+            let seen: Vec<_> = reload.split(' ').collect();
             assert!(
                 seen[0].starts_with("good"),
                 "the program of {host} has seen {reload:?}"
@@ -76,7 +76,8 @@ pub fn check(site: &Site) {
 
 /// The agents that show a key to a token. They may use their own copies.
 pub fn hosts_that_accept(site: &Site, token: &str) -> Result<Vec<u8>> {
-    let (path, mut hosts) = (format!("/v1/kv/app/top?stale&token={token}"), Vec::new());
+    let path = format!("/v1/kv/app/top?stale&token={token}");
+    let mut hosts = Vec::new();
     for host in site.running.keys() {
         let answer = request((site.address(*host), 8500).into(), "GET", &path, &[], None)?;
         hosts.extend((answer.status == 200).then_some(*host));
@@ -133,10 +134,8 @@ fn works(site: &Site) -> Result<()> {
 /// The version of a node's files; an error unless they are one whole version.
 pub fn version_on(site: &Site, host: u8) -> Result<String> {
     let root = site.path(&format!("{host}/etc"));
-    let (found, version) = (
-        listing(&root, "")?,
-        std::fs::read_to_string(root.join("top"))?,
-    );
+    let found = listing(&root, "")?;
+    let version = std::fs::read_to_string(root.join("top"))?;
     let is_whole =
         found == files(&version) && found.iter().all(|it| read(&root.join(it)) == version);
     ensure!(is_whole, "{host} has a mix: {found:?}");

@@ -56,7 +56,8 @@ pub struct Site {
 impl Site {
     pub fn start(seed: u64) -> Site {
         let (running, agents, token, version, backups, purged, random, disks) = Default::default();
-        let (network, folder) = (reserve_network(), temp_dir());
+        let network = reserve_network();
+        let folder = temp_dir();
         let mut site = Site {
             running,
             agents,
@@ -109,7 +110,12 @@ impl Site {
 
     /// Lets the operator use a host other than this one.
     pub fn avoid(&mut self, host: u8) {
-        let others = Vec::from_iter(self.running.keys().copied().filter(|it| *it != host));
+        let others: Vec<_> = self
+            .running
+            .keys()
+            .copied()
+            .filter(|it| *it != host)
+            .collect();
         self.entry = others[self.draw(others.len())];
     }
 
@@ -123,7 +129,8 @@ impl Site {
 
     /// Starts the agent of a host. Its data and its files are on the disk `HOST`.
     pub fn boot(&mut self, host: u8) {
-        let (address, disk) = (self.address(host), self.path(&host.to_string()));
+        let address = self.address(host);
+        let disk = self.path(&host.to_string());
         self.disks.entry(host).or_insert_with(|| {
             let disk = SmallDisk::make(disk).expect("root");
             disk.mount("remount,", DISK_MIB).expect("root");
@@ -170,10 +177,8 @@ impl Site {
 
     /// Writes the files of a new version to `source`.
     pub fn new_version(&mut self, kind: &str) -> String {
-        let (version, source) = (
-            format!("{kind}-{}", self.draw(1 << 30)),
-            self.path("source"),
-        );
+        let version = format!("{kind}-{}", self.draw(1 << 30));
+        let source = self.path("source");
         let _ = fs::remove_dir_all(&source);
         for name in files(&version) {
             fs::create_dir_all(source.join(&name).parent().expect("a parent")).expect("a folder");

@@ -16,11 +16,13 @@ fn each_kind_of_chain_forms_a_cluster_or_is_refused_with_its_reason() {
     let rows = include_str!("chains.txt")
         .lines()
         .filter(|it| !it.starts_with('#'));
-    let failures = Vec::from_iter(rows.filter_map(|row| {
-        let (reason, recipe) = row.split_once(" | ").expect(row);
-        let found = try_chain(temp_dir().path(), recipe).unwrap_or_else(|why| why);
-        (!found.contains(reason.trim())).then(|| format!("{row}: {found}"))
-    }));
+    let failures: Vec<_> = rows
+        .filter_map(|row| {
+            let (reason, recipe) = row.split_once(" | ").expect(row);
+            let found = try_chain(temp_dir().path(), recipe).unwrap_or_else(|why| why);
+            (!found.contains(reason.trim())).then(|| format!("{row}: {found}"))
+        })
+        .collect();
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
@@ -43,7 +45,8 @@ fn try_chain(dir: &Path, recipe: &str) -> Result<String, String> {
     .expect("a file");
     try_run(dir, "validate agent.hcl")?;
     let servers = [1, 2].map(|host| {
-        let (ip, data) = (Ipv4Addr::new(127, 0, 41, host), dir.join(format!("{host}")));
+        let ip = Ipv4Addr::new(127, 0, 41, host);
+        let data = dir.join(format!("{host}"));
         let flags = [
             format!("-node=s{host}"),
             format!("-bind={ip}"),

@@ -31,15 +31,14 @@ fn server(folder: &Path, more: &str) -> AgentCommand {
 #[ignore = "needs openssl"]
 fn both_sides_log_why_a_peer_is_refused() {
     let dir = temp_dir();
-    let (ca, other) = (dir.path(), &dir.path().join("other"));
+    let ca = dir.path();
+    let other = &dir.path().join("other");
     [ca, other].into_iter().for_each(make_ca);
     make_expired(ca);
     let first = server(ca, &show(ca, "server-consul-0"));
     let mut running = crate::start(&first);
-    let (good, command) = (
-        show(ca, "client-consul-0"),
-        "tribune tls cert create -server -dc=dc1",
-    );
+    let good = show(ca, "client-consul-0");
+    let command = "tribune tls cert create -server -dc=dc1";
     let as_server = format!("{good} server = true {STRICT}");
     // The settings of the peer, and what it and the server log.
     let cases = [

@@ -26,7 +26,8 @@ impl Machine {
 
     /// Returns the number of requests.
     fn work(&self, ends: &AtomicBool) -> usize {
-        let (key, mut requests) = (format!("/v1/kv/app/{}", self.command.http().port()), 0);
+        let key = format!("/v1/kv/app/{}", self.command.http().port());
+        let mut requests = 0;
         while !ends.load(Ordering::Relaxed) {
             let _running = self.agent.read();
             self.ask("PUT", &key, &requests.to_string());
@@ -104,7 +105,8 @@ fn start(folder: &Path) -> Vec<Machine> {
 #[test]
 #[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn a_cluster_under_load_is_encrypted_and_changes_its_keys_without_a_failed_request() {
-    let (dir, ends) = (temp_dir(), AtomicBool::new(false));
+    let dir = temp_dir();
+    let ends = AtomicBool::new(false);
     let [old, new, both] = ["old", "new", "both"].map(|name| dir.path().join(name));
     [&old, &new, &both]
         .into_iter()

@@ -77,8 +77,10 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     ignore = "needs loopback addresses besides 127.0.0.1"
 )]
 fn the_folders_form_a_closed_cluster_that_can_grow() {
-    let (dir, ip) = (temp_dir(), |host| Ipv4Addr::new(127, 0, 26, host));
-    let (dir, first) = (dir.path(), [1, 2, 3].map(ip));
+    let dir = temp_dir();
+    let ip = |host| Ipv4Addr::new(127, 0, 26, host);
+    let dir = dir.path();
+    let first = [1, 2, 3].map(ip);
     let root = setup(dir, &first, " -days=40").unwrap();
     let ca_key = std::fs::read_to_string(dir.join("out/ca/ca-key.pem")).unwrap();
     for file in files(&dir.join("out")) {
@@ -210,10 +212,10 @@ fn the_folders_form_a_closed_cluster_that_can_grow() {
 
 #[test]
 fn a_later_run_repairs_a_key_and_never_makes_another_cluster() {
-    let (dir, server) = (temp_dir(), Ipv4Addr::new(10, 0, 0, 1));
-    let (dir, read) = (dir.path(), |file: PathBuf| {
-        std::fs::read_to_string(file).expect("a file")
-    });
+    let dir = temp_dir();
+    let server = Ipv4Addr::new(10, 0, 0, 1);
+    let dir = dir.path();
+    let read = |file: PathBuf| std::fs::read_to_string(file).expect("a file");
     setup(dir, &[server], "");
     std::fs::write(
         folder_of(dir, server).join("secrets/server-key.pem"),
@@ -240,7 +242,8 @@ fn a_later_run_repairs_a_key_and_never_makes_another_cluster() {
 
 #[test]
 fn a_company_ca_stays_and_signs_the_servers_again() {
-    let (dir, servers) = (temp_dir(), [1, 2].map(|host| Ipv4Addr::new(10, 0, 0, host)));
+    let dir = temp_dir();
+    let servers = [1, 2].map(|host| Ipv4Addr::new(10, 0, 0, host));
     let (dir, folder) = (dir.path(), folder_of(dir.path(), servers[0]));
     setup(dir, &servers, "");
     run(dir, "tls ca create -common-name=Corp -days=50");
@@ -261,7 +264,8 @@ fn a_company_ca_stays_and_signs_the_servers_again() {
 
 #[test]
 fn all_folders_follow_replaced_servers_and_win_over_the_sample_file() {
-    let (dir, ip) = (temp_dir(), |host| Ipv4Addr::new(10, 0, 0, host));
+    let dir = temp_dir();
+    let ip = |host| Ipv4Addr::new(10, 0, 0, host);
     let dir = dir.path();
     setup(dir, &[1, 2].map(ip), "");
     let edited = dir.join("out/clients/agent.hcl");
@@ -307,7 +311,8 @@ fn all_folders_follow_replaced_servers_and_win_over_the_sample_file() {
 
 #[test]
 fn removing_servers_lowers_bootstrap_expect_but_never_to_one() {
-    let (dir, ip) = (temp_dir(), |host| Ipv4Addr::new(10, 0, 0, host));
+    let dir = temp_dir();
+    let ip = |host| Ipv4Addr::new(10, 0, 0, host);
     let (dir, folder) = (dir.path(), folder_of(dir.path(), ip(1)));
     let config = || std::fs::read_to_string(folder.join("agent.hcl")).unwrap();
     setup(dir, &[1, 2, 3, 4, 5].map(ip), "");
@@ -329,10 +334,8 @@ fn removing_servers_lowers_bootstrap_expect_but_never_to_one() {
     ignore = "needs loopback addresses besides 127.0.0.1"
 )]
 fn before_the_first_election_the_status_says_that_there_is_no_leader() {
-    let (dir, ips) = (
-        temp_dir(),
-        [21, 22, 23].map(|host| Ipv4Addr::new(127, 0, 26, host)),
-    );
+    let dir = temp_dir();
+    let ips = [21, 22, 23].map(|host| Ipv4Addr::new(127, 0, 26, host));
     let root = setup(dir.path(), &ips, "").unwrap();
     let server = start(&[], &folder_of(dir.path(), ips[0]), ips[0], &[]);
     for token in [root.as_str(), ""] {
@@ -344,8 +347,10 @@ fn before_the_first_election_the_status_says_that_there_is_no_leader() {
 #[ignore = "needs root, ip, nft and tcpdump"]
 fn a_recording_of_the_network_has_no_planted_text() {
     let network = Network::make(4).expect("network namespaces with nft");
-    let (dir, ips) = (temp_dir(), [0, 1, 2, 3].map(|host| network.address(host)));
-    let (root, hosts) = (setup(dir.path(), &ips[..3], "").unwrap(), 0..4);
+    let dir = temp_dir();
+    let ips = [0, 1, 2, 3].map(|host| network.address(host));
+    let root = setup(dir.path(), &ips[..3], "").unwrap();
+    let hosts = 0..4;
     let enter = |host| format!("--net={}", network.namespace(host));
     let file = |host| dir.path().join(format!("{host}.pcap"));
     // The test itself uses HTTP.
@@ -423,8 +428,10 @@ fn a_recording_of_the_network_has_no_planted_text() {
     ignore = "needs loopback addresses besides 127.0.0.1"
 )]
 fn a_second_datacenter_finds_the_services_of_the_first_and_can_become_the_primary() {
-    let (dir, ip) = (temp_dir(), |host| Ipv4Addr::new(127, 0, 44, host));
-    let (east, west) = (dir.path().join("east"), dir.path().join("west"));
+    let dir = temp_dir();
+    let ip = |host| Ipv4Addr::new(127, 0, 44, host);
+    let east = dir.path().join("east");
+    let west = dir.path().join("west");
     let root = setup(&east, &[ip(1)], "").unwrap();
     let add = format!(
         "setup -primary=../east/out -datacenter=west -servers={} -out=out",

@@ -51,11 +51,10 @@ async fn ask_by_http2(address: SocketAddr, answered: &AtomicUsize) {
 
 #[test]
 fn no_request_fails_while_the_agent_of_a_balancer_is_reloaded_and_stopped() {
-    let (dir, instance) = (temp_dir(), start(&AgentCommand::dev(program_path())));
-    let (address, port) = (
-        SocketAddr::from(([127, 0, 0, 1], free_port())),
-        instance.http.port(),
-    );
+    let dir = temp_dir();
+    let instance = start(&AgentCommand::dev(program_path()));
+    let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let port = instance.http.port();
     let file = dir.path().join("balancer.hcl");
     let configure = |retries: u32| {
         let text = format!(

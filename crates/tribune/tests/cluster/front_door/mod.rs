@@ -104,7 +104,8 @@ fn under_load(address: SocketAddr, path: &str, changes: impl FnOnce(&dyn Fn())) 
             self.0.store(true, Ordering::Relaxed);
         }
     }
-    let (answered, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let answered = AtomicUsize::new(0);
+    let is_over = AtomicBool::new(false);
     scope(|threads| {
         let load = threads.spawn(|| {
             let mut connection = Connection::open(address).expect("a connection");
@@ -207,7 +208,8 @@ fn why_url_finds_the_instances_of_the_service_that_a_host_names() {
 
 #[test]
 fn no_request_fails_while_tags_and_settings_change() {
-    let (dir, agent) = (temp_dir(), start(&AgentCommand::dev(program_path())));
+    let dir = temp_dir();
+    let agent = start(&AgentCommand::dev(program_path()));
     let [address, second, status] = [(); 3].map(|()| new_address());
     let file = dir.path().join("door.hcl");
     let configure = |keys: &str| {
@@ -274,7 +276,8 @@ fn no_request_fails_while_tags_and_settings_change() {
 
 #[test]
 fn a_reload_turns_a_plain_balancer_into_a_front_door_and_back_on_the_same_port() {
-    let (dir, address) = (temp_dir(), new_address());
+    let dir = temp_dir();
+    let address = new_address();
     let file = dir.path().join("door.hcl");
     let configure = |keys: &str| {
         let text = format!(r#"load_balancer {{ service = "web", listen = "{address}", {keys} }}"#);
@@ -304,10 +307,12 @@ fn a_reload_turns_a_plain_balancer_into_a_front_door_and_back_on_the_same_port()
 
 #[test]
 fn routes_outlast_the_servers_and_the_agent_and_follow_a_restore() {
-    let (dir, [own, separate, status]) = (temp_dir(), [(); 3].map(|()| new_address()));
+    let dir = temp_dir();
+    let [own, separate, status] = [(); 3].map(|()| new_address());
     let servers = [server(&dir.path().join("server"))];
     let client = AgentCommand::client(program_path(), "c1", &dir.path().join("c1"), &servers);
-    let (mut server, client) = (start(&servers[0]), client.config(&from_tags(own)));
+    let mut server = start(&servers[0]);
+    let client = client.config(&from_tags(own));
     let mut agent = start(&client);
     let flags = [
         &format!("-listen={separate}"),
@@ -327,10 +332,8 @@ fn routes_outlast_the_servers_and_the_agent_and_follow_a_restore() {
         }
     };
     add(&server, "web");
-    let (at, backup) = (
-        format!("-http-addr={}", server.http),
-        dir.path().join("backup"),
-    );
+    let at = format!("-http-addr={}", server.http);
+    let backup = dir.path().join("backup");
     let backup = backup.to_string_lossy();
     assert_eq!(run(&["snapshot", "save", &at, &backup]).0, Some(0));
 

@@ -259,13 +259,12 @@ fn the_output_of_a_failed_check_is_guarded_like_a_value() {
 #[test]
 fn a_token_file_is_read_again_and_a_dry_run_needs_the_permission_to_write() {
     let fleet = Fleet::start(1, CLOSED);
-    let (http, file) = (fleet.servers[0].http, fleet.path("token"));
+    let http = fleet.servers[0].http;
+    let file = fleet.path("token");
     let (accessor, first) = reader(http, "app/");
     std::fs::write(&file, first).expect("a file");
-    let (token, folder) = (
-        format!("-token-file={}", file.display()),
-        format!("-folder={}", fleet.path("etc").display()),
-    );
+    let token = format!("-token-file={}", file.display());
+    let folder = format!("-folder={}", fleet.path("etc").display());
     let _sync = super::spawn(http, &["sync", &token, "-prefix=app/", &folder]);
     push(http, ROOT, &[("one", "old")]).expect("a push");
     await_file(&fleet.path("etc/one"), "old");

@@ -39,7 +39,8 @@ fn a_change_of_flags_is_shown_and_no_output_has_empty_quotes() {
 #[test]
 fn a_shortened_burst_is_named_with_the_index_before_it() {
     let fleet = Fleet::start(1, "");
-    let (http, mut value) = (fleet.servers[0].http, 0);
+    let http = fleet.servers[0].http;
+    let mut value = 0;
     let write = || {
         value += 1;
         send(http, "PUT", "/v1/kv/app/a", &value.to_string())?;
@@ -77,7 +78,8 @@ fn a_second_undo_says_that_it_reverts_the_first_and_how_to_go_further_back() {
     .iter()
     .enumerate()
     {
-        let (name, key) = (format!("{number}/a"), format!("app/{number}/a"));
+        let name = format!("{number}/a");
+        let key = format!("app/{number}/a");
         let indexes = ["1", "2", "3"].map(|value| push(http, "reason=ci", &[(&name, value)]));
         let index = format!("-index={}", indexes[1].as_ref().expect("a push"));
         let flags = flags.iter().map(|flag| {
@@ -88,7 +90,10 @@ fn a_second_undo_says_that_it_reverts_the_first_and_how_to_go_further_back() {
             }
         });
         let prefix = format!("app/{number}/");
-        let first = Vec::from_iter(["kv undo", "-yes", &prefix].into_iter().chain(flags));
+        let first: Vec<_> = ["kv undo", "-yes", &prefix]
+            .into_iter()
+            .chain(flags)
+            .collect();
         assert!(!run(http, 0, &first).contains("Warning"));
 
         let second = run(http, 0, &["kv undo", "-dry-run", &prefix]);

@@ -30,7 +30,8 @@ fn sync_once(agent: &Agent, code: i32, folder: &Path, more: &[&str]) -> String {
 
 #[test]
 fn a_private_file_stays_private_even_after_its_key_was_deleted() {
-    let (agent, dir) = (with_keys(&[("password", "new")]), temp_dir());
+    let agent = with_keys(&[("password", "new")]);
+    let dir = temp_dir();
     let file = dir.path().join("password");
     fs::write(&file, "old").unwrap();
     fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
@@ -43,7 +44,8 @@ fn a_private_file_stays_private_even_after_its_key_was_deleted() {
 
 #[test]
 fn a_private_file_stays_private_after_somebody_has_removed_it() {
-    let (agent, dir) = (with_keys(&[("password", "1"), ("other", "1")]), temp_dir());
+    let agent = with_keys(&[("password", "1"), ("other", "1")]);
+    let dir = temp_dir();
     let file = dir.path().join("password");
     sync_once(&agent, 0, dir.path(), &[]);
     fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
@@ -56,7 +58,8 @@ fn a_private_file_stays_private_after_somebody_has_removed_it() {
 
 #[test]
 fn a_pid_file_may_be_empty_or_have_more_lines_and_a_condition_needs_a_defined_name() {
-    let (agent, dir) = (with_keys(&[("a", "1")]), temp_dir());
+    let agent = with_keys(&[("a", "1")]);
+    let dir = temp_dir();
     let path = |name: &str| dir.path().join(name);
     let mut program = command("sleep").arg("60").spawn().unwrap();
     for (folder, text) in [
@@ -89,7 +92,8 @@ fn a_pid_file_may_be_empty_or_have_more_lines_and_a_condition_needs_a_defined_na
 
 #[test]
 fn files_and_variables_outlast_a_cluster_that_has_lost_its_keys() {
-    let (server, dir) = (AgentCommand::dev(program_path()), temp_dir());
+    let server = AgentCommand::dev(program_path());
+    let dir = temp_dir();
     let agent = server.start().unwrap();
     push(agent.http, "", &[("a", "1"), ("b", "1")]).unwrap();
     sync_once(&agent, 0, dir.path(), &[]);
@@ -134,7 +138,8 @@ fn files_and_variables_outlast_a_cluster_that_has_lost_its_keys() {
 #[test]
 #[ignore = "needs root"]
 fn a_mounted_subdirectory_gets_its_files_with_its_own_group() {
-    let (agent, dir) = (with_keys(&[("a", "1"), ("mount/deep/b", "1")]), temp_dir());
+    let agent = with_keys(&[("a", "1"), ("mount/deep/b", "1")]);
+    let dir = temp_dir();
     let disk = SmallDisk::make(dir.path().join("mount")).expect("root");
     chown(&disk.0, None, Some(4242)).unwrap();
     fs::set_permissions(&disk.0, Permissions::from_mode(0o2750)).unwrap();
@@ -149,7 +154,8 @@ fn a_mounted_subdirectory_gets_its_files_with_its_own_group() {
 #[test]
 #[ignore = "needs root"]
 fn a_file_keeps_its_owner_unless_the_settings_name_one() {
-    let (agent, dir) = (with_keys(&[("a", "1")]), temp_dir());
+    let agent = with_keys(&[("a", "1")]);
+    let dir = temp_dir();
     let file = dir.path().join("a");
     fs::write(&file, "old")
         .and_then(|()| chown(&file, Some(4242), Some(4343)))
@@ -167,9 +173,15 @@ fn a_file_keeps_its_owner_unless_the_settings_name_one() {
 #[test]
 #[ignore = "needs root"]
 fn a_power_cut_between_two_renames_leaves_one_version_without_a_server() {
-    let names = Vec::from_iter((1000..2000).map(|number| number.to_string()));
-    let keys = |value| Vec::from_iter(names.iter().map(|name| (name.as_str(), value)));
-    let (agent, dir) = (with_keys(&keys("old")), temp_dir());
+    let names: Vec<_> = (1000..2000).map(|number| number.to_string()).collect();
+    let keys = |value| {
+        names
+            .iter()
+            .map(|name| (name.as_str(), value))
+            .collect::<Vec<_>>()
+    };
+    let agent = with_keys(&keys("old"));
+    let dir = temp_dir();
     let disk = LoopDisk::make(dir.path(), 64).expect("root");
     let folder = disk.mount.join("etc");
     sync_once(&agent, 0, &folder, &[]);

@@ -151,8 +151,13 @@ fn a_push_of_several_mib_through_a_client_agent_has_one_index() {
     let mut fleet = Fleet::start(1, "");
     let http = fleet.add(&[fleet.syncing("a", "")]);
     await_states(http, "", &["current"]);
-    let files = Vec::from_iter((10..22).map(|it| (it.to_string(), it.to_string().repeat(250_000))));
-    let files = Vec::from_iter(files.iter().map(|(name, content)| (&**name, &**content)));
+    let files: Vec<_> = (10..22)
+        .map(|it| (it.to_string(), it.to_string().repeat(250_000)))
+        .collect();
+    let files: Vec<_> = files
+        .iter()
+        .map(|(name, content)| (&**name, &**content))
+        .collect();
     let source = fleet.source(&files);
     assert_has(
         &run(http, 0, &["kv push", "-yes", "-wait", "app/", &source]),
@@ -183,7 +188,8 @@ fn push_and_pull_refuse_links() {
     let Agent { http, .. } = fleet.servers[0];
     push(http, "", &[("file", "new"), ("folder/file", "new")]).expect("a push");
     let outside = PathBuf::from(fleet.source(&[("file", "old")]));
-    let (inside, shown) = (fleet.path("in"), fleet.path("in").display().to_string());
+    let inside = fleet.path("in");
+    let shown = fleet.path("in").display().to_string();
     fs::create_dir(&inside).expect("a folder");
     for (name, target) in [("file", outside.join("file")), ("folder", outside.clone())] {
         symlink(target, inside.join(name)).expect("a link");
@@ -204,7 +210,8 @@ fn push_and_pull_refuse_links() {
 #[test]
 fn sync_deletes_no_file_of_a_refused_key_or_of_another_prefix() {
     let fleet = Fleet::start(1, "");
-    let (http, folder) = (fleet.servers[0].http, fleet.path("etc"));
+    let http = fleet.servers[0].http;
+    let folder = fleet.path("etc");
     let sync = |code, flag: &str| {
         let folder = format!("-folder={}", folder.display());
         run(

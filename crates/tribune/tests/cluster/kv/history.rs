@@ -74,7 +74,7 @@ fn the_first_writes_of_a_new_cluster_have_their_author_and_reason() {
             &commands,
         ));
         let spawn = |command: AgentCommand| command.config(config).spawn().expect("it starts");
-        let agents = Vec::from_iter(commands.into_iter().map(spawn));
+        let agents: Vec<_> = commands.into_iter().map(spawn).collect();
         std::thread::scope(|scope| {
             for (number, http) in agents.iter().map(|agent| agent.http).enumerate() {
                 scope.spawn(move || {
@@ -236,7 +236,8 @@ fn a_dry_run_names_the_change_the_nodes_and_the_listeners_and_writes_nothing() {
 #[test]
 fn restarts_and_snapshots_keep_the_history_and_its_limits() {
     let mut fleet = Fleet::start(1, "");
-    let (http, other) = (fleet.servers[0].http, Fleet::start(1, ""));
+    let http = fleet.servers[0].http;
+    let other = Fleet::start(1, "");
     send(http, "PUT", "/v1/kv-limits/app/?history=7", "").expect("limits");
     for value in ["1", "2", "3"] {
         run(

@@ -20,7 +20,8 @@ fn no_command_or_route_changes_a_held_lock_and_each_names_it() {
         assert_eq!(send(http, "PUT", &lock, "1").expect("a lock"), true);
     }
     let locks = || ["leader", "other"].map(|key| get(http, &format!("/v1/kv/app/{key}")));
-    let (before, both) = (locks(), json!(["app/leader", "app/other"]));
+    let before = locks();
+    let both = json!(["app/leader", "app/other"]);
 
     let edits = r#"[{"Key": "app/leader", "Delete": true}, {"Key": "app/one", "Value": "Mg=="},
         {"Key": "app/other", "Value": "Mg=="}]"#;

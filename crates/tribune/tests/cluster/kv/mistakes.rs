@@ -16,11 +16,10 @@ fn an_empty_variable_or_directory_never_means_everything() {
     ["1", "2"]
         .iter()
         .for_each(|value| _ = push(http, "", &[("one", value)]).expect("a push"));
-    let (before, backup) = (get(http, "/v1/kv/?history"), fleet.path("backup"));
-    let (source, backup) = (
-        fleet.source(&[("two", "1")]),
-        backup.to_str().expect("UTF-8"),
-    );
+    let before = get(http, "/v1/kv/?history");
+    let backup = fleet.path("backup");
+    let source = fleet.source(&[("two", "1")]);
+    let backup = backup.to_str().expect("UTF-8");
     let empty = fleet.path("empty").display().to_string();
     fs::create_dir(&empty).expect("a directory");
     run(http, 0, &["snapshot save", backup]);
@@ -77,7 +76,8 @@ fn an_empty_variable_or_directory_never_means_everything() {
 fn a_restore_saves_what_it_replaces_or_does_not_begin() {
     let mut fleet = Fleet::start(1, "");
     let http = fleet.add(&[fleet.node("a")]);
-    let (backup, value) = (fleet.path("backup"), || get(http, "/v1/kv/app/one?raw"));
+    let backup = fleet.path("backup");
+    let value = || get(http, "/v1/kv/app/one?raw");
     let backup = backup.to_str().expect("UTF-8");
     push(http, "", &[("one", "1")]).expect("a push");
     run(http, 0, &["snapshot save", backup]);
@@ -146,8 +146,10 @@ fn limits_without_a_prefix_are_set_if_they_delete_no_version() {
     }
     // The versions of `app/one` are on the second page.
     for folder in ["a", "b"] {
-        let names = Vec::from_iter((0..5001).map(|number| format!("{folder}/{number}")));
-        let keys = Vec::from_iter(names.iter().map(|name| (name.as_str(), "1")));
+        let names: Vec<_> = (0..5001)
+            .map(|number| format!("{folder}/{number}"))
+            .collect();
+        let keys: Vec<_> = names.iter().map(|name| (name.as_str(), "1")).collect();
         push(http, "", &keys).expect("a push");
     }
     let used = || get(http, "/v1/kv-limits/")[0]["UsedBytes"].take();
@@ -179,7 +181,8 @@ fn an_export_can_be_imported_whatever_its_keys_are() {
         let set = |key| json!({ "KV": { "Verb": "set", "Key": key, "Value": "MQ==" } });
         let write = Value::from_iter(names.iter().map(set)).to_string();
         send(http, "PUT", "/v1/txn", &write).expect("a write");
-        let (export, clear) = (run(http, 0, &["kv export"]), "/v1/kv/?recurse");
+        let export = run(http, 0, &["kv export"]);
+        let clear = "/v1/kv/?recurse";
         send(http, "DELETE", clear, "").expect("a deletion");
         let output = run(http, 0, &["kv import", &export]);
         assert!(

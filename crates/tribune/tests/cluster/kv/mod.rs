@@ -40,8 +40,14 @@ impl Fleet {
     fn start(servers: usize, config: &str) -> Fleet {
         let data = temp_dir();
         let commands = AgentCommand::cluster(&program_path(), data.path(), servers);
-        let commands = Vec::from_iter(commands.into_iter().map(|server| server.config(config)));
-        let mut servers = Vec::from_iter(commands.iter().map(|it| it.spawn().expect("it starts")));
+        let commands: Vec<_> = commands
+            .into_iter()
+            .map(|server| server.config(config))
+            .collect();
+        let mut servers: Vec<_> = commands
+            .iter()
+            .map(|it| it.spawn().expect("it starts"))
+            .collect();
         servers
             .iter_mut()
             .for_each(|server| server.wait_until_ready().expect("ready"));
@@ -92,7 +98,10 @@ impl Fleet {
 
     /// Starts client agents, and returns the address of the first.
     fn add(&mut self, nodes: &[AgentCommand]) -> SocketAddr {
-        let mut started = Vec::from_iter(nodes.iter().map(|it| it.spawn().expect("it starts")));
+        let mut started: Vec<_> = nodes
+            .iter()
+            .map(|it| it.spawn().expect("it starts"))
+            .collect();
         started
             .iter_mut()
             .for_each(|node| node.wait_until_ready().expect("ready"));
@@ -155,7 +164,8 @@ fn get(http: SocketAddr, path: &str) -> Value {
 /// Writes keys below `app/` at one index, and returns it.
 fn push(http: SocketAddr, query: &str, keys: &[(&str, &str)]) -> Result<u64> {
     let edit = |(name, value): &(&str, &str)| {
-        let (key, value) = (format!("app/{name}"), STANDARD.encode(value));
+        let key = format!("app/{name}");
+        let value = STANDARD.encode(value);
         json!({ "Key": key, "Value": value })
     };
     let edits = Value::from_iter(keys.iter().map(edit)).to_string();
@@ -168,7 +178,8 @@ pub fn replay(http: SocketAddr, query: &str, last: &str) -> Result<String> {
     let mut stream = TcpStream::connect(http)?;
     stream.set_read_timeout(Some(WAIT_MAX))?;
     write!(stream, "GET /v1/feed?values=both&{query} HTTP/1.0\r\n\r\n")?;
-    let (mut lines, mut events) = (BufReader::new(stream), String::new());
+    let mut lines = BufReader::new(stream);
+    let mut events = String::new();
     while !events.contains(&STANDARD.encode(last)) {
         ensure!(lines.read_line(&mut events)? > 0, "{events}");
     }

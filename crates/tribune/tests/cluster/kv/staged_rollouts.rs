@@ -28,7 +28,8 @@ fn prepare(servers: usize) -> (Fleet, SocketAddr) {
 #[test]
 fn a_service_that_turns_critical_undoes_the_push_before_other_nodes_see_it() {
     let (fleet, http) = prepare(1);
-    let (a, server) = (&fleet.nodes[0], &fleet.servers[0]);
+    let a = &fleet.nodes[0];
+    let server = &fleet.servers[0];
     let await_health = |status: &str| {
         let has_it = || Ok(server.get("/v1/health/checks/web")?.contains(status));
         wait_until_equal(status, &true, has_it).expect("in time");
@@ -39,7 +40,8 @@ fn a_service_that_turns_critical_undoes_the_push_before_other_nodes_see_it() {
     let has_zone = || Ok(server.get("/v1/catalog/node/a")?.contains("zone"));
     wait_until_equal("the zone", &true, has_zone).expect("in time");
 
-    let (source, to) = (fleet.source(&[("mode", "new")]), r#"-to=Meta.zone == "a""#);
+    let source = fleet.source(&[("mode", "new")]);
+    let to = r#"-to=Meta.zone == "a""#;
     let command = spawn(
         http,
         &[

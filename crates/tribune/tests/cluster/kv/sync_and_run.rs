@@ -29,7 +29,8 @@ fn run_restarts_its_program_at_a_change_and_takes_no_path_from_keys() {
         "-c",
         script,
     ];
-    let (mut command, path) = (spawn(http, &words), std::env::var("PATH").expect("a path"));
+    let mut command = spawn(http, &words);
+    let path = std::env::var("PATH").expect("a path");
     command
         .wait_for_log(&format!("one begins with [] {path}\n"))
         .expect("a start");

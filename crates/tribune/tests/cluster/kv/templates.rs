@@ -13,11 +13,9 @@ use crate::support::write_history::StopOnDrop;
 #[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn a_bad_template_is_named_and_the_old_file_stays() {
     let fleet = Fleet::start(1, "");
-    let (http, template, file) = (
-        fleet.servers[0].http,
-        fleet.path("in.j2"),
-        fleet.path("out"),
-    );
+    let http = fleet.servers[0].http;
+    let template = fleet.path("in.j2");
+    let file = fleet.path("out");
     push(http, "", &[("port", "80"), ("huge", &"x".repeat(500_000))]).expect("a push");
     let render = |source: &str, code| {
         fs::write(&template, source).expect("a file");
@@ -53,11 +51,9 @@ fn a_bad_template_is_named_and_the_old_file_stays() {
 #[ignore = "needs 2 GB of memory"]
 fn a_template_that_takes_too_much_memory_is_ended() {
     let fleet = Fleet::start(1, "");
-    let (http, template, file) = (
-        fleet.servers[0].http,
-        fleet.path("in.j2"),
-        fleet.path("out"),
-    );
+    let http = fleet.servers[0].http;
+    let template = fleet.path("in.j2");
+    let file = fleet.path("out");
     push(http, "", &[("port", "80")]).expect("a push");
     // The limit on steps counts the 12 MB of text, but not the 2 GB of lists that it becomes.
     let greedy = "{% set lists = ('[[' ~ '[[[[0]]]],' * 1200000 ~ '0]]') | fromjson %}new";
@@ -86,7 +82,8 @@ fn a_template_that_takes_too_much_memory_is_ended() {
 #[test]
 fn a_value_that_breaks_the_template_of_a_block_is_reported_until_the_next_one() {
     let mut fleet = Fleet::start(1, "");
-    let (template, file) = (fleet.path("in.j2"), fleet.path("out"));
+    let template = fleet.path("in.j2");
+    let file = fleet.path("out");
     let source = "{{ (keys.db | fromjson).port }}\
         {% for it in service('web') %} {{ it.address }}{% endfor %}";
     fs::write(&template, source).expect("a file");
@@ -116,7 +113,8 @@ fn a_prefix_that_is_written_all_the_time_still_gets_its_proof_and_its_last_value
     let mut fleet = Fleet::start(1, "");
     let http = fleet.add(&[fleet.syncing("a", &fleet.recorder("a"))]);
     await_states(http, "", &["current"]);
-    let (server, is_over) = (&fleet.servers[0], AtomicBool::new(false));
+    let server = &fleet.servers[0];
+    let is_over = AtomicBool::new(false);
     let last = std::thread::scope(|scope| {
         let stop = StopOnDrop(&is_over);
         let writer = scope.spawn(|| {

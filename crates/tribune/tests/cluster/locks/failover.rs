@@ -174,7 +174,8 @@ impl Leaders {
                 change => break change.expect("a change in time"),
             }
         };
-        let (server, at) = (change.server, change.at);
+        let server = change.server;
+        let at = change.at;
         let before = self.current.take().map(|leader| leader.server);
         let leads = change.session.is_some();
         assert_eq!(

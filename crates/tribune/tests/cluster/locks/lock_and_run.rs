@@ -218,7 +218,8 @@ fn ctrl_c_stops_the_script_around_a_program_but_an_exit_code_does_not() {
 #[ignore = "needs script"]
 fn after_ctrl_c_the_lock_is_held_until_the_workers_have_ended() {
     let agent = start(&AgentCommand::dev(program_path()));
-    let (tribune, address) = (program_path().display().to_string(), agent.http);
+    let tribune = program_path().display().to_string();
+    let address = agent.http;
     // A job in the background ignores Ctrl-C. This one shows the lock after its shell has ended.
     let program = format!(
         "(echo holds; while kill -0 $$; do sleep 0.05; done; sleep 0.3; \

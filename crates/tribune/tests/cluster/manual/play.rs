@@ -25,9 +25,12 @@ pub fn folder() -> PathBuf {
 pub fn page(name: &str) {
     let path = folder().join(format!("{name}.md"));
     let text = std::fs::read_to_string(&path).expect("the page");
-    let played = page::parse(&text).and_then(|steps| match steps.is_empty() {
-        true => Ok(()),
-        false => Player::new().play(&steps),
+    let played = page::parse(&text).and_then(|steps| {
+        if steps.is_empty() {
+            Ok(())
+        } else {
+            Player::new().play(&steps)
+        }
     });
     if let Err(Complaint { line, what }) = played {
         let shown = format!("docs/user/{name}.md").replace("docs/user/../../", "");

@@ -81,7 +81,8 @@ impl Shell {
         self.count += 1;
         let count = self.count;
         let name = |ending: &str| self.folder.join(format!("{count}.{ending}"));
-        let (script, said) = (name("sh"), name("out"));
+        let script = name("sh");
+        let said = name("out");
         // Empty lines before it, so that the shell's line numbers match the page's.
         let padded = format!("{}{text}", "\n".repeat(line - 1));
         std::fs::write(&script, padded).expect("the block is written");

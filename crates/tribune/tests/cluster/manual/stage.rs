@@ -100,7 +100,8 @@ impl Stage {
     /// Starts an agent with the page's command. It replaces the running one.
     pub fn start_agent(&mut self, command: &str) -> anyhow::Result<()> {
         self.stop_agent()?;
-        let (address, command) = (self.address, self.on_stage(command.trim()));
+        let address = self.address;
+        let command = self.on_stage(command.trim());
         let mut shell = Command::new("bash");
         shell
             .arg("-c")

@@ -40,10 +40,8 @@ impl Targets {
             .build()
             .expect("a runtime");
         let listen = |port| runtime.block_on(TcpListener::bind((address, port)));
-        let (grpc, tls) = (
-            listen(GRPC_PORT).expect("a port"),
-            listen(TLS_PORT).expect("a port"),
-        );
+        let grpc = listen(GRPC_PORT).expect("a port");
+        let tls = listen(TLS_PORT).expect("a port");
         runtime.spawn(accept(
             grpc,
             |stream| async move { speak_grpc(stream).await },
@@ -123,7 +121,8 @@ fn acceptor() -> TlsAcceptor {
 ///
 /// Source: Docker Engine API 1.41, "Exec".
 async fn run_engine(listener: UnixListener) {
-    let (mut commands, mut codes) = (Vec::new(), Vec::new());
+    let mut commands = Vec::new();
+    let mut codes = Vec::new();
     while let Ok((stream, _)) = listener.accept().await {
         let mut stream = BufReader::new(stream);
         let Some((line, body)) = request(&mut stream).await else {
@@ -170,7 +169,8 @@ async fn run_engine(listener: UnixListener) {
 
 /// The request's line and its body.
 async fn request(stream: &mut BufReader<UnixStream>) -> Option<(String, Vec<u8>)> {
-    let (mut first, mut length) = (String::new(), 0);
+    let mut first = String::new();
+    let mut length = 0;
     stream.read_line(&mut first).await.ok()?;
     loop {
         let mut line = String::new();

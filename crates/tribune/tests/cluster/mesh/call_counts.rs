@@ -58,7 +58,7 @@ fn calls_that_fail_at_either_sidecar_count_once_and_have_their_cause() {
     let names = ["db", "dead", "slow", "missing", "queue"];
     let ports = names.map(|_| free_port());
     let upstream = |(name, port)| json!({ "DestinationName": name, "LocalBindPort": port });
-    let upstreams = Vec::from_iter(names.into_iter().zip(ports).map(upstream));
+    let upstreams: Vec<_> = names.into_iter().zip(ports).map(upstream).collect();
     register(at, "web", json!({ "Upstreams": upstreams }));
     let status = |port| {
         send(local(port), "", "GET", "/", "")
@@ -344,9 +344,10 @@ fn a_tcp_connection_that_the_callee_rejects_fails_at_both_ends_unless_it_is_deni
         await_text(at, "", &format!("/v1/health/connect/{name}?passing"), name);
     }
     let names = ["dead", "full", "vault"];
-    let (ports, metrics) = (names.map(|_| free_port()), local(free_port()));
+    let ports = names.map(|_| free_port());
+    let metrics = local(free_port());
     let upstream = |(name, port)| json!({ "DestinationName": name, "LocalBindPort": port });
-    let upstreams = Vec::from_iter(names.into_iter().zip(ports).map(upstream));
+    let upstreams: Vec<_> = names.into_iter().zip(ports).map(upstream).collect();
     let config = json!({ "envoy_prometheus_bind_addr": metrics.to_string() });
     register(
         at,

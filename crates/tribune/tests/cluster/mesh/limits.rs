@@ -70,7 +70,8 @@ fn fill(
 fn status_of(at: SocketAddr, path: &str) -> u16 {
     let mut stream = TcpStream::connect(at).expect("a connection");
     write!(stream, "GET {path} HTTP/1.0\r\n\r\n").expect("a request");
-    let (mut response, mut line) = (BufReader::new(stream), String::new());
+    let mut response = BufReader::new(stream);
+    let mut line = String::new();
     response.read_line(&mut line).expect("a response");
     std::io::copy(&mut response, &mut std::io::sink()).expect("a body");
     line.split(' ')
@@ -81,7 +82,7 @@ fn status_of(at: SocketAddr, path: &str) -> u16 {
 
 fn at_once<T: Send>(count: usize, work: impl Fn() -> T + Sync) -> Vec<T> {
     std::thread::scope(|scope| {
-        let threads = Vec::from_iter((0..count).map(|_| scope.spawn(&work)));
+        let threads: Vec<_> = (0..count).map(|_| scope.spawn(&work)).collect();
         threads
             .into_iter()
             .map(|thread| thread.join().expect("a result"))
@@ -118,7 +119,9 @@ fn a_sidecar_whose_plan_does_not_fit_still_gets_a_deny() {
         .unwrap();
     let at = agent.http;
     write_entry(at, "service-defaults", "db", r#"Protocol = "http""#);
-    let (upstream, port, sidecar_port) = (register_web(at, "db"), application("db"), free_port());
+    let upstream = register_web(at, "db");
+    let port = application("db");
+    let sidecar_port = free_port();
     let register_db = |ports: &[u16]| {
         let upstream =
             |port| json!({ "DestinationName": format!("s{port}"), "LocalBindPort": port });
@@ -182,7 +185,8 @@ fn a_long_match_is_answered_and_one_that_can_never_fit_names_its_limit() {
 fn full_tables_can_be_listed_saved_restored_and_shrunk() {
     let folder = temp_dir();
     let (server, mut agent) = start(&folder.path().join("server"));
-    let (at, data) = (agent.http, folder.path().join("client"));
+    let at = agent.http;
+    let data = folder.path().join("client");
     let client = AgentCommand::client(
         program_path(),
         "client",
@@ -239,7 +243,8 @@ fn small_requests_that_decode_or_compile_to_much_are_refused() {
     let template = json!({ "Type": "name_prefix_match", "Regexp": "()".repeat(4000) });
     let resolver = json!({ "Kind": "service-resolver", "Name": "a", "Failover": failover });
     let query = json!({ "Name": "a", "Template": template, "Service": { "Service": "a" } });
-    let (entries, queries) = (("PUT", "/v1/config"), ("POST", "/v1/query"));
+    let entries = ("PUT", "/v1/config");
+    let queries = ("POST", "/v1/query");
     // The refusal names a limit, or the field that has the wrong type.
     for ((method, path), body, cause) in [
         (entries, router(json!(vec![0; 500_000])), "50000 values"),
@@ -284,7 +289,8 @@ fn small_requests_that_decode_or_compile_to_much_are_refused() {
 
 /// A field of a protobuf message, with a length.
 fn field(number: u8, value: &[u8]) -> Vec<u8> {
-    let (mut bytes, mut length) = (vec![number << 3 | 2], value.len());
+    let mut bytes = vec![number << 3 | 2];
+    let mut length = value.len();
     while length >= 0x80 {
         bytes.push(length.to_le_bytes()[0] | 0x80);
         length >>= 7;
@@ -458,7 +464,8 @@ async fn connections_count_too() {
     crate::overload::bad_requests::raise_open_files();
     let folder = temp_dir();
     let (server, mut agent) = start(folder.path());
-    let (small, mut connections) = (xds_request("a", LISTENERS, names(0)), Vec::new());
+    let small = xds_request("a", LISTENERS, names(0));
+    let mut connections = Vec::new();
     for _ in 0..4096 {
         let Ok(mut streams) = XdsStreams::connect(&server).await else {
             continue;

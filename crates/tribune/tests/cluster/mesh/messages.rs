@@ -131,7 +131,9 @@ fn a_gateway_cannot_have_the_name_of_a_server() {
 fn suggest_says_that_callers_were_not_counted() {
     let agent = AgentCommand::dev(program_path()).start().unwrap();
     let calls = json!({ "requests": 1, "errors": 0, "denied": 0, "was_allowed": true });
-    let sources = Vec::from_iter((0..2001).map(|number| json!([format!("s{number}"), calls])));
+    let sources: Vec<_> = (0..2001)
+        .map(|number| json!([format!("s{number}"), calls]))
+        .collect();
     agent
         .put(
             "/v1/agent/connect/report",

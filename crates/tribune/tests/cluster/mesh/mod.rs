@@ -29,17 +29,16 @@ pub fn application(name: &'static str) -> u16 {
     let port = listener.local_addr().expect("an address").port();
     let count = std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0));
     let serve = move |stream: std::net::TcpStream| {
-        let (mut lines, mut head) = (BufReader::new(&stream), format!("{name}\n"));
+        let mut lines = BufReader::new(&stream);
+        let mut head = format!("{name}\n");
         while lines.read_line(&mut head).is_ok_and(|bytes| bytes > 0) {
             if head.ends_with("\r\n\r\n") {
                 let fails = head.contains(" /flaky")
                     && count
                         .fetch_add(1, std::sync::atomic::Ordering::Relaxed)
                         .is_multiple_of(2);
-                let (status, length) = (
-                    if fails { 500 } else { 200 },
-                    head.len() + usize::from(head.contains(" /hold")),
-                );
+                let status = if fails { 500 } else { 200 };
+                let length = head.len() + usize::from(head.contains(" /hold"));
                 let _ = (&stream).write_all(
                     format!("HTTP/1.1 {status} X\r\ncontent-length: {length}\r\n\r\n{head}")
                         .as_bytes(),

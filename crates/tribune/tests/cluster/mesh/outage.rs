@@ -54,12 +54,11 @@ fn traffic_outlasts_a_rotation_the_agent_and_the_servers_but_not_a_deny() {
     .config(&common)
     .config("auto_encrypt { tls = true }");
     let start = || [&of_server, &of_client].map(|it| it.start().unwrap());
-    let (agents, at) = (start(), of_client.http());
+    let agents = start();
+    let at = of_client.http();
     register(at, "db", json!({}));
-    let (upstream, [of_web, of_db]) = (
-        register_web(at, "db"),
-        ["web", "db"].map(|it| token_of(at, it)),
-    );
+    let upstream = register_web(at, "db");
+    let [of_web, of_db] = ["web", "db"].map(|it| token_of(at, it));
     assert!(
         !proxy(at, &of_web, "-sidecar-for=db")
             .wait()
@@ -137,7 +136,7 @@ fn renewals_fail_no_request_and_no_connection_outlives_its_certificate() {
 fn writes_through_all_servers_at_once_lose_no_intention() {
     let folder = temp_dir();
     let commands = AgentCommand::cluster(program_path().as_ref(), folder.path(), 3);
-    let servers = Vec::from_iter(commands.iter().map(|it| it.spawn().unwrap()));
+    let servers: Vec<_> = commands.iter().map(|it| it.spawn().unwrap()).collect();
     let allow = r#"{"Action":"allow"}"#;
     let path = |number| format!("/v1/connect/intentions/exact?source=s{number}&destination=db");
     servers
@@ -197,10 +196,8 @@ fn a_sidecar_that_was_deregistered_still_obeys_a_new_deny() {
 
 #[test]
 fn an_archive_for_consul_brings_the_mesh_back_and_does_not_reveal_the_key() {
-    let (folder, [old, new]) = (
-        temp_dir(),
-        [(); 2].map(|()| AgentCommand::dev(program_path()).start().unwrap()),
-    );
+    let folder = temp_dir();
+    let [old, new] = [(); 2].map(|()| AgentCommand::dev(program_path()).start().unwrap());
     let saved = folder.path().join("saved").display().to_string();
     write_entry(
         old.http,

@@ -23,7 +23,8 @@ fn get(to: SocketAddr, path: &str) -> Answer {
 #[test]
 fn requests_follow_routers_splitters_and_resolvers() {
     let (agent, _) = start();
-    let (at, upstream) = (agent.http, register_web(agent.http, "db"));
+    let at = agent.http;
+    let upstream = register_web(agent.http, "db");
     ["db-1", "db-2", "admin"]
         .into_iter()
         .for_each(|id| register(at, id, json!({})));
@@ -74,11 +75,9 @@ fn requests_follow_routers_splitters_and_resolvers() {
 #[test]
 fn permissions_see_normalized_paths_and_end_open_requests() {
     let (agent, _) = start();
-    let (at, upstream, metrics) = (
-        agent.http,
-        register_web(agent.http, "db"),
-        local(free_port()),
-    );
+    let at = agent.http;
+    let upstream = register_web(agent.http, "db");
+    let metrics = local(free_port());
     register(
         at,
         "db",
@@ -135,13 +134,11 @@ fn an_exposed_path_and_a_check_need_no_certificate() {
         "connect {{ run_sidecars = true }} ports {{ expose_min_port = {0} expose_max_port = {0} }}",
         ports[1]
     );
-    let (agent, port) = (
-        AgentCommand::dev(program_path())
-            .config(&config)
-            .start()
-            .unwrap(),
-        application("db"),
-    );
+    let agent = AgentCommand::dev(program_path())
+        .config(&config)
+        .start()
+        .unwrap();
+    let port = application("db");
     let paths = json!([{ "Path": "/open", "ListenerPort": ports[0], "LocalPathPort": port }]);
     register(
         agent.http,
@@ -334,7 +331,8 @@ fn the_upstream_of_a_prepared_query_fails_over_in_the_order_of_a_resolver() {
 #[test]
 fn a_request_enters_and_leaves_through_gateways() {
     let (agent, command) = start();
-    let (at, edge) = (agent.http, local(free_port()));
+    let at = agent.http;
+    let edge = local(free_port());
     for name in ["other", "legacy"] {
         agent
             .put(

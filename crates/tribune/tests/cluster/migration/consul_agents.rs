@@ -105,7 +105,8 @@ fn consul_agents_are_refused_by_default() {
 #[test]
 fn certificates_and_tokens_count_as_for_our_own_agents() {
     let dir = temp_dir();
-    let (ca, other) = (dir.path(), &dir.path().join("other"));
+    let ca = dir.path();
+    let other = &dir.path().join("other");
     [ca, other].into_iter().for_each(make_ca);
     let more = "acl { tokens { default = \"root\" } } auto_encrypt { allow_tls = true }";
     let tls = format!("{}{}{STRICT}\n", trust(ca), show(ca, "server-consul-0"));
@@ -219,7 +220,10 @@ fn a_certificate_from_auto_encrypt_opens_no_channel_of_servers() {
 fn a_follower_passes_calls_to_the_leader_and_to_another_datacenter() {
     let dir = temp_dir();
     let commands = AgentCommand::cluster(&program_path(), dir.path(), 2);
-    let commands = Vec::from_iter(commands.into_iter().map(|command| command.config(SERVES)));
+    let commands: Vec<_> = commands
+        .into_iter()
+        .map(|command| command.config(SERVES))
+        .collect();
     let far = crate::server(&dir.path().join("far"))
         .config(SERVES)
         .arg("-datacenter=dc2");
@@ -227,7 +231,10 @@ fn a_follower_passes_calls_to_the_leader_and_to_another_datacenter() {
         "-retry-join-wan=127.0.0.1:{}",
         commands[0].ports["serf_wan"]
     ));
-    let mut servers = Vec::from_iter(commands.iter().map(|command| command.spawn().unwrap()));
+    let mut servers: Vec<_> = commands
+        .iter()
+        .map(|command| command.spawn().unwrap())
+        .collect();
     for server in &mut servers {
         server.first_write().unwrap();
     }

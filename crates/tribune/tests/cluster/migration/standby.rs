@@ -23,7 +23,8 @@ fn set_mode(agent: &Agent, mode: &str) -> Value {
 
 #[test]
 fn a_standby_outlasts_a_restart_and_a_client_agent_ends_it() {
-    let (dir, data) = (temp_dir(), temp_dir());
+    let dir = temp_dir();
+    let data = temp_dir();
     let command = server(dir.path()).config(NO_LABEL);
     let first = start(&command);
     assert_eq!(set_mode(&first, "withdrawn")["AcceptsWrites"], false);
@@ -103,7 +104,8 @@ fn with_start_in_standby_a_server_answers_no_consul_agent_before_it_has_a_mode()
 
 #[test]
 fn a_restore_says_how_to_end_a_standby() {
-    let (dir, data) = (temp_dir(), temp_dir());
+    let dir = temp_dir();
+    let data = temp_dir();
     let command = server(dir.path());
     let server = start(&command);
     let client = AgentCommand::client(program_path(), "c1", data.path(), from_ref(&command));
@@ -142,7 +144,8 @@ fn after_a_move_a_server_that_knows_only_client_agents_keeps_joining() {
     let client = |name: &str| {
         AgentCommand::client(program_path(), name, &dir.path().join(name), &[]).config(NO_LABEL)
     };
-    let (early, late) = (client("early"), client("late"));
+    let early = client("early");
+    let late = client("late");
     let command = server(&dir.path().join("server"))
         .config(NO_LABEL)
         .join(&late);
@@ -203,7 +206,8 @@ fn a_cluster_that_has_stepped_back_stays_back_until_the_other_has_left() {
 
 #[test]
 fn a_withdrawn_cluster_answers_only_stale_reads_of_user_data() {
-    let (dir, data) = (temp_dir(), temp_dir());
+    let dir = temp_dir();
+    let data = temp_dir();
     let metrics = "telemetry { prometheus_retention_time = \"1m\" }";
     let command = server(dir.path()).config(metrics);
     let server = start(&command);

@@ -34,19 +34,20 @@ struct Sizes {
 }
 
 fn sizes() -> Sizes {
-    match std::env::var("TRIBUNE_ABUSE").is_ok_and(|text| text == "whole") {
-        true => Sizes {
+    if std::env::var("TRIBUNE_ABUSE").is_ok_and(|text| text == "whole") {
+        Sizes {
             whole: true,
             upload_mib: 1024,
             idle: 10_000,
             stalled: 100,
-        },
-        false => Sizes {
+        }
+    } else {
+        Sizes {
             whole: false,
             upload_mib: 32,
             idle: 500,
             stalled: 20,
-        },
+        }
     }
 }
 

@@ -27,7 +27,8 @@ fn a_write_through_any_server_can_be_read_on_all() {
 fn a_blocking_query_on_a_follower_sees_a_write_through_another_server() {
     let cluster = Cluster::start("");
     let leader = cluster.leader(&[0, 1, 2]);
-    let (asked, written) = ((leader + 1) % 3, (leader + 2) % 3);
+    let asked = (leader + 1) % 3;
+    let written = (leader + 2) % 3;
     let asked = &cluster.agents[asked];
     asked.put("/v1/kv/key", "old").expect("written");
     let (index, _) = get(asked, "/v1/kv/key");

@@ -24,7 +24,8 @@ fn failure(mut agent: Agent) -> String {
 
 /// How often an agent has logged a text about a server.
 fn reports(agent: &Agent, text: &str, server: usize) -> usize {
-    let (log, name) = (agent.process.log(), format!("name=node{}", server + 1));
+    let log = agent.process.log();
+    let name = format!("name=node{}", server + 1);
     log.lines()
         .filter(|line| line.contains(text) && line.contains(&name))
         .count()
@@ -86,7 +87,8 @@ fn stop_copies_of(two: impl Fn(usize) -> [usize; 2]) {
 fn a_server_with_an_older_copy_of_its_data_stops() {
     let mut cluster = Cluster::start("");
     let server = (cluster.leader(&[0, 1, 2]) + 1) % 3;
-    let (data, copy) = (cluster.data_of(server), cluster.data.path().join("copy"));
+    let data = cluster.data_of(server);
+    let copy = cluster.data.path().join("copy");
     // The server has started once or twice since the copy. Only the second shows without new
     // entries.
     for starts in 1..=2 {

@@ -32,7 +32,9 @@ const CONTACT_ERROR_MAX: Duration = Duration::from_secs(1);
 #[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn a_killed_leader_is_replaced_without_loss() {
     let mut cluster = Cluster::start("");
-    let (mut history, mut times, mut lost) = (History::default(), Vec::new(), 0);
+    let mut history = History::default();
+    let mut times = Vec::new();
+    let mut lost = 0;
     for _ in 0..env_number("TRIBUNE_FAILOVERS", FAILOVERS) {
         let position = cluster.leader(&[0, 1, 2]);
         let leader = cluster.agents.remove(position);
@@ -75,7 +77,8 @@ fn a_paused_leader_answers_no_stale_reads_when_it_continues() {
     let cluster = Cluster::start("");
     cluster.agents[0].put("/v1/kv/key", "old").expect("written");
     let leader = cluster.leader(&[0, 1, 2]);
-    let (paused, other) = (&cluster.agents[leader], &cluster.agents[(leader + 1) % 3]);
+    let paused = &cluster.agents[leader];
+    let other = &cluster.agents[(leader + 1) % 3];
     paused.process.pause().expect("it runs");
     let written = wait_until("the others go on", || {
         other.put("/v1/kv/key", "new").map(drop)
@@ -160,7 +163,8 @@ fn the_smaller_side_of_a_split_says_how_old_its_state_is() {
         let alone = if leads { leader } else { (leader + 1) % 3 };
         let before_cut = Instant::now();
         hosts.suffer(Fault::CutOff, alone, |hosts| {
-            let (cut, alone) = (Instant::now(), &hosts.cluster.agents[alone]);
+            let cut = Instant::now();
+            let alone = &hosts.cluster.agents[alone];
             let ask = |path| alone.connect()?.send("GET", path, b"");
             let lost = wait_until("it knows no leader", || {
                 let answer = ask("/v1/kv/first?stale")?;

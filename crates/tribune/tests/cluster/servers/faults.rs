@@ -51,13 +51,16 @@ fn clients_see_one_history_through_all_faults() {
         let path = format!("/v1/kv/register/{register}");
         hosts.cluster.agents[0].put(&path, "0").expect("written");
     }
-    let (start, stop) = (Instant::now(), AtomicBool::new(false));
+    let start = Instant::now();
+    let stop = AtomicBool::new(false);
     let (done, progress) = channel();
     let histories: Vec<[Vec<Operation>; REGISTERS]> = std::thread::scope(|scope| {
         let stopper = StopOnDrop(&stop);
         let clients: Vec<_> = servers.iter().chain(&servers).zip(1..).collect();
         let run = |(server, number): (&SocketAddr, u64)| {
-            let (server, stop, done) = (*server, &stop, done.clone());
+            let server = *server;
+            let stop = &stop;
+            let done = done.clone();
             let client = RegisterClient {
                 server,
                 number,
@@ -129,7 +132,8 @@ fn strike(
 /// Waits until each of these servers has carried out a number of operations.
 fn wait_for_operations(servers: &[SocketAddr], progress: &Receiver<SocketAddr>) {
     while progress.try_recv().is_ok() {}
-    let (began, mut done) = (Instant::now(), BTreeMap::<_, usize>::new());
+    let began = Instant::now();
+    let mut done = BTreeMap::<_, usize>::new();
     while servers
         .iter()
         .any(|server| done.get(server) < Some(&OPERATIONS))

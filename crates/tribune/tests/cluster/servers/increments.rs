@@ -62,7 +62,8 @@ impl Increments {
         let Ok(value) = before.text().parse::<u64>() else {
             return Ok(());
         };
-        let (path, value) = (format!("{path}?cas={}", before.index()), value + 1);
+        let path = format!("{path}?cas={}", before.index());
+        let value = value + 1;
         let answer = client.send("PUT", &path, value.to_string().as_bytes());
         match answer.as_ref().map(|answer| (answer.status, answer.text())) {
             Ok((200, text)) if text == "false" => {}
@@ -107,7 +108,8 @@ fn count_during_kills(cluster: &mut Cluster, agents: &[SocketAddr]) {
     let increments: Vec<Increments> = std::thread::scope(|scope| {
         let stopper = StopOnDrop(&stop);
         let write = |writer| {
-            let (done, stop) = (done.clone(), &stop);
+            let done = done.clone();
+            let stop = &stop;
             scope.spawn(move || Increments::make(writer, agents, &done, stop))
         };
         let writers: Vec<_> = (0..COUNTERS * WRITERS).map(write).collect();

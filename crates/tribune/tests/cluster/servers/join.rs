@@ -15,7 +15,8 @@ use crate::{server, start, stop, temp_dir};
 fn a_server_returns_with_another_address() {
     let mut cluster = Cluster::start("");
     let leader = cluster.leader(&[0, 1, 2]);
-    let (moved, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let moved = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     let earlier = cluster.commands[moved].rpc();
     cluster.commands[moved] = cluster.commands[moved].clone().arg("-bind=127.0.0.2");
     cluster.restart(moved);

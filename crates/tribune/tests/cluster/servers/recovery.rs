@@ -49,7 +49,8 @@ impl Identity {
 fn one_of_three_servers_continues_and_the_others_join_again() {
     let mut cluster = Cluster::start(QUICK_PROMOTION);
     let leader = cluster.leader(&[0, 1, 2]);
-    let (survivor, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let survivor = (leader + 1) % 3;
+    let third = (leader + 2) % 3;
     let mut history = History::default();
     load_until(&mut history, cluster.agents[leader].http, 300, || {});
     cluster.agents[leader]

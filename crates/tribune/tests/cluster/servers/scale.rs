@@ -24,7 +24,8 @@ const BUSY_SECONDS: u64 = 10;
 #[ignore = "a load test: needs TRIBUNE_PROGRAM=target/release/tribune"]
 fn all_services_of_a_client_agent_arrive_in_the_catalog() {
     let clients = Clients::start(1);
-    let (count, next) = (env_number("TRIBUNE_SERVICES", SERVICES), AtomicU64::new(0));
+    let count = env_number("TRIBUNE_SERVICES", SERVICES);
+    let next = AtomicU64::new(0);
     let began = Instant::now();
     std::thread::scope(|scope| {
         for _ in 0..CONNECTIONS {

@@ -81,7 +81,8 @@ fn a_follower_that_was_cut_off_past_two_snapshots_catches_up_under_load() {
     let config = format!("raft_snapshot_threshold = {SNAPSHOT_ENTRIES}");
     let mut hosts = Hosts::start(&config);
     let leader = hosts.cluster.leader(&[0, 1, 2]);
-    let (follower, server) = ((leader + 1) % 3, hosts.cluster.commands[leader].http());
+    let follower = (leader + 1) % 3;
+    let server = hosts.cluster.commands[leader].http();
     let snapshots = |hosts: &Hosts| {
         hosts.cluster.agents[leader]
             .process
@@ -89,7 +90,8 @@ fn a_follower_that_was_cut_off_past_two_snapshots_catches_up_under_load() {
             .matches("wrote a snapshot")
             .count()
     };
-    let (stop, times) = (AtomicBool::new(false), Mutex::new(Vec::new()));
+    let stop = AtomicBool::new(false);
+    let times = Mutex::new(Vec::new());
     // The number of writes since the last call, and their p99.
     let writes = || {
         let mut times = std::mem::take(&mut *times.lock().expect("times"));
@@ -105,7 +107,8 @@ fn a_follower_that_was_cut_off_past_two_snapshots_catches_up_under_load() {
     let (before, (copying, during)) = std::thread::scope(|scope| {
         let stopper = StopOnDrop(&stop);
         for writer in 0..WRITERS {
-            let (times, stop) = (&times, &stop);
+            let times = &times;
+            let stop = &stop;
             scope.spawn(move || write_until(server, writer, times, stop));
         }
         wait_for_snapshots(&hosts, &snapshots, 2);
@@ -161,10 +164,8 @@ fn write(server: SocketAddr, key: &str, value: &str) {
 
 /// Writes large values, and records how long each write takes.
 fn write_until(server: SocketAddr, writer: usize, times: &Mutex<Vec<Duration>>, stop: &AtomicBool) {
-    let (mut client, value) = (
-        Connection::open(server).expect("a connection"),
-        [b'v'; VALUE_BYTES],
-    );
+    let mut client = Connection::open(server).expect("a connection");
+    let value = [b'v'; VALUE_BYTES];
     for count in 0_usize.. {
         if stop.load(Ordering::Relaxed) {
             break;

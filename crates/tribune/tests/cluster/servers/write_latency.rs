@@ -77,8 +77,10 @@ fn write_keys(agent: usize, address: SocketAddr, stop: &AtomicBool, done: &Sende
 /// Waits until each client has carried out its writes, and prints the figures.
 fn watch(what: &str, done: &Receiver<Write>) {
     while done.try_recv().is_ok() {}
-    let (began, mut counts) = (Instant::now(), BTreeMap::<usize, usize>::new());
-    let (mut slowest, mut errors) = (Duration::ZERO, Vec::new());
+    let began = Instant::now();
+    let mut counts = BTreeMap::<usize, usize>::new();
+    let mut slowest = Duration::ZERO;
+    let mut errors = Vec::new();
     while counts.len() < AGENTS || counts.values().any(|count| *count < WRITES) {
         assert!(
             began.elapsed() < WAIT_MAX,
@@ -104,9 +106,11 @@ fn watch(what: &str, done: &Receiver<Write>) {
 #[ignore = "it measures times: docs/benchmarks.md has its command"]
 fn measure_writes_through_client_agents_while_one_server_is_in_trouble() {
     let mut hosts = Hosts::start("");
-    let (data, here) = (temp_dir(), hosts.network.address(3));
+    let data = temp_dir();
+    let here = hosts.network.address(3);
     let client = |number: usize| {
-        let (name, servers) = (format!("client{number}"), &hosts.cluster.commands);
+        let name = format!("client{number}");
+        let servers = &hosts.cluster.commands;
         let command =
             AgentCommand::client(program_path(), &name, &data.path().join(&name), servers);
         command
@@ -119,11 +123,14 @@ fn measure_writes_through_client_agents_while_one_server_is_in_trouble() {
         let written = wait_until("a write", || agent.put("/v1/kv/first", "1").map(drop));
         written.expect("in time");
     }
-    let (stop, (done, writes)) = (AtomicBool::new(false), channel());
+    let stop = AtomicBool::new(false);
+    let (done, writes) = channel();
     std::thread::scope(|scope| {
         let stopper = StopOnDrop(&stop);
         for (number, agent) in agents.iter().enumerate() {
-            let (address, stop, done) = (agent.http, &stop, done.clone());
+            let address = agent.http;
+            let stop = &stop;
+            let done = done.clone();
             scope.spawn(move || write_keys(number, address, stop, &done));
         }
         let mut last = None;

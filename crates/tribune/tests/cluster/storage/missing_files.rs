@@ -25,9 +25,10 @@ fn used(is_killed: bool) -> TempDir {
         let registered = client.send("PUT", "/v1/agent/service/register", body.as_bytes());
         assert!(is_good(&registered), "{registered:?}");
     }
-    match is_killed {
-        true => agent.process.kill(),
-        false => stop(agent),
+    if is_killed {
+        agent.process.kill()
+    } else {
+        stop(agent)
     }
     dir
 }
@@ -128,7 +129,9 @@ fn a_log_that_an_older_copy_has_overwritten_is_noticed() {
     let files = std::fs::read_dir(dir.path().join("log"))
         .unwrap()
         .map(|it| it.unwrap().path());
-    let copy = Vec::from_iter(files.map(|path| (std::fs::read(&path).unwrap(), path)));
+    let copy: Vec<_> = files
+        .map(|path| (std::fs::read(&path).unwrap(), path))
+        .collect();
     stop(start(&server(dir.path())));
     copy.into_iter()
         .for_each(|(bytes, path)| std::fs::write(path, bytes).unwrap());

@@ -22,7 +22,8 @@ impl LoopDisk {
     /// A new disk with its files in a directory. None if this system has no loop devices, or no
     /// `mkfs.ext4`.
     pub fn make(base: &Path, mib: u64) -> Option<LoopDisk> {
-        let (image, mount) = (base.join("disk.img"), base.join("mount"));
+        let image = base.join("disk.img");
+        let mount = base.join("mount");
         let disk = LoopDisk {
             image,
             mount,

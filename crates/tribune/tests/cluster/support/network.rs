@@ -19,7 +19,8 @@ impl Network {
     /// None if this system has no namespaces, or no `nft`.
     pub fn make(hosts: usize) -> Option<Network> {
         static NETWORKS: AtomicU32 = AtomicU32::new(0);
-        let (process, number) = (std::process::id(), NETWORKS.fetch_add(1, Ordering::Relaxed));
+        let process = std::process::id();
+        let number = NETWORKS.fetch_add(1, Ordering::Relaxed);
         // These networks are for tests of devices, and never routed. Source: RFC 2544.
         let [.., high, low] = (process * 8 + number).to_be_bytes();
         let name = format!("tb{process}-{number}");

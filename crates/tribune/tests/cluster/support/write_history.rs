@@ -45,7 +45,9 @@ pub fn load_until(
         let stopper = StopOnDrop(&stop);
         let mut threads = Vec::new();
         for (writer, before) in history.writers.clone().into_iter().enumerate() {
-            let (done, stop, index) = (done.clone(), stop.clone(), index.clone());
+            let done = done.clone();
+            let stop = stop.clone();
+            let index = index.clone();
             threads.push(scope.spawn(move || write(writer, before, address, &done, &stop, &index)));
         }
         drop(done);

@@ -301,7 +301,8 @@ fn check_first_rows(agent: &Agent, format: &str) {
 /// `GOLDEN_DIR` is set.
 #[test]
 fn a_golden_directory_is_made() {
-    let (data, discarded) = (temp_dir(), temp_dir());
+    let data = temp_dir();
+    let discarded = temp_dir();
     let target = std::env::var_os("GOLDEN_DIR").map_or(discarded.path().join("new"), PathBuf::from);
     let command = server(data.path()).config(&acl(ROOT));
     let agent = start(&command.clone().config("raft_snapshot_threshold = 40"));

@@ -112,11 +112,9 @@ fn a_claim_is_compared_as_a_string() {
 
 #[test]
 fn a_missing_claim_is_empty_and_an_unknown_one_selects_nobody() {
-    let (missing, null, shop) = (
-        &json!({}),
-        &json!({ "team": null }),
-        &json!({ "team": "shop" }),
-    );
+    let missing = &json!({});
+    let null = &json!({ "team": null });
+    let shop = &json!({ "team": "shop" });
     let not_guests = "team in value and value.team != guests";
     check_selector("a present claim", "team in value", shop, true);
     check_selector("a missing claim", "team in value", missing, false);
@@ -265,7 +263,8 @@ fn a_rule_is_stored_only_if_it_can_grant_something() {
         let found = check_rule(&method, &rule).map_err(|error| error.to_string());
         assert_outcome(case, found.map(|()| "stored".to_owned()), expected);
     };
-    let (stored, unknown) = (Ok("stored"), Err("unknown variable accessed"));
+    let stored = Ok("stored");
+    let unknown = Err("unknown variable accessed");
     check(
         "a service",
         rule("value.user == web", "service", "${value.user}"),

@@ -158,7 +158,8 @@ fn the_header_cannot_weaken_the_check() {
 
 #[test]
 fn a_method_chooses_its_keys_and_algorithms() {
-    let (trusted, other) = (Issuer::trusted().pem(), Issuer::other().pem());
+    let trusted = Issuer::trusted().pem();
+    let other = Issuer::other().pem();
     let token = Issuer::trusted().sign_parts(HEADER, PAYLOAD);
     let check = |case: &str, keys: Value, algorithms: Value, expected: Result<&str, &str>| {
         let config = json!({ "JWTValidationPubKeys": keys, "JWTSupportedAlgs": algorithms });
@@ -202,7 +203,8 @@ fn keys_come_only_from_a_successful_response_with_a_key_set() {
         let server = Server::new(method_of("jwt", &config), &[service_of_user()]);
         assert_outcome(case, server.log_in(&token), expected);
     };
-    let (key, other) = (Issuer::trusted().jwk(), Issuer::other().jwk());
+    let key = Issuer::trusted().jwk();
+    let other = Issuer::other().jwk();
     let for_encryption = changed(key.clone(), &json!({ "use": "enc" }));
     check("the key", 200, json!({ "keys": [key] }), WEB);
     check(
@@ -265,11 +267,11 @@ fn discovery_must_name_the_configured_issuer() {
                 expected,
             );
         };
-    let (with_slash, tenant) = (
-        format!("{}/", provider.url),
-        format!("{}/tenant", provider.url),
-    );
-    let (url, with_slash, tenant) = (provider.url.as_str(), with_slash.as_str(), tenant.as_str());
+    let with_slash = format!("{}/", provider.url);
+    let tenant = format!("{}/tenant", provider.url);
+    let url = provider.url.as_str();
+    let with_slash = with_slash.as_str();
+    let tenant = tenant.as_str();
     let mismatch = Err("issuer does not match OIDCDiscoveryURL");
     check("all the same", [url, url, url], WEB);
     check("a slash in the method", [with_slash, url, url], WEB);

@@ -34,10 +34,8 @@ fn kubernetes_must_vouch_for_a_service_account() {
         assert_outcome(case, log_in(&api, ""), expected);
     };
     let valid = |username: &str| review(json!(true), username);
-    let (refused, no_account) = (
-        Err("does not accept the token"),
-        Err("not that of a service"),
-    );
+    let refused = Err("does not accept the token");
+    let no_account = Err("not that of a service");
     check("a service account", 201, valid(WEB_ACCOUNT), WEB);
     check(
         "not authenticated",

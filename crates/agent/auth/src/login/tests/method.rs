@@ -103,10 +103,8 @@ fn keys_come_from_exactly_one_source() {
 #[test]
 fn the_address_of_a_provider_is_a_plain_web_url() {
     let at = |url: &str| json!({ "JWKSURL": url });
-    let (not_plain, bad_port) = (
-        Err("HTTP or HTTPS URL without a password"),
-        Err("invalid port"),
-    );
+    let not_plain = Err("HTTP or HTTPS URL without a password");
+    let bad_port = Err("invalid port");
     check(
         "a port and a path",
         "jwt",

@@ -423,7 +423,8 @@ fn a_code_is_sent_again_only_if_the_provider_has_refused_the_client() {
 #[test]
 fn the_code_is_sent_with_the_secret_and_the_verifier_of_its_challenge() {
     let (page, _, requests) = redeem(&start_provider(), 401, &json!({}));
-    let (basic, post) = (&requests[0], &requests[1]);
+    let basic = &requests[0];
+    let post = &requests[1];
     // This is `us:s%3At` in base64.
     assert!(
         basic.contains("authorization: Basic dXM6cyUzQXQ=\r\n"),

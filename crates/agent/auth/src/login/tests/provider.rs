@@ -113,7 +113,8 @@ impl Provider {
     }
 
     fn answer(&self, stream: TcpStream) -> io::Result<()> {
-        let (mut stream, mut request) = (BufReader::new(stream), String::new());
+        let mut stream = BufReader::new(stream);
+        let mut request = String::new();
         while stream.read_line(&mut request)? > "\r\n".len() {}
         let length = request
             .lines()

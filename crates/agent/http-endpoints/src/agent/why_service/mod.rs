@@ -118,7 +118,8 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .iter_mut()
             .for_each(|it| it.instances.retain(|it| ids.contains(&(&it.node, &it.id))));
     }
-    let (service, total) = (name, total.map(|total| total.max(instances.len())));
+    let service = name;
+    let total = total.map(|total| total.max(instances.len()));
     let why = Why {
         service,
         known,
@@ -129,7 +130,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         total,
         balancers,
     };
-    let rows = Vec::from_iter(found.into_iter().chain(&unsynced_rows));
+    let rows: Vec<_> = found.into_iter().chain(&unsynced_rows).collect();
     let mut why = DetailedWhy::new(why, &rows, endpoints);
     why.sidecars_unknown = sidecars_unknown;
     let meta = Meta {
@@ -221,7 +222,8 @@ fn instance(instance: &Instance, tags: &[String], only_passing: bool) -> WhyInst
             notes: Vec::new(),
         }
     };
-    let (node, service) = (&instance.node, &instance.service);
+    let node = &instance.node;
+    let service = &instance.service;
     let mut dns = outcome(Consumer::Dns { only_passing });
     if let Some(text) = panic_threshold(service).filter(|text| percentage(text).is_none()) {
         dns.notes.push(format!(
@@ -275,7 +277,8 @@ fn apply_panic_threshold(
     };
     for WhyInstance { dns, .. } in shown {
         if !dns.r#in && dns.reasons.iter().all(is_check) {
-            (dns.r#in, dns.reasons) = (true, Vec::new());
+            dns.r#in = true;
+            dns.reasons = Vec::new();
             dns.notes
                 .push(format!("only because its checks are ignored: {failure}"));
         }

@@ -53,7 +53,10 @@ fn a_pool_follows_only_if_each_of_its_agents_can() {
             Some("2/3 nodes reported success".to_owned()),
         ),
     ] {
-        let expected = Vec::from_iter(expected.map(|why| format!("west (LAN) error: {why}")));
+        let expected: Vec<_> = expected
+            .map(|why| format!("west (LAN) error: {why}"))
+            .into_iter()
+            .collect();
         assert_eq!(
             outcome(silent, Some(counts)).obstacles(action, &[key]),
             expected

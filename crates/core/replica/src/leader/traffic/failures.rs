@@ -104,7 +104,8 @@ impl Failures {
     }
 
     fn is_trouble(&self, recent: Counts) -> bool {
-        let (calls, errors) = (recent.requests().max(recent.sent), recent.errors());
+        let calls = recent.requests().max(recent.sent);
+        let errors = recent.errors();
         let has_share = |percent| errors.saturating_mul(100) >= calls.saturating_mul(percent);
         errors >= BAD_CALLS_MIN && has_share(ERRORS_PERCENT_MIN)
             || self.streak.errors() >= BAD_CALLS_MIN && has_share(50)

@@ -260,7 +260,9 @@ impl Traffic {
                           was_allowed,
                           ..
                       }| {
-            let (requests, errors, denied) = (minute.requests, minute.errors, minute.denied);
+            let requests = minute.requests;
+            let errors = minute.errors;
+            let denied = minute.denied;
             (
                 destination,
                 source,

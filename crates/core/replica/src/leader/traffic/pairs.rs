@@ -35,7 +35,8 @@ pub(super) struct Pair {
 impl Pair {
     /// A pair whose destination is in this datacenter.
     pub fn local(destination: &str, source: &str) -> Pair {
-        let (destination, source) = (destination.to_owned(), source.to_owned());
+        let destination = destination.to_owned();
+        let source = source.to_owned();
         Pair {
             destination,
             source,

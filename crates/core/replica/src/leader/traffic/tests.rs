@@ -106,14 +106,16 @@ fn calls_beyond_the_limits_are_counted_under_a_wildcard() {
         requests: 1,
         ..Calls::default()
     };
-    let sources = Vec::from_iter((0..CALLERS_MAX + 2).map(|n| (n.to_string(), calls)));
+    let sources: Vec<_> = (0..CALLERS_MAX + 2)
+        .map(|n| (n.to_string(), calls))
+        .collect();
     traffic.add_counts(at(0), "db", &sources);
     traffic.add_counts(at(0), &"a".repeat(NAME_BYTES_MAX + 1), &sources[..1]);
     let others = traffic
         .list_counts(at(0))
         .into_iter()
         .filter(|pair| pair.1 == WILDCARD);
-    let counts = Vec::from_iter(others.map(|(to, _, calls)| (to, calls.requests)));
+    let counts: Vec<_> = others.map(|(to, _, calls)| (to, calls.requests)).collect();
     assert_eq!(counts, [("*".to_owned(), 1), ("db".to_owned(), 2)]);
 }
 
@@ -159,7 +161,8 @@ fn a_caller_counts_for_a_silent_destination_but_cannot_say_that_it_was_allowed()
 fn a_caller_reports_the_error_responses_of_a_destination_that_has_fallen_silent() {
     let returned = |errors| {
         let mut report = sent(errors, 0, 0);
-        (report.sent[0].error_responses, report.sent[0].cause) = (errors, None);
+        report.sent[0].error_responses = errors;
+        report.sent[0].cause = None;
         report
     };
     let mut traffic = Traffic::default();
@@ -200,7 +203,8 @@ fn a_caller_with_many_destinations_displaces_no_other_pair() {
 
 #[test]
 fn a_destination_in_another_datacenter_is_another_service() {
-    let (mut traffic, mut remote) = (Traffic::default(), sent(5, 5, 0));
+    let mut traffic = Traffic::default();
+    let mut remote = sent(5, 5, 0);
     remote.sent[0].datacenter = "dc2".into();
     traffic.add(at(1), &received(2, 0, &[]));
     traffic.add(at(1), &remote);
@@ -225,7 +229,8 @@ fn the_history_has_the_minutes_of_an_hour() {
         .iter()
         .map(|(start_s, point)| (start_s - EPOCH_S, point.requests));
     assert_eq!(Vec::from_iter(requests), [(0, 3), (180, 1)]);
-    let (p50_us, p99_us) = (Some(9216), Some(983_040));
+    let p50_us = Some(9216);
+    let p99_us = Some(983_040);
     assert_eq!(
         hour.total,
         CallSummary {
@@ -263,7 +268,13 @@ fn a_clock_that_is_set_back_leaves_no_points_in_the_future() {
         .list(set_back, &PairSelection::Service("db".into()))
         .pairs
         .remove(0);
-    let starts = Vec::from_iter(pair.hour.unwrap().points.iter().map(|point| point.0));
+    let starts: Vec<_> = pair
+        .hour
+        .unwrap()
+        .points
+        .iter()
+        .map(|point| point.0)
+        .collect();
     assert_eq!((starts, pair.minute.requests), (vec![EPOCH_S + 60], 3));
 }
 
@@ -374,7 +385,7 @@ fn a_rare_caller_fails_from_its_third_call_until_a_minute_after_its_last() {
                 .pairs
                 .is_empty()
         };
-        let seconds = Vec::from_iter((0..400).filter(is_failing));
+        let seconds: Vec<_> = (0..400).filter(is_failing).collect();
         assert_eq!(seconds, Vec::from_iter(162..253), "{reports:?}");
     }
 }

@@ -167,7 +167,8 @@ impl Survivor {
         let term = self.hard_state.term.max(self.last_term) + 1;
         let mut store = self.replica.state.log.apply.into_store();
         store.recover(recovery_id).ok_or(RecoveryError::NoIndex)?;
-        let (view, members) = (store.view(), Members::of_voters(&[new_id]));
+        let view = store.view();
+        let members = Members::of_voters(&[new_id]);
         let order = SnapshotOrder {
             index: view.at().0,
             view,

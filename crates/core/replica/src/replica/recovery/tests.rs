@@ -40,7 +40,8 @@ fn entry(index: u64) -> LogEntry {
         1..=3 => Command::System(SystemCommand::PutServer(Box::new(server(index)))),
         4 => Command::System(SystemCommand::ClusterId(Uuid::from_u128(7))),
         _ => {
-            let (value, flags) = (bytes::Bytes::new(), 0);
+            let value = bytes::Bytes::new();
+            let flags = 0;
             Command::Kv(KvCommand::Set(KvSet {
                 key: key(index),
                 value,

@@ -809,7 +809,9 @@ enum Op {
 }
 
 fn op() -> impl Strategy<Value = Op> {
-    let (n, s, c) = (0..3u8, 0..3u8, 0..3u8);
+    let n = 0..3u8;
+    let s = 0..3u8;
+    let c = 0..3u8;
     prop_oneof![
         2 => (n.clone(), 0..2u8).prop_map(|(n, address)| Op::Node(n, address)),
         4 => (n.clone(), s.clone(), 0..2u8, 0..2u8).prop_map(|(n, s, name, port)| {

@@ -53,7 +53,8 @@ const PASSES_MAX: usize = 2000;
 
 impl Types {
     fn add<T: de::DeserializeOwned>(&mut self) {
-        let (mut passes, mut before) = (0, self.part_count());
+        let mut passes = 0;
+        let mut before = self.part_count();
         while passes < PASSES_MAX {
             let read = T::deserialize(Walk {
                 types: self,

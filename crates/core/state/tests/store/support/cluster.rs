@@ -32,10 +32,8 @@ impl Cluster {
 
     pub fn run(&mut self, command: Command) -> Outcome {
         let at = LogIndex(self.store.at().0 + 1);
-        let (wall_ms, reason) = (
-            self.store.stamp_ms() + self.pause_ms,
-            format!("entry {}", at.0),
-        );
+        let wall_ms = self.store.stamp_ms() + self.pause_ms;
+        let reason = format!("entry {}", at.0);
         let source = Source::Client([10, 0, 0, 1].into());
         let stamp = Stamp {
             wall_ms,

@@ -347,7 +347,8 @@ pub fn queries() -> Vec<Query> {
             push(Catalog::ServiceChecks(service.clone()));
             push(Catalog::VirtualAddress(service.clone()));
             for (passing, connect) in [(false, false), (true, false), (false, true)] {
-                let (service, tags) = (service.clone(), Vec::new());
+                let service = service.clone();
+                let tags = Vec::new();
                 let read = ServiceRead {
                     service,
                     tags,

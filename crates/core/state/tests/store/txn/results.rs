@@ -84,7 +84,8 @@ fn the_reserved_bytes_are_about_those_of_the_answer() {
 
 #[test]
 fn a_replay_gives_the_same_state_and_chain_hash_without_answers() {
-    let (mut applied, mut replayed) = (tree(50, 10), tree(50, 10));
+    let mut applied = tree(50, 10);
+    let mut replayed = tree(50, 10);
     let reads = || [KvOp::GetTree("t/".into()), KvOp::GetTree("t/".into())];
     for ops in [
         reads().to_vec(),

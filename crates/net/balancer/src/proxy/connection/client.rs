@@ -130,7 +130,8 @@ impl Client {
     /// What its requests tell an instance of it.
     pub fn info(&self, settings: &LoadBalancer) -> ClientInfo<'_> {
         let address = self.address.ip().to_canonical();
-        let (is_trusted, has_tls) = (settings.trusts(address), self.has_tls);
+        let is_trusted = settings.trusts(address);
+        let has_tls = self.has_tls;
         ClientInfo {
             address,
             is_trusted,

@@ -276,7 +276,8 @@ mod tests {
             .await
             .unwrap();
         let (stream, _) = listener.accept().await.unwrap();
-        let (link, limits) = (Arc::<Http1Link>::default(), Limits::default());
+        let link = Arc::<Http1Link>::default();
+        let limits = Limits::default();
         let stream = Either::Left(crate::proxy::Socket::new(
             stream,
             limits.dead_peer_timeout,

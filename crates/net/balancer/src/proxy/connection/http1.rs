@@ -52,7 +52,8 @@ pub async fn serve(
     stream: ClientStream,
     begun: &[u8],
 ) -> Result<(), BoxError> {
-    let (limits, link) = (&client.limits, Arc::<Http1Link>::default());
+    let limits = &client.limits;
+    let link = Arc::<Http1Link>::default();
     let stream = TokioIo::new(ClientIo::new(stream, begun, link.clone(), limits));
     let service = service_fn(|request| {
         link.set_answering(true);
@@ -91,7 +92,8 @@ async fn answer(
     open: OpenRequest,
     request: Request<Incoming>,
 ) -> Result<Response<ClientBody>, Infallible> {
-    let (client, link) = (&open.counted.0, &open.link);
+    let client = &open.counted.0;
+    let link = &open.link;
     let is_complete = request.body().is_end_stream();
     let is_old = request.version() == Version::HTTP_10;
     let request =
@@ -122,7 +124,8 @@ async fn answer(
     let timer = deadline
         .filter(|_| !response.body().is_end_stream())
         .map(|deadline| {
-            let (client, exchange) = (client.clone(), exchange.as_ref().map(Rc::downgrade));
+            let client = client.clone();
+            let exchange = exchange.as_ref().map(Rc::downgrade);
             AbortOnDropHandle::new(spawn_local(async move {
                 deadline.reached().await;
                 // The instance is not to blame for a client that reads slowly.

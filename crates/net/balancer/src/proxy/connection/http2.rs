@@ -51,7 +51,8 @@ pub async fn serve(
     stream: ClientStream,
     begun: &[u8],
 ) -> Result<(), BoxError> {
-    let (mut builder, frames) = (Builder::new(), PacedFrames::of_client(stream, begun));
+    let mut builder = Builder::new();
+    let frames = PacedFrames::of_client(stream, begun);
     let peer = frames.peer();
     // The limit counts for a connection's whole life, and one of the mesh carries many clients.
     let is_of_mesh =
@@ -67,7 +68,8 @@ pub async fn serve(
         .ping_pong()
         .map(|pings| AbortOnDropHandle::new(spawn_boxed(ping(pings))));
     let end = |mut streams: Pin<&mut Streams<'_>>| streams.connection.graceful_shutdown();
-    let (has_asked, delivered_at) = (&Cell::new(false), Cell::new(Duration::ZERO));
+    let has_asked = &Cell::new(false);
+    let delivered_at = Cell::new(Duration::ZERO);
     let is_delivering = |time| {
         let pause = match client.probe.pause().inspect(|_| delivered_at.set(time)) {
             Some(pause) => pause,
@@ -111,7 +113,8 @@ impl Future for Streams<'_> {
                 stream.send_reset(Reason::REFUSED_STREAM);
                 continue;
             };
-            let (worker, open) = (self.worker.clone(), ClientRequest::begin(self.client));
+            let worker = self.worker.clone();
+            let open = ClientRequest::begin(self.client);
             let peer = self.peer.clone();
             self.has_asked.set(true);
             spawn_local(async move {
@@ -130,7 +133,8 @@ async fn serve_stream(
     request: Request<RecvStream>,
     stream: SendResponse<Bytes>,
 ) {
-    let (limits, stream) = (&client.limits, RefCell::new(stream));
+    let limits = &client.limits;
+    let stream = RefCell::new(stream);
     let (head, body) = request.into_parts();
     let inflow = Inflow::new(body, &head.headers, limits.max_header_bytes);
     let has_body = head.method != Method::HEAD;
@@ -164,7 +168,8 @@ async fn serve_stream(
         return stream.borrow_mut().send_reset(Reason::CANCEL);
     }
     let (head, mut body) = split(response);
-    let (is_complete, mut stream) = (!has_body || body.is_end_stream(), stream.into_inner());
+    let is_complete = !has_body || body.is_end_stream();
+    let mut stream = stream.into_inner();
     let Ok(mut stream) = stream.send_response(head, is_complete) else {
         return stream.send_reset(Reason::INTERNAL_ERROR);
     };

@@ -54,7 +54,8 @@ impl<'a> Interim<'a> {
 
     /// For another request on behalf of this client, whose interim answers it does not get.
     pub fn silent(&self) -> Interim<'a> {
-        let (awaits_continue, sent_count) = (Cell::new(false), Cell::new(0));
+        let awaits_continue = Cell::new(false);
+        let sent_count = Cell::new(0);
         Interim {
             way: self.way,
             is_understood: false,
@@ -92,7 +93,8 @@ impl<'a> Interim<'a> {
             Way::Http2(_) if self.sent_count.get() >= ANSWERS_MAX => {}
             Way::Http2(stream) => {
                 let mut answer = Response::new(());
-                (*answer.status_mut(), *answer.headers_mut()) = (status, headers);
+                *answer.status_mut() = status;
+                *answer.headers_mut() = headers;
                 self.sent_count.set(self.sent_count.get() + 1);
                 // If the client is gone, its task ends next.
                 let _ = stream.borrow_mut().send_informational(answer);

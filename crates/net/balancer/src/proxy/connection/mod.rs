@@ -68,9 +68,10 @@ async fn serve_requests(
         _ = ending(worker.clone(), client.clone()) => return Ok(()),
     };
     // Boxed, so that a connection holds only the memory of its own protocol.
-    match has_http2 || begun == PREFACE {
-        true => Box::pin(http2::serve(worker, client, stream, &begun)).await,
-        false => Box::pin(http1::serve(worker, client, stream, &begun)).await,
+    if has_http2 || begun == PREFACE {
+        Box::pin(http2::serve(worker, client, stream, &begun)).await
+    } else {
+        Box::pin(http1::serve(worker, client, stream, &begun)).await
     }
 }
 

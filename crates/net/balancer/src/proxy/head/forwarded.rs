@@ -71,7 +71,8 @@ pub fn add_client(headers: &mut HeaderMap, client: &ClientInfo<'_>) {
     let mut last = client.last.borrow_mut();
     last.take_if(|(host, _)| host != host_text.unwrap_or_default());
     let (_, values) = last.get_or_insert_with(|| {
-        let (mut forwarded, address) = (String::new(), client.address.to_string());
+        let mut forwarded = String::new();
+        let address = client.address.to_string();
         write(&mut forwarded, &address, Some(scheme), host_text);
         (
             host_text.unwrap_or_default().to_owned(),
@@ -99,7 +100,8 @@ fn add_to_earlier(headers: &mut HeaderMap, this_hop: Node) {
     ]
     .map(|name| joined(headers, &name));
     let listed = parse(&forwarded).unwrap_or_default();
-    let (own_scheme, own_host) = (this_hop.scheme.clone(), this_hop.host.clone());
+    let own_scheme = this_hop.scheme.clone();
+    let own_host = this_hop.host.clone();
     let mut clients = match &*addresses {
         "" => listed.clone(),
         addresses => addresses
@@ -232,7 +234,8 @@ fn parse(text: &str) -> Option<Vec<Node>> {
 
 /// The parts between separators that are not in quotes.
 fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     text.split(move |next: char| {
         let was_escaped = std::mem::take(&mut is_escaped);
         match next {
@@ -248,7 +251,8 @@ fn unquoted(text: &str) -> Option<String> {
     let Some(quoted) = text.strip_prefix('"') else {
         return (!text.contains('"')).then(|| text.to_owned());
     };
-    let (mut plain, mut letters) = (String::new(), quoted.strip_suffix('"')?.chars());
+    let mut plain = String::new();
+    let mut letters = quoted.strip_suffix('"')?.chars();
     while let Some(letter) = letters.next() {
         plain.push(if letter == '\\' {
             letters.next()?
@@ -483,7 +487,8 @@ mod tests {
             };
             let odd: String = (0..next(12)).map(|_| pieces[next(pieces.len())]).collect();
             let read = parse(&odd);
-            let (mut text, name) = (String::new(), ["1.2.3.4", "2::1", "unknown"][next(3)]);
+            let mut text = String::new();
+            let name = ["1.2.3.4", "2::1", "unknown"][next(3)];
             write(&mut text, name, Some("https"), None);
             write(&mut text, &odd, None, Some(&odd));
             let nodes = parse(&text).unwrap_or_else(|| panic!("{text}"));

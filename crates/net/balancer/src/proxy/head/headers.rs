@@ -104,7 +104,8 @@ fn take_target(parts: &mut Parts) -> Result<(), BadRequest> {
         return Err(BadRequest::Connect);
     }
     let mut hosts = parts.headers.get_all(HOST).iter();
-    let (sent, authority) = (hosts.next(), parts.uri.authority());
+    let sent = hosts.next();
+    let authority = parts.uri.authority();
     if hosts.next().is_some() {
         return Err(BadRequest::SeveralHosts);
     }
@@ -163,7 +164,12 @@ pub fn clean_trailers(mut trailers: HeaderMap) -> HeaderMap {
         describes_client(name.as_str())
             || known.any(|known| is_spelling_of(name.as_str(), known.as_str()))
     };
-    for name in Vec::from_iter(trailers.keys().filter(is_of_head).cloned()) {
+    for name in trailers
+        .keys()
+        .filter(is_of_head)
+        .cloned()
+        .collect::<Vec<_>>()
+    {
         trailers.remove(name);
     }
     trailers

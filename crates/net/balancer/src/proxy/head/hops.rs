@@ -104,7 +104,8 @@ mod tests {
 
     #[test]
     fn a_request_that_comes_round_again_is_noticed() {
-        let (web, api) = (OwnVia::new(1, "web"), OwnVia::new(1, "api"));
+        let web = OwnVia::new(1, "web");
+        let api = OwnVia::new(1, "api");
         let mut headers = HeaderMap::new();
         assert!(web.add(&mut headers, Version::HTTP_11));
         headers.append(VIA, "1.0 other, 1.1 cache (tribune)".parse().unwrap());

@@ -71,7 +71,8 @@ impl InstanceHost {
 
 /// For a balancer without a router.
 pub fn prepare(rules: &Rules, parts: &mut Parts, client: &Client) -> Result<Route, Refusal> {
-    let (settings, version) = (&rules.settings, parts.version);
+    let settings = &rules.settings;
+    let version = parts.version;
     let info = client.info(settings);
     let upgrade = prepare_head(parts, Some(&info))?;
     let header = |name: &str| parts.headers.get(name)?.to_str().ok().map(str::to_owned);

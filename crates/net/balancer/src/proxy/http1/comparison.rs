@@ -33,7 +33,8 @@ type Message = (StatusCode, HeaderMap, Content);
 /// # Panics
 /// If they differ.
 pub fn compare_response(bytes: &[u8]) {
-    let (own, of_hyper) = (run(read_ourselves(bytes)), run(read_with_hyper(bytes)));
+    let own = run(read_ourselves(bytes));
+    let of_hyper = run(read_with_hyper(bytes));
     let has = |text: &[u8]| {
         bytes
             .windows(text.len())

@@ -35,7 +35,8 @@ pub fn take<B>(
     request: &mut Request<B>,
     fields_max: usize,
 ) -> Result<Option<Head>, Http1Error> {
-    let (mut usual, mut many) = ([const { MaybeUninit::uninit() }; FIELDS_MAX], Vec::new());
+    let mut usual = [const { MaybeUninit::uninit() }; FIELDS_MAX];
+    let mut many = Vec::new();
     let fields = usual.get_mut(..fields_max).unwrap_or_else(|| {
         many.resize(fields_max, MaybeUninit::uninit());
         &mut many
@@ -140,7 +141,12 @@ pub fn header_map(mut map: HeaderMap, fields: &[Header<'_>], source: &Bytes) -> 
 /// Joins the lines of a folded value with spaces. Source: RFC 9112, section 5.2.
 fn unfolded(value: &[u8]) -> Result<HeaderValue, InvalidHeaderValue> {
     let lines = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-    HeaderValue::from_bytes(&Vec::from_iter(lines.filter(|line| !line.is_empty())).join(&b' '))
+    HeaderValue::from_bytes(
+        &lines
+            .filter(|line| !line.is_empty())
+            .collect::<Vec<_>>()
+            .join(&b' '),
+    )
 }
 
 fn items_of<'a>(fields: &[Header<'a>], name: &str) -> impl Iterator<Item = &'a [u8]> {

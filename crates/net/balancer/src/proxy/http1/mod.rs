@@ -67,7 +67,8 @@ impl Http1 {
         let probe = instance_probe(&stream);
         let (reading, writing) = tokio::io::split(stream);
         let writer = Rc::new(RefCell::new(Some(Writer::new(writing))));
-        let (address, reader) = (address.to_owned(), Reader::new(reading, limits));
+        let address = address.to_owned();
+        let reader = Reader::new(reading, limits);
         Box::new(Http1 {
             address,
             probe,
@@ -121,7 +122,8 @@ impl Http1 {
             }
             return reader.head(request, pass_on, on_wait).await;
         }
-        let (slot, mut body) = (Rc::clone(slot), request.body().clone());
+        let slot = Rc::clone(slot);
+        let mut body = request.body().clone();
         let mut upload = Box::pin(async move {
             match writer.send_body(&mut body, body_format).await {
                 Ok(()) => drop(slot.replace(Some(writer))),

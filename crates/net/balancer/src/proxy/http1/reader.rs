@@ -86,7 +86,8 @@ impl<S: AsyncRead + Unpin> Reader<S> {
                         framing,
                         keeps_alive,
                     } => {
-                        (self.framing, self.keeps_alive) = (framing, keeps_alive);
+                        self.framing = framing;
+                        self.keeps_alive = keeps_alive;
                         return Ok(response);
                     }
                     Head::Interim(status, headers) => pass_on(status, headers),

@@ -35,7 +35,8 @@ async fn describe(
 /// The instance sends parts of this size, and closes the connection once the reader is stuck.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn read(method: &str, response: &[u8], part_bytes: usize) -> String {
-    let ((mut instance, stream), response) = (tokio::io::duplex(part_bytes), response.to_vec());
+    let (mut instance, stream) = tokio::io::duplex(part_bytes);
+    let response = response.to_vec();
     let send = async move {
         let _ = instance.write_all(&response).await;
         let _ = tokio::time::timeout(std::time::Duration::from_secs(1), instance.read_u8()).await;

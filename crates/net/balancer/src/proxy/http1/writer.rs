@@ -50,7 +50,8 @@ impl Writer {
 
     /// Puts the head of a request in the buffer.
     pub fn begin(&mut self, request: &Request<RequestBody>) -> BodyFormat {
-        let (method, uri) = (request.method().as_str(), request.uri());
+        let method = request.method().as_str();
+        let uri = request.uri();
         self.put([method.as_bytes(), b" ", uri.path().as_bytes()]);
         if let Some(query) = uri.query() {
             self.put([b"?", query.as_bytes()]);

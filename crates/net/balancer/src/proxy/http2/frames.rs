@@ -84,7 +84,8 @@ impl Peer {
 impl<S> PacedFrames<S> {
     /// `begun` has been read from the client already.
     pub fn of_client(stream: S, begun: &[u8]) -> PacedFrames<S> {
-        let (unread, payload_bytes) = (begun.into(), PREFACE.len());
+        let unread = begun.into();
+        let payload_bytes = PREFACE.len();
         PacedFrames {
             unread,
             payload_bytes,
@@ -93,7 +94,8 @@ impl<S> PacedFrames<S> {
     }
 
     pub fn of_server(stream: S) -> PacedFrames<S> {
-        let (unread, peer) = (BytesMut::new(), Arc::default());
+        let unread = BytesMut::new();
+        let peer = Arc::default();
         PacedFrames {
             stream,
             unread,

@@ -113,7 +113,8 @@ impl Arrived {
         {
             reader.wake();
         }
-        (self.last, self.has_ended) = (ready!(end).transpose(), true);
+        self.last = ready!(end).transpose();
+        self.has_ended = true;
         Poll::Ready(())
     }
 

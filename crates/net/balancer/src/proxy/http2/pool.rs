@@ -139,7 +139,8 @@ impl Pool {
 impl Connection {
     /// Waits for the instance's settings, which have its limit of streams.
     async fn open(dialer: &Dialer, address: &str) -> Result<Connection, ConnectError> {
-        let (stream, limits) = (dialer.connect(address, true).await?, dialer.limits);
+        let stream = dialer.connect(address, true).await?;
+        let limits = dialer.limits;
         let probe = instance_probe(&stream);
         let frames = PacedFrames::of_server(stream);
         let peer = frames.peer();
@@ -215,7 +216,8 @@ impl Http2 {
         request: &Request<RequestBody>,
         interim: &Interim<'_>,
     ) -> Result<Response<Http2Body>, SendError> {
-        let (connection, body) = (&self.0.0, request.body());
+        let connection = &self.0.0;
+        let body = request.body();
         if !connection.is_open() {
             return Err(SendError::NotSent);
         }

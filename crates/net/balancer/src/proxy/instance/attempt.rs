@@ -63,7 +63,8 @@ impl Attempt<'_> {
         request: &mut Request<RequestBody>,
         own: Option<Connection>,
     ) -> Result<Response<InstanceBody>, Failed> {
-        let (wants_http2, is_safe) = (request.version() == Version::HTTP_2, is_safe(request));
+        let wants_http2 = request.version() == Version::HTTP_2;
+        let is_safe = is_safe(request);
         let reuse = || self.upstreams.take(self.address, wants_http2);
         let mut open = own.or_else(reuse);
         loop {
@@ -81,10 +82,8 @@ impl Attempt<'_> {
                     yield_now().await;
                 }
             }
-            let (body, time) = (
-                request.body().clone(),
-                self.settings.response_timeout.to_std(),
-            );
+            let body = request.body().clone();
+            let time = self.settings.response_timeout.to_std();
             let error = tokio::select! {
                 biased;
                 sent = connection.send(request, self.interim) => match sent {
@@ -123,12 +122,13 @@ impl Failed {
             true if !wants_http2 => StatusCode::REQUEST_TIMEOUT,
             _ => StatusCode::GATEWAY_TIMEOUT,
         };
-        let (result, reason) = match is_client_slow {
-            true => (None, format!("no request data received for {time:?}")),
-            false => (
+        let (result, reason) = if is_client_slow {
+            (None, format!("no request data received for {time:?}"))
+        } else {
+            (
                 Some(RequestResult::Failed),
                 format!("no answer within {time:?}"),
-            ),
+            )
         };
         Failed {
             cause: Cause::Final(status),

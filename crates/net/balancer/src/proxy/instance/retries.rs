@@ -56,7 +56,8 @@ impl Delivery<'_> {
             retries: policy,
             ..
         } = self.route;
-        let (mut attempts, mut last) = (Attempts::default(), None::<Box<AttemptResult>>);
+        let mut attempts = Attempts::default();
+        let mut last = None::<Box<AttemptResult>>;
         let is_http1 = request.version() != Version::HTTP_2;
         let result = loop {
             let selection = service.selection().await;
@@ -111,7 +112,8 @@ impl Delivery<'_> {
         tried: &[String],
         last: Option<&AttemptResult>,
     ) -> Option<&'a Target> {
-        let (now, key) = (services::now(), self.route.key);
+        let now = services::now();
+        let key = self.route.key;
         let choice = selection::Request {
             now,
             random: random(),
@@ -156,11 +158,11 @@ impl Delivery<'_> {
             interim,
             ..
         } = *self;
-        let (address, is_http2) = (
-            &*target.instance.address,
-            request.version() == Version::HTTP_2,
-        );
-        let (open, body, sent_at) = (target.begin(), request.body().clone(), services::now());
+        let address = &*target.instance.address;
+        let is_http2 = request.version() == Version::HTTP_2;
+        let open = target.begin();
+        let body = request.body().clone();
+        let sent_at = services::now();
         let owner = match own.is_some() || login::has_credentials(request.headers()) {
             false => Owner::Everybody(upstreams.clone()),
             // The streams of one connection may belong to different users.
@@ -314,7 +316,8 @@ fn learn(
     target.add_latency(now.saturating_sub(sent_at), now);
     if let Some(time) = target.learn(result, now) {
         target.set_reason(reason);
-        let (instance, address) = (&*target.instance.id, &*target.instance.address);
+        let instance = &*target.instance.id;
+        let address = &*target.instance.address;
         tracing::warn!(
             service,
             instance,

@@ -64,7 +64,8 @@ impl Upstreams {
         }
         // The newest first. The body of its last request may still be on its way, although it has
         // its answer.
-        let (now, time_max) = (Instant::now(), self.dialer.limits.instance_idle_timeout);
+        let now = Instant::now();
+        let time_max = self.dialer.limits.instance_idle_timeout;
         let is_usable = |idle: &Idle| {
             idle.connection.has_sent()
                 && now < idle.since + time_max

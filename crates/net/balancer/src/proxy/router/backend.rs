@@ -126,7 +126,8 @@ impl Backend {
 
     /// For failover: 0 if it may have a working instance, 1 if it has doubtful ones, 2 if none.
     pub fn rank(&self) -> u8 {
-        let (selection, now) = (self.service.selection.borrow(), now());
+        let selection = self.service.selection.borrow();
+        let now = now();
         let works = !selection.is_away() && selection.targets().any(|it| !it.is_ejected(now));
         if works || !selection.is_known {
             0

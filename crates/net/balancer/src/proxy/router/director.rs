@@ -191,9 +191,10 @@ pub(in crate::proxy) async fn prepare(
 }
 
 fn route_to(backend: &Backend, parts: &mut Parts, is_upgrade: bool) -> Result<Route, Refusal> {
-    let service = match backend.rules.settings.service == BY_HOST {
-        true => backend.rules.service_of(parts)?,
-        false => backend.service.clone(),
+    let service = if backend.rules.settings.service == BY_HOST {
+        backend.rules.service_of(parts)?
+    } else {
+        backend.service.clone()
     };
     let is_grpc = parts.version == Version::HTTP_2 && is_grpc(&parts.headers);
     add_hop(&service, parts)?;

@@ -114,16 +114,14 @@ pub(super) async fn serve_tcp(
         return;
     };
     let carry = async {
-        let (service, dialer) = (
-            (&*backend.rules, &*backend.service),
-            backend.dialer(addresses),
-        );
+        let service = (&*backend.rules, &*backend.service);
+        let dialer = backend.dialer(addresses);
         match Box::pin(tcp::connect(service, dialer, ip, Some(&*exchange))).await {
             Ok((instance, _open)) => {
                 drop(backend);
                 exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
-                let (of_client, of_instance) =
-                    (socket_of(&client).probe(), instance_probe(&instance));
+                let of_client = socket_of(&client).probe();
+                let of_instance = instance_probe(&instance);
                 let instance = WatchedInstance {
                     stream: instance,
                     exchange: Some(&*exchange),

@@ -379,13 +379,16 @@ fn ask_until_end(address: SocketAddr, answered: &Semaphore) {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_request_fails_while_the_rules_change_and_the_balancer_ends() {
     for is_grpc in [false, true] {
-        let world = match is_grpc {
-            true => World::of(LoadBalancer::default(), vec![instance().await]),
-            false => World::start(LoadBalancer::default(), &[answers]),
+        let world = if is_grpc {
+            World::of(LoadBalancer::default(), vec![instance().await])
+        } else {
+            World::start(LoadBalancer::default(), &[answers])
         };
-        let (answered, mut clients) = (Arc::new(Semaphore::new(0)), JoinSet::new());
+        let answered = Arc::new(Semaphore::new(0));
+        let mut clients = JoinSet::new();
         for _ in 0..4 {
-            let (answered, address) = (answered.clone(), world.proxy.address());
+            let answered = answered.clone();
+            let address = world.proxy.address();
             if is_grpc {
                 let client = Client::connect(&world).await;
                 let calls: BoxFuture<'static, ()> = Box::pin(call_until_end(client, answered));

@@ -9,7 +9,8 @@ use crate::route::Route;
 
 /// Answers with 200 once the connection has had credentials, and else with 401.
 fn logs_connections_in(_: usize, stream: TcpStream) {
-    let (mut stream, mut is_known) = (BufReader::new(stream), false);
+    let mut stream = BufReader::new(stream);
+    let mut is_known = false;
     while let Some(head) = read_head(&mut stream) {
         is_known |= head.contains("authorization");
         let status = if is_known { 200 } else { 401 };
@@ -33,7 +34,9 @@ fn a_connection_that_is_logged_in_stays_with_its_client() {
             &[logs_connections_in, logs_connections_in],
         );
         let strangers = || {
-            Vec::from_iter((0..4).map(|_| status(&mut client_with(&world, &format!("{GET}\r\n")))))
+            (0..4)
+                .map(|_| status(&mut client_with(&world, &format!("{GET}\r\n"))))
+                .collect::<Vec<_>>()
         };
         let mut user = client_with(&world, &format!("{GET}{login}\r\n\r\n"));
         assert_eq!(status(&mut user), "200");
@@ -92,10 +95,8 @@ fn an_instance_gets_the_path_that_the_routes_have_seen() {
         },
         &TlsConfigs::default(),
     );
-    let (web, instance) = (
-        services.try_recv().unwrap(),
-        World::start(LoadBalancer::default(), &[echoes]),
-    );
+    let web = services.try_recv().unwrap();
+    let instance = World::start(LoadBalancer::default(), &[echoes]);
     web.set(instances(&instance.addresses));
     let world = World {
         proxy,

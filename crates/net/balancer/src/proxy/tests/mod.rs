@@ -273,7 +273,8 @@ pub(super) fn change(world: &World, settings: LoadBalancer) -> mpsc::Receiver<In
 #[test]
 fn a_change_of_the_rules_keeps_connections_and_instances() {
     let world = World::start(LoadBalancer::default(), &[echoes]);
-    let (mut client, mut other) = (BufReader::new(world.connect()), world.connect());
+    let mut client = BufReader::new(world.connect());
+    let mut other = world.connect();
     let request = "GET / HTTP/1.1\r\nHost: web\r\n\r\n";
     let mut ask = |expected: &str| {
         client.get_mut().write_all(request.as_bytes()).unwrap();
@@ -348,8 +349,10 @@ fn a_service_that_the_new_rules_do_not_have_is_left() {
 async fn an_open_connection_does_not_keep_the_rules_of_its_beginning() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let listen = async || tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (clients, instance) = (listen().await, listen().await);
-    let (service, protocol) = ("web".to_owned(), Protocol::Tcp);
+    let clients = listen().await;
+    let instance = listen().await;
+    let service = "web".to_owned();
+    let protocol = Protocol::Tcp;
     let settings = LoadBalancer {
         service,
         protocol,
@@ -379,7 +382,8 @@ async fn an_open_connection_does_not_keep_the_rules_of_its_beginning() {
 /// Even if a client waits for room.
 #[tokio::test]
 async fn the_end_of_a_full_balancer_takes_no_longer_than_it_may() {
-    let (protocol, drain_timeout) = (Protocol::Tcp, Duration::from_millis(100).into());
+    let protocol = Protocol::Tcp;
+    let drain_timeout = Duration::from_millis(100).into();
     let settings = LoadBalancer {
         protocol,
         drain_timeout,
@@ -813,7 +817,8 @@ fn a_long_body_without_a_length_arrives_in_chunks() {
         let mut stream = BufReader::new(stream);
         let head = read_head(&mut stream).unwrap();
         assert!(head.contains("transfer-encoding: chunked"), "{head}");
-        let (mut count, mut line) = (0, String::new());
+        let mut count = 0;
+        let mut line = String::new();
         while !line.starts_with("0") {
             line.clear();
             stream.read_line(&mut line).unwrap();

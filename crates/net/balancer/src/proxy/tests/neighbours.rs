@@ -76,7 +76,7 @@ impl Nuisance {
         let long = "x".repeat(300 << 10);
         match self {
             Nuisance::Cancellations => {
-                let calls = Vec::from_iter((0..100).map(|_| channel.begin("/ok")));
+                let calls: Vec<_> = (0..100).map(|_| channel.begin("/ok")).collect();
                 tokio::task::yield_now().await;
                 calls
                     .into_iter()
@@ -93,10 +93,8 @@ impl Nuisance {
         let (response, upload) = channel.begin("/held");
         let (request, mut respond) = chain.next_call().await;
         let mut download = respond.send_response(Response::new(()), false).unwrap();
-        let (response, request) = (
-            in_time(response).await.unwrap().into_body(),
-            request.into_body(),
-        );
+        let response = in_time(response).await.unwrap().into_body();
+        let request = request.into_body();
         let (count, length) = match self {
             Nuisance::UnreadUpload | Nuisance::UnreadDownload => (1, 2 << 20),
             Nuisance::SmallMessagesUp | Nuisance::SmallMessagesDown => (8000, 26),
@@ -138,7 +136,11 @@ async fn calls_go_on_whatever_others_do_and_paused_ones_lose_nothing() {
     ];
     let (_, mut bystander) = channels[0].begin("/held");
     let (watched, _respond) = chain.next_call().await;
-    let mut script = Vec::from_iter([Nuisance::ALL; 2].concat().into_iter().enumerate());
+    let mut script: Vec<_> = [Nuisance::ALL; 2]
+        .concat()
+        .into_iter()
+        .enumerate()
+        .collect();
     script.sort_by_key(|(number, _)| hash_of(&number.to_be_bytes(), seed));
     let mut paused = Vec::new();
     for (number, nuisance) in script {
@@ -169,7 +171,7 @@ async fn calls_go_on_whatever_others_do_and_paused_ones_lose_nothing() {
 async fn a_thousand_streams_reach_an_instance_that_allows_thirty_on_a_connection() {
     let mut chain = Chain::start(roomy().max_concurrent_streams(30)).await;
     let channel = Channel::open(&chain.outer).await;
-    let _open = Vec::from_iter((0..1000).map(|_| channel.begin("/held")));
+    let _open: Vec<_> = (0..1000).map(|_| channel.begin("/held")).collect();
     let mut arrived = Vec::new();
     while arrived.len() < 1000 {
         arrived.push(chain.next_call().await);

@@ -95,7 +95,8 @@ fn connections_end_at_their_timeouts() {
         response_timeout: LONG.into(),
         ..with_limits(limits)
     });
-    let (mut idle, mut half_closed) = (world.connect(), client_with(&world, GET));
+    let mut idle = world.connect();
+    let mut half_closed = client_with(&world, GET);
     let _instance = next_request(&listener);
     half_closed.get_ref().shutdown(Shutdown::Write).unwrap();
     assert_eq!(
@@ -165,7 +166,8 @@ async fn a_timeout_ends_only_its_own_stream() {
         send_timeout: SHORT,
         ..Limits::default()
     };
-    let (request_timeout, drain_timeout) = ((SHORT * 10).into(), Duration::ZERO.into());
+    let request_timeout = (SHORT * 10).into();
+    let drain_timeout = Duration::ZERO.into();
     let world = World::of(
         LoadBalancer {
             request_timeout,
@@ -186,7 +188,9 @@ async fn a_timeout_ends_only_its_own_stream() {
             request,
         )
     };
-    let (mut open, mut unread, mut overdue) = (begin().await, begin().await, begin().await);
+    let mut open = begin().await;
+    let mut unread = begin().await;
+    let mut overdue = begin().await;
     unread.2.send_data(vec![0; 1 << 20].into(), false).unwrap();
     in_time(std::future::poll_fn(|context| unread.2.poll_reset(context)))
         .await

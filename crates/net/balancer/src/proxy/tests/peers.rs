@@ -80,12 +80,14 @@ pub async fn http2_instance(
     builder: &h2::server::Builder,
 ) -> (SocketAddr, mpsc::UnboundedReceiver<Call>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, builder) = (listener.local_addr().unwrap(), builder.clone());
+    let address = listener.local_addr().unwrap();
+    let builder = builder.clone();
     let (sender, calls) = mpsc::unbounded_channel();
     spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             stream.set_nodelay(true).unwrap();
-            let (handshake, sender) = (builder.handshake(stream), sender.clone());
+            let handshake = builder.handshake(stream);
+            let sender = sender.clone();
             spawn(async move {
                 let Ok(mut connection) = handshake.await else {
                     return;

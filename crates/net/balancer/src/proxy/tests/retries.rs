@@ -94,7 +94,8 @@ fn routed_with_failures(
         _services,
         ..
     } = World::start(LoadBalancer::default(), behaviours);
-    let (service, request_timeout) = ("web".to_owned(), request_timeout.into());
+    let service = "web".to_owned();
+    let request_timeout = request_timeout.into();
     let settings = LoadBalancer {
         service,
         request_timeout,
@@ -108,7 +109,8 @@ fn routed_with_failures(
         statuses: statuses.to_vec(),
         on_reset: false,
     };
-    let (web, (failures, reported)) = (backend.instances.clone(), mpsc::unbounded_channel());
+    let web = backend.instances.clone();
+    let (failures, reported) = mpsc::unbounded_channel();
     let router = Arc::new(OneRoute {
         backend,
         retries: policy.into(),
@@ -181,7 +183,7 @@ fn the_timeout_of_a_request_ends_its_retries() {
 fn a_safe_request_gets_a_new_connection_however_many_idle_ones_are_closed() {
     let (world, listener) = with_listener(LoadBalancer::default());
     let get = || client_with(&world, "GET / HTTP/1.1\r\nHost: web\r\n\r\n");
-    let mut pairs = Vec::from_iter((0..4).map(|_| (get(), next_request(&listener).0)));
+    let mut pairs: Vec<_> = (0..4).map(|_| (get(), next_request(&listener).0)).collect();
     for (client, instance) in &mut pairs {
         send(instance, "HTTP/1.1 204 X\r\n\r\n");
         assert_eq!(status(client), "204");
@@ -226,7 +228,8 @@ async fn a_call_is_retried_as_unavailable_if_a_sidecar_answers_503() {
         [address, empty.proxy.address()],
     ] {
         let mut all = instances(&addresses);
-        (all[0].id, all[1].id) = ("a".into(), "b".into());
+        all[0].id = "a".into();
+        all[1].id = "b".into();
         world.web.set(all);
         assert_eq!(Channel::open(&world).await.call("/ok").await, 200);
     }

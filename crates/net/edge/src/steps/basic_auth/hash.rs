@@ -42,7 +42,7 @@ pub enum HashError {
 impl PasswordHash {
     pub fn parse(text: &str) -> Result<PasswordHash, HashError> {
         let is_sha1 = |digest| STANDARD.decode(digest).is_ok_and(|bytes| bytes.len() == 20);
-        let scheme = match *Vec::from_iter(text.split('$')) {
+        let scheme = match *text.split('$').collect::<Vec<_>>() {
             ["", "2a" | "2b" | "2y", cost, rest] => match cost.parse() {
                 Ok(cost @ 4..=BCRYPT_COST_MAX) => {
                     bcrypt_of(cost, rest).ok_or(HashError::Unknown)?
@@ -87,13 +87,12 @@ impl PasswordHash {
         let is_own = |computed: String| is_same(computed.as_bytes(), self.text.as_bytes());
         let is_valid = match self.scheme {
             Scheme::Bcrypt { cost, salt, sum } => {
-                let key = Vec::from_iter(
-                    password
-                        .iter()
-                        .copied()
-                        .chain([0])
-                        .take(BCRYPT_KEY_BYTES_MAX),
-                );
+                let key: Vec<_> = password
+                    .iter()
+                    .copied()
+                    .chain([0])
+                    .take(BCRYPT_KEY_BYTES_MAX)
+                    .collect();
                 let [computed @ .., _] = bcrypt::bcrypt(cost, salt, &key);
                 is_same(&computed, &sum)
             }
@@ -153,9 +152,10 @@ fn md5_crypt(password: &[u8], prefix: &str, salt_text: &str) -> String {
     start.extend(bits.map(|bit| password.first().copied().filter(|_| bit == 0).unwrap_or(0)));
     let mut sum = md5::compute(start).0;
     for round in 0..1000_u32 {
-        let (first, last) = match round.is_multiple_of(2) {
-            true => (&sum[..], password),
-            false => (password, &sum[..]),
+        let (first, last) = if round.is_multiple_of(2) {
+            (&sum[..], password)
+        } else {
+            (password, &sum[..])
         };
         let unless = |divisor, part| {
             if round.is_multiple_of(divisor) {

@@ -236,7 +236,8 @@ mod tests {
         };
         let hash =
             || Arc::new(PasswordHash::parse("$apr1$Zx3.k9/q$9v0zz2TJUix7DJfR3yC/R.").unwrap());
-        let (busy, other) = (route("busy"), route("other"));
+        let busy = route("busy");
+        let other = route("other");
         let turn = hashers.turn_of("busy").acquire_owned().await.unwrap();
         let mut waiting = pin!(busy.verify_slowly(hash(), b"wrong".to_vec(), &hashers));
         assert!(

@@ -73,7 +73,8 @@ impl UserFiles {
         if let Some(file) = self.0.get(path).and_then(Weak::upgrade) {
             return file;
         }
-        let (due_at, text) = (Some(Duration::ZERO).into(), Some(String::new()).into());
+        let due_at = Some(Duration::ZERO).into();
+        let text = Some(String::new()).into();
         let file = Arc::new(UsersFile {
             path: path.to_owned(),
             due_at,
@@ -109,7 +110,8 @@ impl UsersFile {
     }
 
     fn read_again(&self) {
-        let (path, mut last) = (&self.path, lock(&self.text));
+        let path = &self.path;
+        let mut last = lock(&self.text);
         let text = match read(path) {
             // `htpasswd` empties a file before it writes it.
             Ok(text) if text.is_empty() && last.as_ref() != Some(&text) => {
@@ -183,13 +185,12 @@ mod tests {
         fs::write(&path, first).unwrap();
         let file = UserFiles::default().open(path.to_str().unwrap());
         let names = async |seconds| {
-            Vec::from_iter(
-                file.users(Duration::from_secs(seconds))
-                    .await
-                    .0
-                    .keys()
-                    .cloned(),
-            )
+            file.users(Duration::from_secs(seconds))
+                .await
+                .0
+                .keys()
+                .cloned()
+                .collect::<Vec<_>>()
         };
         assert_eq!(names(0).await, ["ann", "zoe"]);
         fs::write(&path, format!("bob:{HASH}")).unwrap();

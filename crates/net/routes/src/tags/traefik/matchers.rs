@@ -162,9 +162,10 @@ impl Translator<'_> {
     }
 
     fn host_pattern(&self, text: &str) -> Result<Condition, Failure> {
-        let regex = match self.is_template(text) || self.syntax == Some(Syntax::V2) {
-            true => format!("(?i)^{}$", self.template(text, "[^.]+")?),
-            false => text.to_owned(),
+        let regex = if self.is_template(text) || self.syntax == Some(Syntax::V2) {
+            format!("(?i)^{}$", self.template(text, "[^.]+")?)
+        } else {
+            text.to_owned()
         };
         self.pattern(&regex).map(Condition::HostRegex)
     }

@@ -197,7 +197,7 @@ impl<'a> Section<'a> {
                 .insert(qualified.clone(), action.unwrap_or_else(Action::Closed));
             own_services.push(qualified);
         }
-        let names = Vec::from_iter(routers.keys().cloned());
+        let names: Vec<_> = routers.keys().cloned().collect();
         let mut read = Vec::new();
         for (name, options) in routers {
             // A stray tag that names no router may be meant for any of them.

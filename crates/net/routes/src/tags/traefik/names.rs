@@ -19,7 +19,10 @@ impl Protocol {
 /// The words of a name, with a hyphen between them.
 pub(super) fn normalized(name: &str) -> String {
     let words = name.split(|letter: char| !letter.is_alphanumeric());
-    Vec::from_iter(words.filter(|word| !word.is_empty())).join("-")
+    words
+        .filter(|word| !word.is_empty())
+        .collect::<Vec<_>>()
+        .join("-")
 }
 
 /// Splits `name@provider`. The provider is None if tags define the name.

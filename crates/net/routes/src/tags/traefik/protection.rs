@@ -127,7 +127,8 @@ pub(super) fn rate_limit(
 }
 
 pub(super) fn request_limit(options: &mut Options<'_>) -> Result<Step, Problem> {
-    let (requests_max, per) = (amount(options)?, limit_key(options, LimitKey::Host)?);
+    let requests_max = amount(options)?;
+    let per = limit_key(options, LimitKey::Host)?;
     Ok(Step::InFlightLimit(InFlightLimit { requests_max, per }))
 }
 

@@ -45,7 +45,7 @@ pub(super) fn read(
 pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<DeclaredRoute> {
     let mut untested = Vec::from_iter(routers.extract_if(.., |router| router.untested.is_some()));
     untested.order_by_key(|router| router.route.priority);
-    let mut routes = Vec::from_iter(routers.into_iter().map(|router| router.route));
+    let mut routes: Vec<_> = routers.into_iter().map(|router| router.route).collect();
     let mut closing = SortedMap::<Transport, DeclaredRoute>::new();
     for Router {
         mut route,
@@ -71,11 +71,12 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
 
 /// The rule of an HTTP router that has none.
 pub(super) fn default_rule(reader: &Reader<'_>) -> Result<String, Problem> {
-    let (mut rule, mut rest) = (String::new(), reader.settings.traefik_default_rule.as_str());
+    let mut rule = String::new();
+    let mut rest = reader.settings.traefik_default_rule.as_str();
     while let Some((before, after)) = rest.split_once("{{") {
         let (action, after) = after.split_once("}}").unwrap_or_default();
         rule += before;
-        match Vec::from_iter(action.split_whitespace()).as_slice() {
+        match action.split_whitespace().collect::<Vec<_>>().as_slice() {
             [".Name"] => rule += reader.service,
             ["normalize", ".Name"] | [".Name", "|", "normalize"] => {
                 rule += &normalized(reader.service);

@@ -116,7 +116,8 @@ impl Parser<'_> {
         if !self.eat("\"") {
             return Err(self.expected("a value in backticks"));
         }
-        let (mut value, mut letters) = (String::new(), self.rest.chars());
+        let mut value = String::new();
+        let mut letters = self.rest.chars();
         while let Some(letter) = letters.next() {
             match letter {
                 '"' => {

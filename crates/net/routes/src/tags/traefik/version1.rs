@@ -23,7 +23,8 @@ pub(super) fn closed_route(
         reader.warn(router, problem, Effect::Dropped);
         return None;
     }
-    let (service, router) = (reader.service.to_owned(), router.to_owned());
+    let service = reader.service.to_owned();
+    let router = router.to_owned();
     Some(DeclaredRoute {
         origin: Origin::Traefik { service, router },
         priority: Priority::traefik(i64::try_from(rule.len()).unwrap_or(i64::MAX)),

@@ -23,12 +23,11 @@ fn set(table: &mut Table, service: &str, is_healthy: bool, options: &[&str]) {
         "traefik.http.middlewares.https.redirectscheme.scheme=https",
         "traefik.http.services.s.loadbalancer.server.port=80",
     ];
-    let routers = Vec::from_iter(
-        options
-            .iter()
-            .map(|tag| format!("traefik.http.routers.{tag}")),
-    );
-    let tags = Vec::from_iter(routers.iter().map(String::as_str).chain(common));
+    let routers: Vec<_> = options
+        .iter()
+        .map(|tag| format!("traefik.http.routers.{tag}"))
+        .collect();
+    let tags: Vec<_> = routers.iter().map(String::as_str).chain(common).collect();
     register_with_health(table, service, &[(&tags, is_healthy)]);
 }
 
@@ -145,10 +144,8 @@ fn a_router_that_two_colours_share_keeps_the_login_of_https() {
 #[test]
 fn the_way_to_a_tls_router_skips_no_login() {
     let secure = [ROOT, "root.tls=true"];
-    let (plain, admin) = (
-        [WIDER, "plain.priority=1000"],
-        [ADMIN, "admin.middlewares=login"],
-    );
+    let plain = [WIDER, "plain.priority=1000"];
+    let admin = [ADMIN, "admin.middlewares=login"];
     let mut table = table(json!({}));
     set(&mut table, "blue", true, &[secure, plain, admin].concat());
     assert_eq!(
@@ -338,10 +335,8 @@ fn a_route_between_two_routers_removes_no_protection_that_both_have() {
 fn two_failing_colours_close_no_path_that_all_leave_open() {
     let mut table = table(json!({}));
     for (tens, service) in (1..).zip(["blue", "green", "next"]) {
-        let (root, admin) = (
-            format!("root.priority={tens}0"),
-            format!("admin.priority={tens}1"),
-        );
+        let root = format!("root.priority={tens}0");
+        let admin = format!("admin.priority={tens}1");
         set(
             &mut table,
             service,

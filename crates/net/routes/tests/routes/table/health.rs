@@ -28,8 +28,11 @@ fn outcome(table: &Table, host: &str, path: &str) -> String {
 /// A router with the name of its service.
 fn set_router(table: &mut Table, service: &str, is_healthy: bool, options: &[&str]) {
     let own = format!("routers.{service}.");
-    let tags = Vec::from_iter(options.iter().map(|tag| tag.replace("routers.r.", &own)));
-    let tags = Vec::from_iter(tags.iter().map(String::as_str).chain([ENABLE]));
+    let tags: Vec<_> = options
+        .iter()
+        .map(|tag| tag.replace("routers.r.", &own))
+        .collect();
+    let tags: Vec<_> = tags.iter().map(String::as_str).chain([ENABLE]).collect();
     register_with_health(table, service, &[(&tags, is_healthy)]);
 }
 
@@ -64,7 +67,8 @@ fn a_new_instance_changes_no_route_until_it_is_healthy() {
 fn of_healthy_versions_the_newest_counts_with_the_protections_of_all() {
     let moved = "traefik.http.routers.r.rule=Host(`b`)";
     let renamed = "traefik.http.routers.renamed.rule=Host(`a`)";
-    let (open, guarded): (&[&str], &[&str]) = (&[ENABLE, RULE], &[ENABLE, RULE, USES_M, LOGIN]);
+    let open: &[&str] = &[ENABLE, RULE];
+    let guarded: &[&str] = &[ENABLE, RULE, USES_M, LOGIN];
     for (old, new, expected) in [
         (open, &[ENABLE, moved][..], ["NoRoute", "web"]),
         (open, guarded, ["web, guarded", "NoRoute"]),
@@ -161,7 +165,8 @@ fn a_failing_colour_is_left_out_of_a_shared_traefik_service() {
 fn a_router_of_a_failing_version_neither_opens_nor_breaks_the_healthy_one() {
     let api = "traefik.http.routers.api.rule=Host(`a`) && PathPrefix(`/api`)";
     let api_uses = |name| format!("traefik.http.routers.api.middlewares={name}");
-    let (guarded, unknown) = (api_uses("m"), api_uses("unknown"));
+    let guarded = api_uses("m");
+    let unknown = api_uses("unknown");
     let lan = "traefik.http.routers.lan.rule=Host(`b`)";
     for (healthy, failing, expected) in [
         (
@@ -206,7 +211,11 @@ fn the_fabio_tags_of_an_unhealthy_instance_take_nothing_from_a_healthy_one() {
         ["/", "/api/x"].map(|path| outcome(&table, "a", path)),
         ["web", "web"]
     );
-    let effects = Vec::from_iter(table.warnings().iter().map(|warning| warning.effect));
+    let effects: Vec<_> = table
+        .warnings()
+        .iter()
+        .map(|warning| warning.effect)
+        .collect();
     assert_eq!(effects, [Effect::Dropped]);
     register_with_health(
         &mut table,
@@ -460,7 +469,9 @@ fn a_new_path_of_a_failing_colour_stays_with_the_healthy_one() {
 fn tcp_routes_follow_health_too() {
     let mut table = table(json!({}));
     let taker = |table: &Table| {
-        let (listener, server_name, client) = ("https", Some("a"), [1; 4].into());
+        let listener = "https";
+        let server_name = Some("a");
+        let client = [1; 4].into();
         let found = table.lookup_tcp(Connection {
             listener,
             server_name,

@@ -35,7 +35,7 @@ pub fn table(extra: Value) -> Table {
 
 /// Each instance is newer than the one before it.
 pub fn register(table: &mut Table, service: &str, instances: &[&[&str]]) -> Changes {
-    let instances = Vec::from_iter(instances.iter().map(|tags| (*tags, true)));
+    let instances: Vec<_> = instances.iter().map(|tags| (*tags, true)).collect();
     register_with_health(table, service, &instances)
 }
 
@@ -45,11 +45,10 @@ pub fn register_with_health(
     service: &str,
     instances: &[(&[&str], bool)],
 ) -> Changes {
-    let all = Vec::from_iter(
-        instances
-            .iter()
-            .map(|(tags, health)| (strings(tags), *health)),
-    );
+    let all: Vec<_> = instances
+        .iter()
+        .map(|(tags, health)| (strings(tags), *health))
+        .collect();
     let instances = all
         .iter()
         .zip(1..)

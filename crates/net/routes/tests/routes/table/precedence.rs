@@ -9,16 +9,15 @@ use super::{destination, register, request, table};
 /// Each option is for a router, and the middleware `m` asks for a login.
 fn with_routers(options: &[&str]) -> Table {
     let mut table = table(json!({}));
-    let tags = Vec::from_iter(
-        options
-            .iter()
-            .map(|tag| format!("traefik.http.routers.{tag}")),
-    );
+    let tags: Vec<_> = options
+        .iter()
+        .map(|tag| format!("traefik.http.routers.{tag}"))
+        .collect();
     let common = [
         "traefik.enable=true",
         "traefik.http.middlewares.m.basicauth.users=a:{SHA}x",
     ];
-    let tags = Vec::from_iter(tags.iter().map(String::as_str).chain(common));
+    let tags: Vec<_> = tags.iter().map(String::as_str).chain(common).collect();
     register(&mut table, "web", &[&tags]);
     table
 }

@@ -22,7 +22,7 @@ fn condition() -> impl Strategy<Value = Condition> {
         "a.b", "A.b:80", "c.a.b", "*.b", "*.a.b", "c*.b", "*a.b", "a.*", "*", "a.b.",
     ];
     let paths = ["/", "/a", "/a/", "/ab", "/a/b", "/%61", "/a%2fb", "/."];
-    let mut leaves = Vec::from_iter(hosts.map(Condition::host));
+    let mut leaves: Vec<_> = hosts.map(Condition::host).into_iter().collect();
     for make in [
         Condition::path_exact,
         Condition::path_prefix,

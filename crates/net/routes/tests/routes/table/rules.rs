@@ -359,7 +359,9 @@ fn a_tcp_route_takes_only_its_listener_and_no_named_https_host() {
         );
     }
     register(&mut table, "db", &[]);
-    let (listener, server_name, client) = ("db", Some("own.org"), [1; 4].into());
+    let listener = "db";
+    let server_name = Some("own.org");
+    let client = [1; 4].into();
     let found = table.lookup_tcp(Connection {
         listener,
         server_name,
@@ -379,7 +381,8 @@ fn allowed_hosts_give_a_tcp_route_for_any_name_no_https_host() {
         &[&[ENABLE, rule, "traefik.tcp.routers.r.tls.passthrough=true"]],
     );
     let is_taken = |name| {
-        let (listener, client) = ("https", [1; 4].into());
+        let listener = "https";
+        let client = [1; 4].into();
         table
             .lookup_tcp(Connection {
                 listener,

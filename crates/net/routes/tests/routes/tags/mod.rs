@@ -128,7 +128,10 @@ fn the_settings_choose_the_prefixes_and_the_defaults() {
         "traefik.enable=false",
     ];
     let routes = declared_with(block.clone(), &tags).routes;
-    let conditions = Vec::from_iter(routes.iter().map(|route| route.condition.to_string()));
+    let conditions: Vec<_> = routes
+        .iter()
+        .map(|route| route.condition.to_string())
+        .collect();
     assert_eq!(
         conditions,
         ["host is b", "host is my-web.a and path is /my.web"]
@@ -260,10 +263,8 @@ fn options_say_how_to_talk_to_instances() {
         "traefik.tcp.services.a.loadbalancer.proxyProtocol.version=2",
     ])
     .services;
-    let (http, tcp) = (
-        split(&services["a"]).backend,
-        split(&services["tcp:a"]).backend,
-    );
+    let http = split(&services["a"]).backend;
+    let tcp = split(&services["tcp:a"]).backend;
     assert!(http.is_mesh && http.protocol == InstanceProtocol::H2c);
     assert_eq!(tcp.proxy_protocol, Some(ProxyProtocol::V2));
 }
@@ -299,7 +300,7 @@ fn a_user_who_is_listed_twice_has_the_last_password() {
 }
 
 fn any_value() -> impl Strategy<Value = String> {
-    let pieces = Vec::from_iter(PIECES.split(';'));
+    let pieces: Vec<_> = PIECES.split(';').collect();
     prop::collection::vec(select(pieces), 0..8).prop_map(|pieces| pieces.concat())
 }
 

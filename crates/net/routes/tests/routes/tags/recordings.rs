@@ -43,11 +43,13 @@ fn each_set_is_routed_as_recorded_or_gets_a_warning() {
     ];
     assert!(public.into_iter().flat_map(parse).count() >= 70);
     let sets = public.into_iter().chain(written).flat_map(parse);
-    let faults = Vec::from_iter(sets.flat_map(|set| {
-        set.faults()
-            .into_iter()
-            .map(move |fault| format!("{}: {fault}", set.name))
-    }));
+    let faults: Vec<_> = sets
+        .flat_map(|set| {
+            set.faults()
+                .into_iter()
+                .map(move |fault| format!("{}: {fault}", set.name))
+        })
+        .collect();
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
@@ -96,7 +98,7 @@ impl TagSet<'_> {
                 faults.push(format!("{request} => {result}, but expected {expected}"));
             }
         }
-        let warnings = Vec::from_iter(table.warnings().iter().map(ToString::to_string));
+        let warnings: Vec<_> = table.warnings().iter().map(ToString::to_string).collect();
         let is_expected = |text: &&String| self.warnings.iter().any(|part| text.contains(part));
         let is_there = |part: &&&str| warnings.iter().any(|text| text.contains(**part));
         let unexpected = warnings.iter().filter(|text| !is_expected(text));
@@ -139,7 +141,9 @@ impl TagSet<'_> {
         let mut fields = line.split(" | ");
         let (method, url) = fields.next().unwrap().split_once(' ').unwrap();
         let pair = |(name, value): (&str, &str)| (name.to_ascii_lowercase(), value.to_owned());
-        let headers = Vec::from_iter(fields.map(|field| pair(field.split_once(": ").unwrap())));
+        let headers: Vec<_> = fields
+            .map(|field| pair(field.split_once(": ").unwrap()))
+            .collect();
         let (scheme, rest) = url.split_once("://").unwrap();
         let (host, target) = rest.split_at(rest.find('/').unwrap());
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
@@ -148,7 +152,8 @@ impl TagSet<'_> {
             "80" => scheme,
             _ => &table.settings().listener(&format!(":{port}")).unwrap().name,
         };
-        let (is_tls, client) = (scheme == "https", [127, 0, 0, 1].into());
+        let is_tls = scheme == "https";
+        let client = [127, 0, 0, 1].into();
         let request = Request {
             listener,
             is_tls,
@@ -159,7 +164,7 @@ impl TagSet<'_> {
             headers: &headers,
             client,
         };
-        let sent = BTreeMap::from_iter(headers.iter().cloned());
+        let sent: BTreeMap<_, _> = headers.iter().cloned().collect();
         let exchange = Exchange {
             request,
             path: path.to_owned(),

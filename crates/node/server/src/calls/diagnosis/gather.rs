@@ -118,7 +118,9 @@ fn health_of(members: &[MemberStatus]) -> Vec<ServerHealth> {
 
 /// This may visit every check and every agent, so it is for a thread that may block.
 pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableChecks) -> Facts {
-    let (view, role, now_ms) = (server.view(), server.shared.role(), wall_ms());
+    let view = server.view();
+    let role = server.shared.role();
+    let now_ms = wall_ms();
     let index = Some(view.catalog_index());
     if checks.index != index {
         *checks = NotableChecks {
@@ -203,10 +205,8 @@ fn consul(server: &Server) -> ConsulFacts {
     };
     let watch = pool.watch();
     let members = watch.borrow();
-    let (census, servers) = (
-        Census::of(&members, &server.profile.datacenter),
-        mode::servers(&members),
-    );
+    let census = Census::of(&members, &server.profile.datacenter);
+    let servers = mode::servers(&members);
     let others = OtherServers::of(&members, &server.profile.datacenter, pool.name());
     let with_setting = |is_set: bool| {
         let found = servers

@@ -69,7 +69,8 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     if let Some(round) = memory.round.clone().filter(|round| is_fresh(round, server)) {
         return Ok(round);
     }
-    let (began, basis) = (Instant::now(), basis(server));
+    let began = Instant::now();
+    let basis = basis(server);
     let before = server.shared.role().term;
     let mut leader = gather::of_leader(server, memory.was_leaderless).await;
     let terms = Terms {
@@ -78,18 +79,17 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     };
     memory.handover.complete(&mut leader, terms, wall_ms());
     let was_leaderless = leader.absence.is_some();
-    let (server, mut checks, mut history) = (
-        server.clone(),
-        memory.checks.clone(),
-        memory.history.clone(),
-    );
+    let server = server.clone();
+    let mut checks = memory.checks.clone();
+    let mut history = memory.history.clone();
     let work = move || {
         let facts = gather::facts(&server, leader, &mut checks);
         Arc::make_mut(&mut history).observe(&facts);
         shared(&server)
             .whole
             .store(Some(diagnose(&facts, &history, Viewer::unlimited()).into()));
-        let (made_at, took) = (Instant::now(), began.elapsed());
+        let made_at = Instant::now();
+        let took = began.elapsed();
         (
             Round {
                 made_at,
@@ -168,15 +168,18 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
 }
 
 fn is_fresh(round: &Round, server: &Server) -> bool {
-    let (age, now) = (round.made_at.elapsed(), basis(server));
+    let age = round.made_at.elapsed();
+    let now = basis(server);
     age < ROUND_AGE_MAX
         && round.basis.mode == now.mode
         && (age < round.took * OUTDATED_ROUND_FACTOR || round.basis == now)
 }
 
 fn basis(server: &Server) -> Basis {
-    let (role, view) = (server.shared.role(), server.view());
-    let (catalog_index, mode) = (view.catalog_index(), view.mode());
+    let role = server.shared.role();
+    let view = server.view();
+    let catalog_index = view.catalog_index();
+    let mode = view.mode();
     Basis {
         leader: role.leader,
         is_caught_up: role.caught_up,

@@ -28,7 +28,8 @@ pub(super) async fn run(server: &Server) {
     let mut members = pool.watch();
     loop {
         members.mark_unchanged();
-        let (names, next_at) = (other_datacenters(server), Instant::now() + PROBE_INTERVAL);
+        let names = other_datacenters(server);
+        let next_at = Instant::now() + PROBE_INTERVAL;
         lock(&server.profile.calls.diagnosis.probes).retain(|name, _| names.contains(name));
         if names.is_empty() {
             match members.changed().await {

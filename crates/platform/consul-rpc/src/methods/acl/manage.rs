@@ -153,15 +153,14 @@ pub(super) async fn set<N: Noun>(context: Context, sent: SentRow<N>) -> Result<R
 }
 
 pub(super) async fn set_token(context: Context, sent: SentRow<Token>) -> Result<Reply, RpcError> {
-    match sent.is_new {
-        true => {
-            put(
-                RouteRequest::new(&context, Method::PUT, Token::PATH),
-                &sent.row,
-            )
-            .await
-        }
-        false => set(context, sent).await,
+    if sent.is_new {
+        put(
+            RouteRequest::new(&context, Method::PUT, Token::PATH),
+            &sent.row,
+        )
+        .await
+    } else {
+        set(context, sent).await
     }
 }
 

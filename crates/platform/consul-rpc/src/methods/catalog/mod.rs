@@ -208,10 +208,8 @@ async fn services_by_id(context: Context, request: CatalogRequest) -> Result<Rep
 /// Anti-entropy compares this with the agent's own services. An old agent would take a virtual
 /// address for a difference, and register its proxies again at each full sync.
 async fn services_of_node(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
-    let (wanted, is_old_agent) = (
-        query::node(request.node_name()?),
-        request.is_from_old_agent(),
-    );
+    let wanted = query::node(request.node_name()?);
+    let is_old_agent = request.is_from_old_agent();
     let Some(found) = request.read(&context, wanted, &NODE_SERVICE).await? else {
         return without_rows(&context).await;
     };

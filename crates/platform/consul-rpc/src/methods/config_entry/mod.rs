@@ -145,10 +145,8 @@ async fn delete(context: Context, packed: Bytes) -> Result<Reply, RpcError> {
     }
     let sent = EntryRequest::decode(&packed).map_err(CodecError::invalid)?;
     let request = RouteRequest::new(&context, HttpMethod::DELETE, "/v1/config/");
-    let (request, cas) = (
-        request.name(sent.entry.kind()).name(sent.entry.name()),
-        sent.condition,
-    );
+    let request = request.name(sent.entry.kind()).name(sent.entry.name());
+    let cas = sent.condition;
     drop(sent);
     let response = send(request, cas).await;
     // The response is a boolean only with a condition.

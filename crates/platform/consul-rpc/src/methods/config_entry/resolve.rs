@@ -65,7 +65,10 @@ pub(super) async fn resolve(
     }
     // An error would fail the whole registration, so an unreadable upstream only gets no defaults.
     let rights = context.rights().await?;
-    let mut upstreams = Vec::from_iter(upstreams.into_iter().map(|upstream| upstream.name));
+    let mut upstreams: Vec<_> = upstreams
+        .into_iter()
+        .map(|upstream| upstream.name)
+        .collect();
     upstreams.retain(|upstream| rights.allows(Resource::Service.read(upstream)));
     let chains = upstreams.iter().chain([&name]).cloned().collect();
     let which = EntryQuery::Related {

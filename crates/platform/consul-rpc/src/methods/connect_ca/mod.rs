@@ -35,14 +35,15 @@ async fn roots(context: Context, (): ()) -> Result<Reply, RpcError> {
             .map_err(HttpError::from)?;
     }
     let stored = StoredRoots::read(&context.api, context.read_options()).await?;
-    let (own, meta, api) = (stored.own.share(), stored.meta.clone(), context.api.clone());
-    let ids = Vec::from_iter(
-        stored
-            .trust
-            .roots
-            .iter()
-            .map(|root| (&root.id, root.active)),
-    );
+    let own = stored.own.share();
+    let meta = stored.meta.clone();
+    let api = context.api.clone();
+    let ids: Vec<_> = stored
+        .trust
+        .roots
+        .iter()
+        .map(|root| (&root.id, root.active))
+        .collect();
     let variant = format!(
         "{} {ids:?} {}",
         stored.cluster_id,

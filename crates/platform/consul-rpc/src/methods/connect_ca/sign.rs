@@ -102,7 +102,8 @@ async fn sign_for_service(
         service,
     } = identity;
     let (_, roots) = current_roots(context).await?;
-    let (own_domain, own_datacenter) = (roots.trust_domain, &context.api.config.node.datacenter);
+    let own_domain = roots.trust_domain;
+    let own_datacenter = &context.api.config.node.datacenter;
     if trust_domain != own_domain || !is_same_datacenter(&datacenter, own_datacenter) {
         return Err(RpcError::failed(format!(
             "the signing request is for {trust_domain:.64} in {datacenter:.64}, but this CA signs \
@@ -133,7 +134,9 @@ async fn sign_for_service(
 /// An ingress gateway asks for its hosts as they are written, with ports and final dots.
 fn host_names(requested: &[String]) -> Vec<String> {
     let hosts = requested.iter().filter_map(|name| name.split(':').next());
-    let mut hosts = Vec::from_iter(hosts.map(|host| host.trim_end_matches('.').to_lowercase()));
+    let mut hosts: Vec<_> = hosts
+        .map(|host| host.trim_end_matches('.').to_lowercase())
+        .collect();
     hosts.retain(|host| ![LOCALHOST, WILDCARD].contains(&host.as_str()));
     hosts.sort();
     hosts.dedup();
@@ -146,7 +149,7 @@ async fn sign_for_agent(
     uri: &str,
     mut names: RequestedNames,
 ) -> Result<IssuedCertificate, RpcError> {
-    let parts = Vec::from_iter(uri.split('/'));
+    let parts: Vec<_> = uri.split('/').collect();
     let [
         "spiffe:",
         "",

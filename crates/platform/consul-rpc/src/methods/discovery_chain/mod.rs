@@ -46,7 +46,8 @@ struct ChainReply {
 }
 
 async fn get(context: Context, mut arguments: ChainArguments) -> Result<Reply, RpcError> {
-    let (api, service) = (&context.api, &arguments.name);
+    let api = &context.api;
+    let service = &arguments.name;
     if service.is_empty() {
         return Err(RpcError::failed(MUST_PROVIDE_SERVICE));
     }
@@ -62,7 +63,8 @@ async fn get(context: Context, mut arguments: ChainArguments) -> Result<Reply, R
             .evaluate_in_datacenter
             .clone_from(&api.config.node.datacenter);
     }
-    let (variant, home) = (format!("{arguments:?} {facts:?}"), context.home.clone());
+    let variant = format!("{arguments:?} {facts:?}");
+    let home = context.home.clone();
     let encode = move |rows: &Vec<Arc<EntryRow>>| {
         let chain = compile(&arguments, &facts, rows, &home.config.node.datacenter)?;
         Ok(msgpack::encode(&ChainReply {
@@ -80,7 +82,8 @@ fn compile(
     rows: &[Arc<EntryRow>],
     agents_datacenter: &str,
 ) -> Result<ApiChain, HttpError> {
-    let (service, datacenter) = (&arguments.name, &arguments.evaluate_in_datacenter);
+    let service = &arguments.name;
+    let datacenter = &arguments.evaluate_in_datacenter;
     let with = |overrides| -> Result<ApiChain, HttpError> {
         let request = ChainRequest {
             service,

@@ -33,10 +33,8 @@ async fn send(context: Context, request: FireRequest) -> Result<Reply, RpcError>
     context
         .require(Resource::Event.write(&request.name))
         .await?;
-    let (name, payload) = (
-        format!("{CONSUL_EVENT_PREFIX}{}", request.name),
-        Vec::from(request.payload),
-    );
+    let name = format!("{CONSUL_EVENT_PREFIX}{}", request.name);
+    let payload = Vec::from(request.payload);
     let bytes = name.len() + payload.len();
     if bytes > EVENT_BYTES_MAX {
         return Err(RpcError::failed(format!(

@@ -86,7 +86,7 @@ async fn matches(context: Context, arguments: ReadArguments) -> Result<Reply, Rp
             "more than {NAMES_MAX} names in one request"
         )));
     }
-    let services = Vec::from_iter(entries.into_iter().map(|entry| entry.name));
+    let services: Vec<_> = entries.into_iter().map(|entry| entry.name).collect();
     match side {
         Side::Source => match_sources(&context, services).await,
         Side::Destination => match_destinations(&context, services).await,
@@ -254,7 +254,8 @@ async fn apply(context: Context, arguments: ApplyArguments) -> Result<Reply, Rpc
         id: String,
     }
     let ApplyArguments { op, intention } = arguments;
-    let (id, sent) = (intention.id.clone(), ApiIntention::from(&intention));
+    let id = intention.id.clone();
+    let sent = ApiIntention::from(&intention);
     let target = |method| match (id.is_empty(), intention.destination_name.is_empty()) {
         (false, _) => with_id(RouteRequest::new(&context, method, ROUTE), &id),
         (true, false) => Ok(with_names(

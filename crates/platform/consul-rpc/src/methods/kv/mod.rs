@@ -145,7 +145,8 @@ fn command(
         modify_index,
         ..
     } = entry;
-    let (key, index) = (Key(key), Index(modify_index));
+    let key = Key(key);
+    let index = Index(modify_index);
     if key.is_empty() && op != Operation::DeleteTree {
         return Err(RpcError::failed(messages::TXN_MUST_PROVIDE_KEY));
     }
@@ -163,7 +164,8 @@ fn command(
 }
 
 fn checked(set: KvSet, config: &RuntimeConfig) -> Result<KvSet, RpcError> {
-    let (bytes, bytes_max) = (set.value.len(), config.limits.kv_value_bytes_max);
+    let bytes = set.value.len();
+    let bytes_max = config.limits.kv_value_bytes_max;
     if bytes > bytes_max {
         return Err(RpcError::failed(messages::kv_value_too_large(
             bytes, bytes_max,

@@ -75,7 +75,8 @@ impl TryFrom<SentOp> for TxnOp {
                 "a transaction cannot change sessions or intentions",
             ));
         }
-        let (service, check) = (sent.service.map(|op| *op), sent.check.map(|op| *op));
+        let service = sent.service.map(|op| *op);
+        let check = sent.check.map(|op| *op);
         Ok(TxnOp {
             kv: sent.kv.map(Into::into),
             node: sent.node,
@@ -153,7 +154,8 @@ async fn run(
     plan: TxnOperations,
     notes: &AuditNotes,
 ) -> Result<Reply, RpcError> {
-    let (api, write) = (&context.api, context.write_of_keys());
+    let api = &context.api;
+    let write = context.write_of_keys();
     let read = Read {
         wait: None,
         ..context.read_options().read
@@ -200,9 +202,10 @@ async fn run(
     } else if !outcome.errors.is_empty() {
         notes.failed();
     }
-    let fields = match bytes > QUICK_BYTES_MAX {
-        true => api.long_work.run(async move { encode(&outcome) }).await??,
-        false => encode(&outcome)?,
+    let fields = if bytes > QUICK_BYTES_MAX {
+        api.long_work.run(async move { encode(&outcome) }).await??
+    } else {
+        encode(&outcome)?
     };
     Reply::with_encoded(meta.into(), &fields)
 }

@@ -35,7 +35,8 @@ const CHANGES_TIME_MIN: Duration = Duration::from_secs(10);
 /// the same others ask bad ones.
 pub async fn with_bad_instances(options: &Options, report: &mut Report) -> Result<()> {
     apart(async {
-        let (good, bad) = (Server::bare(ANSWER_BYTES)?, Server::target("127.0.0.1")?);
+        let good = Server::bare(ANSWER_BYTES)?;
+        let bad = Server::target("127.0.0.1")?;
         let agent = Server::agent(&options.program, Mode::Dev)?;
         for name in GOOD {
             register(agent.http, name, good.http).await?;

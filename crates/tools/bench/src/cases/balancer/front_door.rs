@@ -106,10 +106,8 @@ impl Site {
                 .output()?;
         }
         let connector = connector(&folder.path().join("consul-agent-ca.pem"))?;
-        let (origin, agent) = (
-            Server::bare(ANSWER_BYTES)?,
-            Server::agent(program, Mode::Dev)?,
-        );
+        let origin = Server::bare(ANSWER_BYTES)?;
+        let agent = Server::agent(program, Mode::Dev)?;
         register_tagged(
             &agent,
             Tagged {
@@ -184,7 +182,8 @@ impl Site {
 
     /// Source: Traefik 3.7 documentation, "File" provider and "Logs and Access Logs".
     fn traefik(&self) -> Result<Server> {
-        let (listen, origin) = (free_address(), self.origin.http);
+        let listen = free_address();
+        let origin = self.origin.http;
         let routes = format!(
             r#"tls.certificates = [{{ certFile = "{CERT_FILE}", keyFile = "{KEY_FILE}" }}]
                http.routers.shop = {{ rule = "Host(`{HOST}`)", service = "shop", tls = {{}} }}

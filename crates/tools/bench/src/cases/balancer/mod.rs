@@ -67,7 +67,8 @@ async fn tribune_with_agent(
 }
 
 async fn compare(protocol: &str, options: &Options, report: &mut Report) -> Result<()> {
-    let (folder, origin) = (TempDir::new()?, Server::bare(ANSWER_BYTES)?);
+    let folder = TempDir::new()?;
+    let origin = Server::bare(ANSWER_BYTES)?;
     let mut others = vec![("HAProxy", haproxy(protocol, origin.http, folder.path())?)];
     if protocol == "http" {
         others.push(("nginx", nginx(&origin, folder.path())?));
@@ -123,7 +124,8 @@ fn get(path: &str) -> Request {
 
 /// Adds an instance of a service.
 async fn register(agent: SocketAddr, service: &str, at: SocketAddr) -> Result<()> {
-    let (host, port) = (at.ip(), at.port());
+    let host = at.ip();
+    let port = at.port();
     let body = format!(
         r#"{{"ID":"{service}-{host}","Name":"{service}","Address":"{host}","Port":{port}}}"#
     );
@@ -176,7 +178,8 @@ fn tribune(
 }
 
 fn haproxy(protocol: &str, origin: SocketAddr, folder: &Path) -> Result<Server> {
-    let (listen, file) = (free_address(), folder.join("haproxy.cfg"));
+    let listen = free_address();
+    let file = folder.join("haproxy.cfg");
     let headers = match protocol {
         "http" => " option forwardfor\n http-request set-header X-Forwarded-Proto http\n",
         _ => "",
@@ -220,7 +223,8 @@ fn start_nginx(
     origin: &Server,
     folder: &Path,
 ) -> Result<Server> {
-    let (origin, file) = (origin.http, folder.join("nginx.conf"));
+    let origin = origin.http;
+    let file = folder.join("nginx.conf");
     let config = format!(
         "daemon off; master_process off; pid nginx.pid; error_log stderr;
          events {{ worker_connections 1024; }}

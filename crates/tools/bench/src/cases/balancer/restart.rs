@@ -32,11 +32,13 @@ enum Outcome {
 }
 
 pub async fn under_load(options: &Options, report: &mut Report) -> Result<()> {
-    let (folder, target) = (TempDir::new()?, Server::target("127.0.0.1")?);
+    let folder = TempDir::new()?;
+    let target = Server::target("127.0.0.1")?;
     let server = AgentCommand::server(&options.program, &folder.path().join("server"));
     let _running = server.start()?;
     register(server.http(), "web", target.http).await?;
-    let (listen, file) = (free_address(), folder.path().join("balancer.hcl"));
+    let listen = free_address();
+    let file = folder.path().join("balancer.hcl");
     let configure = move |policy: &str| {
         let block = format!("service = \"web\" listen = \"{listen}\" policy = \"{policy}\"");
         std::fs::write(&file, format!("load_balancer {{ {block} }}")).map(|()| file.clone())
@@ -81,7 +83,8 @@ async fn during<T: Send + 'static>(
     report: &mut Report,
     change: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let (is_over, mut clients) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
+    let is_over = Arc::new(AtomicBool::new(false));
+    let mut clients = JoinSet::new();
     for _ in 0..CLIENTS {
         clients.spawn(client(balancer, is_over.clone()));
     }
@@ -124,7 +127,8 @@ async fn during<T: Send + 'static>(
 
 /// Sends one request after the other. After a refusal it waits as long as a request takes.
 async fn client(balancer: SocketAddr, is_over: Arc<AtomicBool>) -> Vec<(Instant, Outcome)> {
-    let (mut open, mut outcomes) = (None, Vec::new());
+    let mut open = None;
+    let mut outcomes = Vec::new();
     while !is_over.load(Relaxed) {
         let connection = match open.take() {
             Some(connection) => Ok(connection),

@@ -34,7 +34,8 @@ const CHANGE_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub async fn many(options: &Options, report: &mut Report) -> Result<()> {
     apart(async {
-        let (origin, routes) = (Server::bare(ANSWER_BYTES)?, options.size(ROUTES));
+        let origin = Server::bare(ANSWER_BYTES)?;
+        let routes = options.size(ROUTES);
         let agent_of_one = Server::agent(&options.program, Mode::Dev)?;
         let all_hosts = "*.example.org";
         register_tagged(
@@ -56,7 +57,8 @@ pub async fn many(options: &Options, report: &mut Report) -> Result<()> {
                 &["-routes-from-tags"],
             )
         };
-        let (with_one, with_many) = (start(&agent_of_one)?, start(&agent_of_many)?);
+        let with_one = start(&agent_of_one)?;
+        let with_many = start(&agent_of_many)?;
         let folders = [tempdir()?, tempdir()?];
         let nginx_with_one = nginx([all_hosts.to_owned()], &origin, folders[0].path())?;
         let nginx_with_many = nginx((0..routes).map(host), &origin, folders[1].path())?;
@@ -104,10 +106,8 @@ async fn compare(
         )
         .await?;
     }
-    let (one, many) = (
-        format!("{name}, one route"),
-        format!("{name}, {routes} routes"),
-    );
+    let one = format!("{name}, one route");
+    let many = format!("{name}, {routes} routes");
     for _ in 0..TURNS {
         for (asked, hosts) in [("one host", 1), ("all hosts", routes)] {
             let one_us = cpu_us_each(with_one, VISITS * routes, hosts).await?;
@@ -163,10 +163,8 @@ async fn fill_catalog(agent: &Server, services: usize, origin: SocketAddr) -> Re
             "Address": origin.ip().to_string(),
             "Service": { "Service": service(number), "Port": origin.port(), "Tags": tags },
         });
-        let (path, body) = (
-            "/v1/catalog/register".to_owned(),
-            body.to_string().into_bytes(),
-        );
+        let path = "/v1/catalog/register".to_owned();
+        let body = body.to_string().into_bytes();
         Request {
             method: "PUT",
             path,
@@ -189,7 +187,8 @@ async fn cpu_us_each(balancer: &Server, requests: usize, hosts: usize) -> Result
 
 /// Asks without a pause, so the result includes one connection and one whole request.
 async fn time_until_routed(balancer: &Server, number: usize) -> Result<Duration> {
-    let (began, url) = (Instant::now(), url(number));
+    let began = Instant::now();
+    let url = url(number);
     let mut client = balancer.connect().await?;
     while client.ask("GET", &url, b"").await?.status != 200 {
         ensure!(began.elapsed() < CHANGE_TIME_MAX, "{url} gets no route");

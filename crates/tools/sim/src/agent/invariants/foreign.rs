@@ -23,7 +23,8 @@ pub struct Foreign {
 impl Foreign {
     /// The rows of others in a state. `server` is true if the agent belongs to a server.
     pub fn of(view: &View, server: bool) -> Foreign {
-        let (catalog, own_node) = (view.catalog(), NodeName::from(NODE));
+        let catalog = view.catalog();
+        let own_node = NodeName::from(NODE);
         let is_others = |node: &NodeName| *node != own_node;
         let services = catalog
             .all_services()

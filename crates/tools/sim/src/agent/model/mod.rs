@@ -189,7 +189,8 @@ impl Model {
         let ids: Vec<String> = self.checks_of(service).map(Check::id).collect();
         for id in ids {
             self.incarnations += 1;
-            let (seq, incarnation) = (self.seq, self.incarnations);
+            let seq = self.seq;
+            let incarnation = self.incarnations;
             if let Some(check) = self.checks.get_mut(&id)
                 && let Kind::ServiceAddress(probe) = &mut check.desired.kind
                 && probe.port != port
@@ -229,7 +230,9 @@ impl Model {
                 self.incarnations += 1;
                 let mut check = Check::new(desired, declared);
                 if let Some((status, output, states)) = past {
-                    (check.status, check.output, check.states) = (status, output, states);
+                    check.status = status;
+                    check.output = output;
+                    check.states = states;
                 }
                 check.begin(self.incarnations, seq, now);
                 if let Some(states) = remembered {

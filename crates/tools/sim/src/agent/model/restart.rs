@@ -195,7 +195,8 @@ fn came_back(
     let mut undo = model.undo.iter().rev().peekable();
     loop {
         let pick = |item: &Item| {
-            let (one, other) = (then.get(item)?, after.get(item)?);
+            let one = then.get(item)?;
+            let other = after.get(item)?;
             [one, other]
                 .into_iter()
                 .find(|was| was.is(item, shown))

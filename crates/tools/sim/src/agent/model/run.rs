@@ -72,7 +72,8 @@ pub fn found(model: &mut Model, found: &ProbeOutcome<'_>, now: Moment) -> bool {
     }
     let sure = check.steady;
     let status = judge(check, probe.thresholds, found.status);
-    let (status, output) = (status.unwrap_or(check.status.clone()), found.output);
+    let status = status.unwrap_or(check.status.clone());
+    let output = found.output;
     let other = check.set(status, output);
     if failed && check.status == CheckStatus::Critical && !surely_starting {
         check.arm(now.mark, sure);
@@ -135,10 +136,12 @@ fn judge(check: &mut Check, thresholds: [u32; 3], found: &CheckStatus) -> Option
     let [until_passing, until_warning, until_critical] = thresholds;
     let (successes, failures) = &mut check.streak;
     if matches!(found, CheckStatus::Passing | CheckStatus::Warning) {
-        (*successes, *failures) = (*successes + 1, 0);
+        *successes += 1;
+        *failures = 0;
         return (*successes >= until_passing).then(|| found.clone());
     }
-    (*successes, *failures) = (0, *failures + 1);
+    *successes = 0;
+    *failures += 1;
     if *failures >= until_critical {
         return Some(CheckStatus::Critical);
     }

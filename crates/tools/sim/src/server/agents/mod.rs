@@ -53,7 +53,8 @@ pub fn start(world: &mut World, agent: usize) {
     if host.presence != Presence::Running {
         host.presence = Presence::Running;
         host.host.start(now);
-        let (process, seed) = (world.rng.gossip.any(), world.rng.gossip.seed());
+        let process = world.rng.gossip.any();
+        let seed = world.rng.gossip.seed();
         host.process = Some(Box::new(AgentProcess::new(process, seed)));
         gossip::start(world, world.servers.len() + agent);
     }
@@ -63,7 +64,8 @@ fn end(world: &mut World, agent: usize, presence: Presence) {
     let now = world.now();
     let host = &mut world.agents[agent];
     host.host.end(now);
-    (host.presence, host.is_leaving) = (presence, false);
+    host.presence = presence;
+    host.is_leaving = false;
     host.process = None;
     let machine = world.servers.len() + agent;
     world.nodes[machine] = None;
@@ -92,7 +94,8 @@ pub fn inject_next(world: &mut World) {
             world.count_fault("agent leaves");
         }
         Fault::Pause => {
-            let (now, length) = (world.now(), world.rng.gossip.between(PAUSE.0, PAUSE.1));
+            let now = world.now();
+            let length = world.rng.gossip.between(PAUSE.0, PAUSE.1);
             world.agents[agent].host.pause(now, now + length);
             world.count_fault("agent paused");
         }

@@ -34,7 +34,8 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
 /// # Errors
 /// The first broken rule.
 pub fn happen(world: &mut World, agent: usize, epoch: u64, event: AgentEvent) -> RuleResult {
-    let (now, host) = (world.now(), &world.agents[agent].host);
+    let now = world.now();
+    let host = &world.agents[agent].host;
     if epoch != host.epoch {
         return Ok(());
     }
@@ -223,7 +224,8 @@ fn carry_out(world: &mut World, agent: usize, effect: ServerEffect<RequestId>) -
 }
 
 fn connect(world: &mut World, agent: usize, id: ConnectionId, address: SocketAddr) {
-    let (now, machine) = (world.now(), world.servers.len() + agent);
+    let now = world.now();
+    let machine = world.servers.len() + agent;
     let server = addresses::machine_at(world, address).filter(|found| *found < world.servers.len());
     let reached = server.filter(|server| {
         let host = &world.servers[*server].host;

@@ -40,7 +40,8 @@ pub fn accept(world: &mut World, server: usize, request: AgentRequest) -> Option
 
 /// A server sends its status to all its client agents, although they have not asked.
 pub fn report_status(world: &mut World, server: usize) {
-    let (leader, server_epoch) = (leader_of(world, server), world.servers[server].host.epoch);
+    let leader = leader_of(world, server);
+    let server_epoch = world.servers[server].host.epoch;
     let mut calls = Vec::new();
     for (agent, machine) in world.agents.iter().enumerate() {
         let Some(process) = &machine.process else {

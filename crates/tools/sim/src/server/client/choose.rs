@@ -97,7 +97,8 @@ fn of_kind(kind: Kind, memory: &mut Memory, number: u64, rng: &mut Rng) -> Actio
         Kind::GetCold => return read(KvQuery::Get(cold(rng)), rng),
         Kind::List => return read(KvQuery::List(prefix(rng)), rng),
         Kind::Names => {
-            let (prefix, separator) = (prefix(rng), b"/".to_vec());
+            let prefix = prefix(rng);
+            let separator = b"/".to_vec();
             return read(KvQuery::Keys { prefix, separator }, rng);
         }
         Kind::SessionList => {

@@ -95,11 +95,10 @@ pub fn step(world: &mut World, who: usize) {
     let number = world.clients.next + 1;
     let action = choose::action(memory, number, now, &mut world.rng.clients);
     let is_operator = who == 0 && world.setup.has_restores;
-    let (operator, rng) = (&mut world.clients.operator, &mut world.rng.clients);
-    let (is_in_standby, has_faults) = (
-        world.oracle.model().is_in_standby,
-        now < world.setup.duration,
-    );
+    let operator = &mut world.clients.operator;
+    let rng = &mut world.rng.clients;
+    let is_in_standby = world.oracle.model().is_in_standby;
+    let has_faults = now < world.setup.duration;
     let of_operator = || {
         operator::change_of_mode(is_in_standby, has_faults, rng)
             .or_else(|| operator::action(operator, &world.servers, number, rng))
@@ -150,7 +149,8 @@ pub fn step(world: &mut World, who: usize) {
     match machine.checked_sub(servers) {
         None => world.server_after(machine, way, ServerEvent::Arrive(request)),
         Some(agent) => {
-            let (epoch, event) = (world.agents[agent].host.epoch, AgentEvent::Arrive(request));
+            let epoch = world.agents[agent].host.epoch;
+            let event = AgentEvent::Arrive(request);
             world.queue.after(
                 way,
                 Event::Agent {

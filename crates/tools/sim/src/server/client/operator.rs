@@ -85,7 +85,8 @@ pub(super) fn action(
                 .commands
                 .push_back(BackupCommand::Part { id, offset, bytes });
         }
-        let (bytes, scope) = (rows.len() as u64, RestoreScope::All(*index));
+        let bytes = rows.len() as u64;
+        let scope = RestoreScope::All(*index);
         operator
             .commands
             .push_back(BackupCommand::Finish { id, bytes, scope });

@@ -38,7 +38,8 @@ impl History {
 
     /// A client read a row. `is_stale` is true if later reads may be older.
     pub fn read(&mut self, row: &KvRow, floor: Index, is_stale: bool) -> RuleResult {
-        let (key, index) = (row.key_owned(), row.modify_index);
+        let key = row.key_owned();
+        let index = row.modify_index;
         hold(RULE, index >= floor, || {
             format!(
                 "{key} was read at version {}, {} had been read before",

@@ -66,7 +66,9 @@ pub fn arrived(bytes: usize) -> RuleResult {
 impl Resources {
     /// Checks the effects of one step. `before` is the last applied index before it.
     pub fn stepped(&self, effects: &[Effect], before: u64) -> RuleResult {
-        let (mut bytes, mut events, mut applied) = (0, 0, 0);
+        let mut bytes = 0;
+        let mut events = 0;
+        let mut applied = 0;
         for effect in effects {
             match effect {
                 Effect::Append(batch) => {
@@ -109,7 +111,8 @@ impl Resources {
             format!("kept answers hold {answers} bytes")
         })?;
         let waiters = access.waiters.borrow();
-        let (waiting, bytes) = (waiters.count(), waiters.query_bytes());
+        let waiting = waiters.count();
+        let bytes = waiters.query_bytes();
         hold(RULE, bytes <= waiting * QUERY_BYTES_MAX, || {
             format!("{waiting} waiting queries hold {bytes} bytes")
         })

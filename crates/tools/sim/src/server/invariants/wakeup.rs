@@ -81,7 +81,8 @@ impl Wakeups {
 
     /// All changes up to this state were announced.
     pub fn announced(&mut self, view: &View) -> RuleResult {
-        (self.since, self.is_scheduled) = (None, false);
+        self.since = None;
+        self.is_scheduled = false;
         let keys = std::mem::take(&mut self.keys);
         let sessions = std::mem::take(&mut self.sessions);
         for (query, index) in self.waiting.values() {

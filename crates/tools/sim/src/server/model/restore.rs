@@ -56,7 +56,8 @@ pub(super) fn run(
 }
 
 fn go_back(model: &mut Model, to: u64, changes: &mut Vec<Change>) {
-    let (saved, all) = (model.past.at(to), Default::default());
+    let saved = model.past.at(to);
+    let all = Default::default();
     let rows = saved
         .under(&all)
         .map(|(key, row)| (key.clone(), row.clone()))

@@ -115,7 +115,8 @@ fn drive(
         outputs.push(output)
     });
     process.disk.round += 1;
-    let (round, wait) = (process.disk.round, process.disk.writer.wait_max());
+    let round = process.disk.round;
+    let wait = process.disk.writer.wait_max();
     let handle = world.servers[server].disk.clone();
     if life::has_died(world, server, &handle) {
         return Ok(());

@@ -261,7 +261,8 @@ fn send(world: &mut World, server: usize, request: RequestId) {
             let command = command.clone();
             // The client agent has counted its write when a client sent it.
             if let Some(call) = op.call {
-                let (write, origin) = (access::write(world.setup.seed), Some(call.origin));
+                let write = access::write(world.setup.seed);
+                let origin = Some(call.origin);
                 let proposal = Proposal {
                     request,
                     command,

@@ -110,7 +110,8 @@ pub struct DiskThread {
 
 impl DiskThread {
     pub fn new(wal: Wal<CrashDisk>) -> DiskThread {
-        let (writer, jobs) = (LogWriter::new(wal), VecDeque::new());
+        let writer = LogWriter::new(wal);
+        let jobs = VecDeque::new();
         DiskThread {
             writer,
             jobs,

@@ -207,7 +207,8 @@ fn the_level_rises_when_the_last_server_is_upgraded() {
     };
     assert_eq!(level(&mut cluster), LEVEL_FIRST);
     let refused = command(&mut cluster, 1, set(AutopilotSettings::default(), None));
-    let (have, need) = (LEVEL_FIRST.0, LEVEL_OPERATOR.0);
+    let have = LEVEL_FIRST.0;
+    let need = LEVEL_OPERATOR.0;
     assert_eq!(refused, Ok(Outcome::Refused(Refusal::Level { have, need })));
 
     cluster.server(old).level = LEVEL_MAX;

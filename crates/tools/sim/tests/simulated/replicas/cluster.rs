@@ -133,11 +133,13 @@ impl Cluster {
             if self.below(1000) < self.crashes {
                 let victim = self.any_server();
                 let server = self.server(victim);
-                (server.replica, server.writing) = (None, None);
+                server.replica = None;
+                server.writing = None;
                 server.inputs.clear();
             }
             if self.below(1000) < self.crashes {
-                let (victim, ms) = (self.any_server(), self.below(3_000));
+                let victim = self.any_server();
+                let ms = self.below(3_000);
                 self.server(victim).paused_until = self.now + Duration::from_millis(ms);
             }
             self.partition.take_if(|(_, _, until)| *until <= self.now);
@@ -171,7 +173,8 @@ impl Cluster {
 
     /// Servers connect to each other and introduce themselves.
     pub fn connect(&mut self) {
-        let (from, to) = (self.any_server(), self.any_server());
+        let from = self.any_server();
+        let to = self.any_server();
         if from != to && self.below(10) == 0 {
             let now = self.now;
             let server = self.server(from);
@@ -202,7 +205,8 @@ impl Cluster {
                 .find(|server| server.id == message.to);
             // The data of a server may have been deleted.
             let Some(server) = server else { continue };
-            let (from, to) = (message.from, message.to);
+            let from = message.from;
+            let to = message.to;
             let is_lost = is_cut(from, to) || is_cut(to, from) || self.deaf == Some(to);
             if server.replica.is_some() && !is_lost {
                 server.inputs.push(Input::Message(message));
@@ -232,10 +236,8 @@ impl Cluster {
         }
         self.request(at);
         let server = &mut self.servers[at];
-        let (inputs, now) = (
-            std::mem::take(&mut server.inputs),
-            self.now - server.started,
-        );
+        let inputs = std::mem::take(&mut server.inputs);
+        let now = self.now - server.started;
         let replica = server.replica.as_mut().expect("runs");
         let is_fetched = |input: &Input| matches!(input, Input::SnapshotFetched(Some(_)));
         let known = server.role.leader;
@@ -481,7 +483,8 @@ impl Cluster {
 
     /// Ends all faults, and checks that the servers agree and have every acknowledged write.
     pub fn heal_and_check(&mut self) {
-        (self.lost, self.crashes) = (0, 0);
+        self.lost = 0;
+        self.crashes = 0;
         self.servers
             .iter_mut()
             .for_each(|server| server.sync_ms = SYNC_MS);

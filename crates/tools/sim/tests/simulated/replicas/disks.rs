@@ -30,7 +30,8 @@ fn put(cluster: &mut Cluster) -> Command {
 
 /// Writes at a server, and returns the time until the answer.
 fn write(cluster: &mut Cluster, server: u64) -> Duration {
-    let (began, put) = (cluster.now, put(cluster));
+    let began = cluster.now;
+    let put = put(cluster);
     assert_eq!(command(cluster, server, put), Ok(Outcome::Flag(true)));
     cluster.now - began
 }

@@ -32,7 +32,8 @@ fn new_cluster(seed: u64, levels: &[Level]) -> Cluster {
 
 fn start(cluster: &mut Cluster, id: u64, level: Level) {
     add_server(cluster, id);
-    let (now, seed) = (cluster.now, cluster.below(u64::MAX));
+    let now = cluster.now;
+    let seed = cluster.below(u64::MAX);
     let server = cluster.server(id);
     server.level = level;
     server.acl = AclSettings {
@@ -167,7 +168,9 @@ fn after_last_upgrade(second_level: Level) -> Cluster {
     cluster.write(0);
     cluster.run(Duration::from_millis(50));
     for (server, level) in cluster.servers.iter_mut().zip([LEVEL_MAX, second_level]) {
-        (server.writing, server.sync_ms, server.level) = (None, SYNC_MS, level);
+        server.writing = None;
+        server.sync_ms = SYNC_MS;
+        server.level = level;
         server.start(cluster.now, 0, true, server.id);
     }
     cluster

@@ -39,7 +39,8 @@ fn no_acknowledged_write_is_lost_by_crashes_slow_disks_and_a_bad_network() {
     for seed in 0..30 {
         let result = std::panic::catch_unwind(|| {
             let mut cluster = Cluster::new(seed, 3 + seed % 2 * 2, false);
-            (cluster.lost, cluster.crashes) = (200, seed % 4);
+            cluster.lost = 200;
+            cluster.crashes = seed % 4;
             cluster.server(1 + seed % 3).sync_ms = 50 << (seed % 8);
             cluster.run(Duration::from_secs(60));
             cluster.heal_and_check();
@@ -62,7 +63,8 @@ fn servers_find_each_other_and_form_one_cluster() {
     for seed in 0..20 {
         let result = std::panic::catch_unwind(|| {
             let mut cluster = Cluster::new(seed, 3 + seed % 2 * 2, true);
-            (cluster.lost, cluster.crashes) = (seed % 3 * 100, seed % 4);
+            cluster.lost = seed % 3 * 100;
+            cluster.crashes = seed % 4;
             cluster.run(Duration::from_secs(60));
             cluster.heal_and_check();
             assert!(
@@ -124,7 +126,9 @@ fn a_server_that_failed_while_it_began_a_cluster_joins_that_of_the_others() {
         cluster.partition = Some((first, (1..=5).collect(), back));
         if restarts {
             let server = cluster.server(first);
-            (server.replica, server.writing, server.paused_until) = (None, None, back);
+            server.replica = None;
+            server.writing = None;
+            server.paused_until = back;
         }
         cluster.is_writing = true;
         cluster.run(Duration::from_secs(8));
@@ -158,7 +162,9 @@ fn a_server_that_failed_while_the_cluster_formed_rejoins_after_its_removal() {
     };
     let back = cluster.now + Duration::from_secs(70);
     let server = cluster.server(failed);
-    (server.replica, server.writing, server.paused_until) = (None, None, back);
+    server.replica = None;
+    server.writing = None;
+    server.paused_until = back;
     cluster.run(Duration::from_secs(69));
     assert!(!autopilot::members(&mut cluster).contains(failed));
 
@@ -174,7 +180,8 @@ fn a_server_that_lost_its_data_is_replaced() {
     for seed in 0..6 {
         let mut cluster = Cluster::new(seed, 3, true);
         cluster.run(Duration::from_secs(5));
-        let (lost, id) = (cluster.any_server(), 9);
+        let lost = cluster.any_server();
+        let id = 9;
         *cluster.server(lost) = Server::new(id, lost);
         cluster.run(Duration::from_secs(30));
         cluster.heal_and_check();
@@ -206,7 +213,8 @@ fn new_voters_need_no_earlier_one_after_a_restart() {
         // The disks need less, and no entry follows.
         cluster.run(Duration::from_millis(10));
         for server in &mut cluster.servers {
-            (server.replica, server.writing) = (None, None);
+            server.replica = None;
+            server.writing = None;
             server.inputs.clear();
         }
         // It has begun the cluster alone.
@@ -280,7 +288,8 @@ fn a_follower_with_a_damaged_state_stops() {
         .iter()
         .position(|server| server.role.is_leader)
         .expect("leads");
-    let (damaged, now) = ((leader + 1) % 3, cluster.now);
+    let damaged = (leader + 1) % 3;
+    let now = cluster.now;
     let next = cluster.next + 1;
     // Reads of the test look for the newest one.
     let earlier = *cluster.acknowledged.iter().nth_back(1).expect("a write");
@@ -288,17 +297,16 @@ fn a_follower_with_a_damaged_state_stops() {
     let server = &mut cluster.servers[damaged];
     let mut snapshot = Snapshot::of(&server.replica.take().expect("runs"), server.role.term);
     // The row of one key becomes that of the key that the cluster creates next.
-    let (from, to) = (
-        earlier.to_string().into_bytes(),
-        next.to_string().into_bytes(),
-    );
+    let from = earlier.to_string().into_bytes();
+    let to = next.to_string().into_bytes();
     let at = snapshot
         .records
         .windows(from.len())
         .position(|part| part == from)
         .expect("a row");
     snapshot.records[at..at + from.len()].copy_from_slice(&to);
-    (server.snapshot, server.writing) = (Some(snapshot), None);
+    server.snapshot = Some(snapshot);
+    server.writing = None;
     server.start(now, 3, false, 1);
     cluster.run(Duration::from_secs(1));
     assert!(
@@ -324,7 +332,8 @@ fn a_server_that_has_just_started_does_not_break_a_lease_by_its_vote() {
             .find(|server| leads(server))
             .expect("a leader")
             .id;
-        let (one, other) = (1 + leader % 3, 1 + (leader + 1) % 3);
+        let one = 1 + leader % 3;
+        let other = 1 + (leader + 1) % 3;
         // Without writes, the leader learns late of another one.
         cluster.is_writing = false;
         // One follower hears nothing of the leader, and the other forgets it again and again.
@@ -332,7 +341,8 @@ fn a_server_that_has_just_started_does_not_break_a_lease_by_its_vote() {
         for _ in 0..20 {
             cluster.server(other).replica = None;
             cluster.server(other).writing = None;
-            let (now, seed) = (cluster.now, cluster.below(u64::MAX));
+            let now = cluster.now;
+            let seed = cluster.below(u64::MAX);
             cluster.server(other).start(now, 3, false, seed);
             let time = Duration::from_millis(cluster.below(900));
             cluster.run(time);
@@ -422,7 +432,8 @@ fn a_leader_that_is_cut_off_reports_when_it_last_heard_a_majority() {
         .find(|server| server.role.is_leader)
         .expect("a leader")
         .id;
-    let (cut, others) = (cluster.now, (1..=3).filter(|id| *id != leader).collect());
+    let cut = cluster.now;
+    let others = (1..=3).filter(|id| *id != leader).collect();
     cluster.partition = Some((leader, others, cut + Duration::from_secs(60)));
     cluster.run(Duration::from_secs(10));
     let role = cluster.server(leader).role;

@@ -160,7 +160,8 @@ fn leadership_does_not_move_to_a_server_that_is_gone() {
 fn after_a_transfer_that_failed_a_server_leads_with_a_lease() {
     let mut cluster = cluster(3);
     let gone = 1 + cluster.leader() % 3;
-    let (leader, to) = (cluster.leader(), Some(gone));
+    let leader = cluster.leader();
+    let to = Some(gone);
     let term = cluster.server(leader).role.term;
     pause(&mut cluster, gone);
     let outcome = signal(
@@ -171,7 +172,8 @@ fn after_a_transfer_that_failed_a_server_leads_with_a_lease() {
     assert_ne!(outcome, Ok(SignalOutcome::Done));
     cluster.run(Duration::from_secs(3));
     assert_eq!(cluster.counts.hand_overs, [HandOver::Requested]);
-    let (leader, now) = (cluster.leader(), cluster.now);
+    let leader = cluster.leader();
+    let now = cluster.now;
     let leader = cluster.server(leader);
     assert!(
         leader.role.lease_until > now - leader.started,
@@ -257,7 +259,8 @@ fn only_a_server_that_is_gone_can_be_forced_to_leave() {
     for reason in [LeaveReason::Gone, LeaveReason::Pruned] {
         let mut cluster = cluster(3);
         let leader = cluster.leader();
-        let (gone, other) = (1 + leader % 3, 1 + (leader + 1) % 3);
+        let gone = 1 + leader % 3;
+        let other = 1 + (leader + 1) % 3;
         assert_eq!(
             leave(&mut cluster, other, gone, reason),
             Ok(Outcome::Flag(false))

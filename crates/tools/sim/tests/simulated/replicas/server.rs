@@ -119,11 +119,13 @@ impl Server {
             .map(Snapshot::load)
             .unwrap_or_default();
         let at = restored.store.at().0;
-        let (hard_state, log) = (self.hard_state, self.log.iter());
+        let hard_state = self.hard_state;
+        let log = self.log.iter();
         let log = log.filter(|entry| entry.index > at).cloned().collect();
         let replica = Replica::new(config, Duration::ZERO, restored, hard_state, log);
         self.replica = Some(replica.expect("starts"));
-        (self.started, self.role) = (now, Role::default());
+        self.started = now;
+        self.role = Role::default();
     }
 
     /// What the log of a server does with a batch; it refuses a gap and the loss of committed

@@ -14,7 +14,8 @@ pub struct Snapshot {
 
 impl Snapshot {
     pub fn of(replica: &Replica, term: u64) -> Snapshot {
-        let (view, members) = (replica.view(), replica.members().clone());
+        let view = replica.view();
+        let members = replica.members().clone();
         let index = view.at().0;
         Snapshot {
             index,
@@ -27,7 +28,8 @@ impl Snapshot {
     pub fn load(&self) -> RestoredState {
         let mut restore = tribune_state::Restore::default();
         restore.load(&self.records).expect("a snapshot");
-        let (term, members) = (self.term, self.members.clone());
+        let term = self.term;
+        let members = self.members.clone();
         let store = restore.finish().expect("a complete snapshot");
         let snapshot_bytes = self.records.len() as u64;
         let format = DataFormat::Two;

@@ -121,7 +121,8 @@ impl Player {
         all_vote.expect("in time");
         // With this name, the commands print what Consul prints.
         std::os::unix::fs::symlink(program_path(), data.path().join("consul")).expect("a link");
-        let (roles, bindings) = (BTreeMap::new(), Bindings::default());
+        let roles = BTreeMap::new();
+        let bindings = Bindings::default();
         Player {
             commands,
             running,
@@ -152,7 +153,8 @@ impl Player {
                 ("wait", _) => {}
                 (agent, _) => {
                     let request = format!("> {}", &found[2]);
-                    let (agent, block) = (named(agent), block.replacen(&found[0], &request, 1));
+                    let agent = named(agent);
+                    let block = block.replacen(&found[0], &request, 1);
                     self.exchange(&agent, &expected(&named(&block)));
                 }
             }
@@ -162,7 +164,9 @@ impl Player {
     /// Sends the request of a transcript to an agent and compares the answer.
     fn exchange(&mut self, agent: &str, transcript: &str) {
         let command = &self.commands[agent];
-        let (http, dns, folder) = (command.http(), command.dns(), self.data.path().to_owned());
+        let http = command.http();
+        let dns = command.dns();
+        let folder = self.data.path().to_owned();
         let client = Client {
             http,
             dns,
