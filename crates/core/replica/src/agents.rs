@@ -17,21 +17,22 @@ use crate::consul_members::{Program, TRIBUNE_BUILD, is_consul};
 use crate::disk_health::{DISK, DiskHealth};
 use crate::leader::node_reconciliation::{PoolMember, PoolMembers, PoolStatus};
 
-/// The tag with the role, and the role of a server.
+/// The tag that holds the role of an agent: [`ROLE_SERVER`] or [`ROLE_CLIENT`].
 pub const ROLE: &str = "role";
+/// The role of a server.
 pub const ROLE_SERVER: &str = "consul";
 /// The role of a client agent.
 pub const ROLE_CLIENT: &str = "node";
 
-/// The tag with the version of the protocol on the server port that an agent speaks. Agents without
-/// it speak the first one, in which nobody proves anything.
+/// The tag that holds the version of the server port's protocol that an agent speaks. Agents
+/// without this tag speak version 1, in which neither side proves that it knows the gossip key.
 pub const PORT_VERSION: &str = "port_vsn";
-/// The version in which servers take requests from other datacenters. Since version 2, agents prove
-/// that they know the key of gossip.
+/// The protocol version from which servers accept requests from other datacenters. Since version 2,
+/// agents prove that they know the gossip key.
 pub const PORT_VERSION_DATACENTERS: &str = "3";
 
-/// In a pool that Consul's agents can join: the true role of one of Tribune's agents. A server has
-/// the role of a client agent there while it does not offer itself.
+/// The tag that holds the true role of a Tribune agent in a pool that Consul's agents can join. In
+/// such a pool, a server's `role` tag says "client agent" unless it offers to serve those agents.
 pub const TRIBUNE_ROLE: &str = "tribune_role";
 pub const TRIBUNE_ROLE_SERVER: &str = "server";
 pub const TRIBUNE_ROLE_CLIENT: &str = "client";
@@ -39,25 +40,29 @@ pub const TRIBUNE_ROLE_CLIENT: &str = "client";
 /// Set on a server with `serve_consul_agents`. Its value is a [`crate::clusters::ClaimTag`].
 pub const SERVES_CONSUL: &str = "tribune_serves";
 
-/// On a server whose cluster has no mode yet: while it was new, it met another cluster's servers in
-/// its pool. The first leader may never have seen them.
+/// Set on a server that met another cluster's servers in its pool while its own cluster was new,
+/// until its cluster has a mode. The tag informs the first leader, which may never have seen them.
 pub const MET_SERVERS: &str = "tribune_met";
 
-/// On a server with `start_in_standby`, until it knows that its cluster has a mode or is in use.
+/// Set on a server with `start_in_standby`, until it knows that its cluster has a mode or is in
+/// use.
 pub const ASKS_FOR_STANDBY: &str = "tribune_standby";
 
-/// On a server: Consul's agents that recently tried to stream from it, one name on each line.
+/// The tag in which a server lists the Consul agents that recently tried to stream from it, one
+/// name per line.
 pub const STREAMING_AGENT: &str = "tribune_streams";
 
-/// On a server: Consul's agents whose certificates it recently refused, or refused to sign, in the
-/// same form.
+/// The tag in which a server lists the Consul agents whose certificates it recently rejected or
+/// refused to sign, one name per line.
 pub const UNCERTIFIED_AGENT: &str = "tribune_uncertified";
 
-/// On a server: the Consul agents that work again, although another server still names them
-/// as uncertified. Each line has `c` (it has connected) or `s` (it got a signature), and a name.
+/// The tag in which a server lists the Consul agents that work again, although another server still
+/// reports them as uncertified. Each line contains `c` (the agent has connected) or `s` (its
+/// certificate was signed), and the agent's name.
 pub const CERTIFIED_AGENT: &str = "tribune_certified";
 
-/// The tag with the day on which a certificate of the agent expires, while that is soon.
+/// The tag that holds the expiry date of one of the agent's certificates. It is set only while that
+/// date is near.
 pub const CERTIFICATE_END: &str = "cert_end";
 
 /// Set while the agent serves an Envoy of the mesh.
@@ -66,32 +71,36 @@ pub const ENVOY: &str = "envoy";
 /// Set while the servers refuse the token of one of the agent's services or checks.
 pub const REFUSED_TOKEN: &str = "refused";
 
-/// Set while a client agent reaches none of the servers that answer gossip.
+/// Set while a client agent cannot reach any of the servers that gossip reports as alive.
 pub const CUT_OFF: &str = "tribune_cut_off";
 
 /// Set while the disk of a server has almost no free space.
 pub const LOW_SPACE: &str = "tribune_low_space";
 
-/// On a server whose clock differs from the leader's: the seconds by which it is ahead.
+/// Set on a server whose clock differs from the leader's. The value is the number of seconds by
+/// which the server's clock is ahead.
 pub const CLOCK_OFFSET: &str = "tribune_clock";
 
-/// On an agent with proxies of the mesh: the proxies that report no calls.
+/// The tag in which an agent lists those of its mesh proxies that do not report their calls.
 pub const SILENT_PROXIES: &str = "tribune_silent";
 
-/// The tag of a keeper, with its port.
+/// Set on a keeper: a client agent that stores services for other agents to use while no server is
+/// reachable. The value is the keeper's port.
 pub const KEEPER: &str = "keeper";
 
-/// In the pool of all servers: the primary datacenter of a server that has access control, or
-/// follows or has followed a primary.
+/// The tag in the WAN pool that holds a server's primary datacenter. It is set if the server has
+/// ACLs enabled, or follows or has followed a primary.
 pub const PRIMARY: &str = "primary";
-/// In the same pool: the last promotion that a server knows, as `TERM/DATACENTER`.
+/// The tag in the WAN pool that holds the last promotion that a server knows of, as
+/// `TERM/DATACENTER`.
 pub const PROMOTION: &str = "promotion";
-/// In the same pool: set while a server cannot copy with its replication token.
+/// Set in the WAN pool while a server cannot replicate data with its replication token.
 pub const BAD_TOKEN: &str = "bad_token";
 
-/// Every new tag of Tribune's own begins with this, so that agents hide it without knowing it.
+/// The prefix of every new Tribune-specific tag, so that an agent can hide a tag that its version
+/// does not know yet.
 const OWN_TAG_PREFIX: &str = "tribune_";
-/// The tags of Tribune's own from before that prefix.
+/// The Tribune-specific tags that were introduced before the prefix `tribune_`.
 const UNPREFIXED_OWN_TAGS: [&str; 10] = [
     BAD_TOKEN,
     CERTIFICATE_END,
@@ -105,7 +114,7 @@ const UNPREFIXED_OWN_TAGS: [&str; 10] = [
     REFUSED_TOKEN,
 ];
 
-/// A pool has the agents of one datacenter. Two agents with one name differ in their id.
+/// All agents in a pool must have the same datacenter, and each must have a unique node id.
 pub const TAG_RULES: TagRules = TagRules {
     same: Some("dc"),
     unique: Some("id"),
@@ -120,142 +129,149 @@ pub fn has_acl(member: &Member) -> bool {
     member.tags.get("acls") == Some("1")
 }
 
-/// The addresses of the servers for other servers, including other clusters' servers, so that both
-/// sides report it: the servers that answer or, if none does, all that have not left.
+/// Returns the addresses that a server connects to: those of the servers that are alive or, if none
+/// is, those of the failed servers. Servers of other clusters are included, so that both sides
+/// notice and report the mismatch.
 pub fn servers(members: &Members, datacenter: &str) -> BTreeSet<SocketAddr> {
-    let servers = members.values().filter(|member| is_of(member, datacenter));
-    let servers = servers.filter_map(|member| Some((status(member), server_address(member)?)));
-    let servers: Vec<(PoolStatus, SocketAddr)> = servers.collect();
-    let with = |wanted| servers.iter().filter(move |(status, _)| *status == wanted);
-    let alive = with(PoolStatus::Alive)
-        .map(|(_, address)| *address)
-        .collect_set();
+    let servers: Vec<(PoolStatus, SocketAddr)> = members
+        .values()
+        .filter(|member| is_of(member, datacenter))
+        .filter_map(|member| Some((status(member), server_address(member)?)))
+        .collect();
+    let alive = addresses_with_status(&servers, PoolStatus::Alive);
     if alive.is_empty() {
-        return with(PoolStatus::Failed)
-            .map(|(_, address)| *address)
-            .collect_set();
+        return addresses_with_status(&servers, PoolStatus::Failed);
     }
     alive
 }
 
-/// True if a server of the datacenter answers, other than the agent `own_name`, that is not known
-/// to be of another cluster.
+fn addresses_with_status(
+    servers: &[(PoolStatus, SocketAddr)],
+    wanted: PoolStatus,
+) -> BTreeSet<SocketAddr> {
+    servers
+        .iter()
+        .filter(|(status, _)| *status == wanted)
+        .map(|(_, address)| *address)
+        .collect_set()
+}
+
+/// True if the datacenter has a live server other than the agent `own_name`. Servers that are known
+/// to belong to another cluster do not count.
 pub fn has_server(members: &Members, datacenter: &str, own_name: &str) -> bool {
     let is_self = |member: &&Member| member.name.eq_ignore_ascii_case(own_name);
-    let cluster = |member: &Member| ClusterTag::of(member).cluster().map(|cluster| cluster.id);
-    let own_cluster = members.values().find(is_self).and_then(cluster);
+    let own_cluster = members.values().find(is_self).and_then(cluster_id_of);
     let mut others = members.values().filter(|member| !is_self(member));
     others.any(|member| {
         let is_server = server_address(member).is_some() && is_of(member, datacenter);
-        let is_foreign = own_cluster
-            .zip(cluster(member))
-            .is_some_and(|(ours, other)| ours != other);
-        is_server && !is_foreign && status(member) == PoolStatus::Alive
+        is_server && !is_foreign(member, own_cluster) && status(member) == PoolStatus::Alive
     })
 }
 
-/// The living keepers by name, without those that are known to be of another cluster.
+/// Returns the id of the cluster that a member announces in its tags, if it announces one.
+pub(crate) fn cluster_id_of(member: &Member) -> Option<Uuid> {
+    ClusterTag::of(member).cluster().map(|cluster| cluster.id)
+}
+
+/// True if both the member's cluster and `own_cluster` are known, and they differ.
+fn is_foreign(member: &Member, own_cluster: Option<Uuid>) -> bool {
+    match (own_cluster, cluster_id_of(member)) {
+        (Some(ours), Some(theirs)) => ours != theirs,
+        _ => false,
+    }
+}
+
+/// Returns the addresses of the live keepers by name. Keepers that are known to belong to another
+/// cluster are left out.
 pub fn keepers(
     members: &Members,
     datacenter: &str,
     cluster: Option<Uuid>,
 ) -> BTreeMap<String, SocketAddr> {
-    let keeper = |member: &Member| {
-        let address = SocketAddr::new(member.address.ip(), member.tags.get(KEEPER)?.parse().ok()?);
-        let other = ClusterTag::of(member).cluster().map(|cluster| cluster.id);
-        let is_foreign = cluster
-            .zip(other)
-            .is_some_and(|(ours, other)| ours != other);
-        let is_living = status(member) == PoolStatus::Alive && is_of(member, datacenter);
-        (is_living && !is_foreign).then(|| (member.name.to_string(), address))
-    };
-    members.values().filter_map(keeper).collect_map()
+    members
+        .values()
+        .filter_map(|member| {
+            let address = keeper_address(member)?;
+            let is_alive = status(member) == PoolStatus::Alive;
+            if !is_alive || !is_of(member, datacenter) || is_foreign(member, cluster) {
+                return None;
+            }
+            Some((member.name.to_string(), address))
+        })
+        .collect_map()
 }
 
-/// The agents in the pool that can prove nothing on the server port.
+fn keeper_address(member: &Member) -> Option<SocketAddr> {
+    let port = member.tags.get(KEEPER)?.parse().ok()?;
+    Some(SocketAddr::new(member.address.ip(), port))
+}
+
+/// The Tribune agents in the pool whose version is too old to prove, on the server port, that they
+/// know the gossip key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OldAgents {
-    /// The addresses of the servers.
+    /// The addresses of the old servers, including failed ones.
     servers: BTreeSet<SocketAddr>,
-    /// The addresses of those that run: of servers, and of client agents.
-    running: [BTreeSet<IpAddr>; 2],
+    running_servers: BTreeSet<IpAddr>,
+    running_clients: BTreeSet<IpAddr>,
 }
 
 impl OldAgents {
-    /// Finds them among the members of the pool.
+    /// Finds the old agents among the members of the pool.
     pub fn of(members: &Members, datacenter: &str) -> OldAgents {
         let mut old = OldAgents::default();
         for member in members.values().filter(|member| is_of(member, datacenter)) {
             let build = member.tags.get("build");
-            let is_ours = build.is_some_and(|build| build.ends_with(TRIBUNE_BUILD));
+            let is_tribune = build.is_some_and(|build| build.ends_with(TRIBUNE_BUILD));
+            let is_old = is_tribune && member.tags.get(PORT_VERSION).is_none();
             let status = status(member);
-            if !is_ours || member.tags.get(PORT_VERSION).is_some() || status == PoolStatus::Left {
+            if !is_old || status == PoolStatus::Left {
                 continue;
             }
-            let ip = member.address.ip();
-            let is_client = member.tags.get(ROLE) != Some(ROLE_SERVER);
-            if !is_client {
-                let port = member.tags.get("port").and_then(|port| port.parse().ok());
-                old.servers
-                    .extend(port.map(|port| SocketAddr::new(ip, port)));
+
+            let is_server = member.tags.get(ROLE) == Some(ROLE_SERVER);
+            if is_server && let Some(address) = port_address(member) {
+                old.servers.insert(address);
             }
             if status == PoolStatus::Alive {
-                let [servers, clients] = &mut old.running;
-                if is_client {
-                    clients.insert(ip)
+                let ip = member.address.ip();
+                if is_server {
+                    old.running_servers.insert(ip);
                 } else {
-                    servers.insert(ip)
-                };
+                    old.running_clients.insert(ip);
+                }
             }
         }
         old
     }
 
-    /// True if the server at this address is one of them.
+    /// True if the server at this address runs an old version.
     pub fn has_server_at(&self, address: &SocketAddr) -> bool {
         self.servers.contains(address)
     }
 
-    /// The addresses of those that run: of client agents, or of servers.
+    /// Returns the IP addresses of the old client agents that are alive if `is_client` is true, and
+    /// otherwise those of the old servers that are alive.
     pub fn running(&self, is_client: bool) -> &BTreeSet<IpAddr> {
-        let [servers, clients] = &self.running;
-        if is_client { clients } else { servers }
+        if is_client {
+            &self.running_clients
+        } else {
+            &self.running_servers
+        }
     }
 }
 
-/// The agents of a datacenter, for the catalog.
+/// Returns the agents of a datacenter, in the form that the leader reconciles with the catalog.
 pub fn agents(members: &Members, datacenter: &str) -> PoolMembers {
-    let is_agent = |member: &&Member| {
-        let role = member.tags.get(ROLE);
-        matches!(role, Some(ROLE_SERVER | ROLE_CLIENT)) && is_of(member, datacenter)
-    };
-    let agents = members.values().filter(is_agent).map(|member| {
-        let name = NodeName::from(&*member.name);
-        let node_id = member.tags.get("id").unwrap_or_default().to_owned();
-        let address = member.address.ip();
-        let status = status(member);
-        let is_server = server_address(member).is_some();
-        let cluster = ClusterTag::of(member);
-        let disk = DiskHealth::of(member);
-        let certificate_end = member.tags.get(CERTIFICATE_END).map(str::to_owned);
-        let agent = PoolMember {
-            name,
-            node_id,
-            address,
-            status,
-            is_server,
-            cluster,
-            disk,
-            certificate_end,
-            program: Program::of(member),
-            has_met_servers: member.tags.get(MET_SERVERS).is_some(),
-            asks_for_standby: member.tags.get(ASKS_FOR_STANDBY).is_some(),
-        };
-        (agent.name.folded(), agent)
-    });
-    // Of two spellings of a name, the living agent counts.
     let mut found = PoolMembers::new();
-    for (name, agent) in agents {
+    for member in members.values() {
+        let is_agent = matches!(member.tags.get(ROLE), Some(ROLE_SERVER | ROLE_CLIENT));
+        if !is_agent || !is_of(member, datacenter) {
+            continue;
+        }
+        let agent = pool_member(member);
+        let name = agent.name.folded();
+        // If two names differ only in case, the agent that is alive wins.
         if agent.status == PoolStatus::Alive || !found.contains_key(&name) {
             found.insert(name, agent);
         }
@@ -263,7 +279,23 @@ pub fn agents(members: &Members, datacenter: &str) -> PoolMembers {
     found
 }
 
-/// True for one of Tribune's servers, whether it offers itself or not.
+fn pool_member(member: &Member) -> PoolMember {
+    PoolMember {
+        name: NodeName::from(&*member.name),
+        node_id: member.tags.get("id").unwrap_or_default().to_owned(),
+        address: member.address.ip(),
+        status: status(member),
+        is_server: server_address(member).is_some(),
+        cluster: ClusterTag::of(member),
+        disk: DiskHealth::of(member),
+        certificate_end: member.tags.get(CERTIFICATE_END).map(str::to_owned),
+        program: Program::of(member),
+        has_met_servers: member.tags.get(MET_SERVERS).is_some(),
+        asks_for_standby: member.tags.get(ASKS_FOR_STANDBY).is_some(),
+    }
+}
+
+/// True for a Tribune server, whether or not it offers to serve Consul's agents.
 pub fn is_server(member: &Member) -> bool {
     match member.tags.get(TRIBUNE_ROLE) {
         Some(role) => role == TRIBUNE_ROLE_SERVER,
@@ -271,18 +303,20 @@ pub fn is_server(member: &Member) -> bool {
     }
 }
 
-/// The address of one of Tribune's servers for requests; none for another agent.
+/// Returns the address of a Tribune server's server port, or `None` for any other agent.
 pub fn server_address(member: &Member) -> Option<SocketAddr> {
-    is_server(member).then(|| port_address(member))?
+    if !is_server(member) {
+        return None;
+    }
+    port_address(member)
 }
 
 pub(crate) fn port_address(member: &Member) -> Option<SocketAddr> {
-    Some(SocketAddr::new(
-        member.address.ip(),
-        member.tags.get("port")?.parse().ok()?,
-    ))
+    let port = member.tags.get("port")?.parse().ok()?;
+    Some(SocketAddr::new(member.address.ip(), port))
 }
 
+/// True if the member belongs to this datacenter.
 pub(crate) fn is_of(member: &Member, datacenter: &str) -> bool {
     member
         .tags

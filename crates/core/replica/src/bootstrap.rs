@@ -1,12 +1,12 @@
-//! Decides when a server without data starts a cluster, and when a new cluster ends for another. An
-//! empty disk can mean a new datacenter or a replaced machine, and a wrong guess creates a second
-//! cluster. So the server checks the gossip pool first.
+//! Decides when a server without data starts a cluster, and when a new cluster is abandoned in
+//! favour of another. An empty disk can mean a new datacenter or a replaced machine, and a wrong
+//! guess creates a second cluster. So the server checks the gossip pool first.
 //!
-//! An empty server joins the cluster that exists, and starts one only if no other server in the
-//! pool has data. A server with data may be alone or down: its operator decides what happens with
-//! the data. A server may also start a cluster before it knows the others.
-//! Invariants: a cluster with data of users never ends, nor does one that is older than a few
-//! minutes. A new one ends only for one that never does.
+//! An empty server joins the existing cluster, and starts one only if no other server in the pool
+//! has data. If a server with data is alone or down, its operator decides what happens to the data.
+//! A server may still start a cluster before it has learned of the others.
+//! Invariants: a cluster that has user data, or is older than a few minutes, is never abandoned. A
+//! new cluster is abandoned only in favour of one that can no longer be abandoned itself.
 
 use std::time::Duration;
 
@@ -19,19 +19,21 @@ use crate::clusters::{ClusterId, ClusterTag};
 use crate::leader::node_reconciliation::{PoolMember, PoolMembers, PoolStatus};
 use crate::message::Hello;
 
-/// If no agent answers for this time, a server that may start a cluster alone does so.
+/// A server that is allowed to start a cluster alone waits this long for another agent to answer.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Only a cluster that is younger ends for another one. Its certificate is valid from a minute
-/// before the cluster began.
+/// Only a cluster younger than this is abandoned in favour of another. The age is measured from the
+/// start of its CA certificate, which is backdated by one minute.
 const YOUNG_MAX: Duration = Duration::from_secs(11 * 60);
 
-/// True for a cluster that has just begun. `began_s` is the time of its certificate in seconds
-/// since 1970, and `uptime` that since this server started. If the clock has jumped, the cluster
-/// may be old.
+/// True for a cluster that was started only a few minutes ago. `began_s` is the start of its CA
+/// certificate in seconds since 1970. The server's `uptime` must be short too, because an old
+/// cluster can look young after the wall clock has jumped.
 pub(crate) fn is_young(began_s: i64, wall_ms: u64, uptime: Duration) -> bool {
-    let began = u64::try_from(began_s).ok().map(Duration::from_secs);
-    let age = began.and_then(|began| Duration::from_millis(wall_ms).checked_sub(began));
+    let Ok(began_s) = u64::try_from(began_s) else {
+        return false;
+    };
+    let age = Duration::from_millis(wall_ms).checked_sub(Duration::from_secs(began_s));
     uptime < YOUNG_MAX && age.is_some_and(|age| age < YOUNG_MAX)
 }
 
@@ -40,35 +42,52 @@ pub(crate) fn is_young(began_s: i64, wall_ms: u64, uptime: Duration) -> bool {
 pub enum Obstacle {
     /// No other agent has answered yet.
     Joining,
-    /// This server is in the pool, and has not introduced itself yet.
+    /// The named server is in the gossip pool, but has not introduced itself yet.
     Unknown(NodeName),
-    /// This server has data and a leader, which adds the one without data.
+    /// The named server has data and a leader, and that leader will add the server without data.
     HasLeader(NodeName),
-    /// This server has data, or had some when it was last in the pool.
+    /// The named server has data, or had data when it was last seen in the gossip pool.
     HasData { name: NodeName, is_alive: bool },
+}
+
+impl Obstacle {
+    /// The obstacle with the lowest rank is reported. A server that has a leader comes first,
+    /// because it shows that the cluster works, whatever state the other servers are in.
+    fn rank(&self) -> u8 {
+        match self {
+            Obstacle::HasLeader(_) => 0,
+            Obstacle::HasData { is_alive: true, .. } => 1,
+            Obstacle::Unknown(_) | Obstacle::Joining => 2,
+            Obstacle::HasData {
+                is_alive: false, ..
+            } => 3,
+        }
+    }
 }
 
 /// The cluster that a server wants to join.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WantedCluster {
-    /// Its id; none if the pool has no server of it, and no other cluster.
+    /// The id of the cluster. `None` if the pool shows neither a server of that cluster nor any
+    /// other cluster.
     pub id: Option<Uuid>,
-    /// True until the server knows the pool. Before, it does not introduce itself.
+    /// True until the server has joined the gossip pool. It does not introduce itself before then.
     pub is_joining: bool,
 }
 
-/// A server that looks for its cluster.
+/// What a server without data knows while it looks for its cluster.
 #[derive(Debug)]
 pub(crate) struct Formation<'a> {
+    /// The name of this server.
     pub own: &'a NodeName,
     /// The agents in the pool.
     pub pool: &'a PoolMembers,
-    /// True if others have to be joined, and none has answered yet. Some of them may already be in
-    /// the pool, because their packets came.
+    /// True if this server has other agents to join, and none has answered yet. Some of them may
+    /// already be in `pool`, because their gossip packets have arrived.
     pub joins: bool,
-    /// The cluster that it belonged to before its log was lost.
+    /// The cluster that this server belonged to before its log was lost.
     pub remembered: Option<Uuid>,
-    /// The time since its start.
+    /// The time since this server started.
     pub now: Duration,
 }
 
@@ -81,9 +100,10 @@ impl Formation<'_> {
         self.joins && self.now < JOIN_TIME_MAX
     }
 
-    /// The first reason against a new cluster. `introduced` has the servers that introduced
-    /// themselves a short time ago: those without a leader repeat it. `has_met` is true for all
-    /// that ever did.
+    /// Returns the most important reason not to start a new cluster, if there is one.
+    ///
+    /// `introduced` contains the recent introductions; servers without a leader keep repeating
+    /// theirs. `has_met` is true for every server that has ever introduced itself.
     pub fn obstacle<'a>(
         &self,
         introduced: impl Iterator<Item = &'a Hello> + Clone,
@@ -92,66 +112,47 @@ impl Formation<'_> {
         if self.is_joining() {
             return Some(Obstacle::Joining);
         }
-        let hello = |other: &PoolMember| {
+        let hello_of = |other: &PoolMember| {
             let name = other.name.folded();
             introduced
                 .clone()
                 .find(|hello| hello.server.name.folded() == name)
         };
-        let servers = || self.others().filter(|other| other.is_server);
-        let with_data = servers().filter(|other| {
-            let is_lasting = other
-                .cluster
-                .cluster()
-                .is_some_and(|cluster| !cluster.is_temporary);
-            is_lasting && other.status != PoolStatus::Left
-        });
-        let obstacle = |other: &PoolMember| {
-            let name = other.name.clone();
-            match (other.status == PoolStatus::Alive, hello(other)) {
-                (false, _) => Obstacle::HasData {
-                    name,
-                    is_alive: false,
-                },
-                (true, Some(hello)) if !hello.has_leader => Obstacle::HasData {
-                    name,
-                    is_alive: true,
-                },
-                (true, None) if !has_met(&name) => Obstacle::Unknown(name),
-                (true, _) => Obstacle::HasLeader(name),
-            }
-        };
-        // One that has a leader shows that the cluster works, whatever the others do.
-        let rank = |obstacle: &Obstacle| match obstacle {
-            Obstacle::HasLeader(_) => 0,
-            Obstacle::HasData { is_alive: true, .. } => 1,
-            Obstacle::Unknown(_) | Obstacle::Joining => 2,
-            Obstacle::HasData {
-                is_alive: false, ..
-            } => 3,
-        };
+
+        // A server of the wanted cluster matters more than a server of any other cluster.
         let wanted = self.wanted_id();
-        let is_other = |other: &PoolMember| {
-            wanted.is_some() && other.cluster.cluster().map(|cluster| cluster.id) != wanted
-        };
-        let obstacles = with_data.map(|other| (is_other(other), obstacle(other)));
-        let first = obstacles.min_by_key(|(is_other, obstacle)| (*is_other, rank(obstacle)));
-        if let Some((_, obstacle)) = first {
+        let most_important = self
+            .others()
+            .filter(|other| is_server_with_data(other))
+            .map(|server| {
+                let is_foreign = wanted.is_some() && cluster_id(server) != wanted;
+                let obstacle = obstacle_of(server, hello_of(server), &has_met);
+                (is_foreign, obstacle)
+            })
+            .min_by_key(|(is_foreign, obstacle)| (*is_foreign, obstacle.rank()));
+        if let Some((_, obstacle)) = most_important {
             return Some(obstacle);
         }
-        let unknown = servers().find(|other| {
-            // Without a tag, only its introduction says whether it has data.
-            let must_introduce = other.cluster == ClusterTag::Unknown || self.now < JOIN_TIME_MAX;
-            other.status == PoolStatus::Alive
-                && other.cluster.cluster().is_none()
-                && must_introduce
-                && hello(other).is_none()
-        });
-        unknown.map(|other| Obstacle::Unknown(other.name.clone()))
+
+        let unknown = self
+            .others()
+            .find(|other| self.needs_introduction_from(other) && hello_of(other).is_none())?;
+        Some(Obstacle::Unknown(unknown.name.clone()))
     }
 
-    /// The cluster that this server wants to join. It says so in its introduction, so that others
-    /// do not accept it.
+    /// True for a live server that announces no cluster, and must introduce itself before this
+    /// server may start one.
+    fn needs_introduction_from(&self, other: &PoolMember) -> bool {
+        let is_live_server = other.is_server && other.status == PoolStatus::Alive;
+        if !is_live_server || other.cluster.cluster().is_some() {
+            return false;
+        }
+        // If a server has no cluster tag, only its introduction can tell whether it has data.
+        other.cluster == ClusterTag::Unknown || self.now < JOIN_TIME_MAX
+    }
+
+    /// Returns the cluster that this server wants to join. The server announces it in its
+    /// introduction, so that other clusters do not accept the server.
     pub fn wanted_cluster(&self) -> WantedCluster {
         WantedCluster {
             id: self.wanted_id(),
@@ -160,25 +161,63 @@ impl Formation<'_> {
     }
 
     fn wanted_id(&self) -> Option<Uuid> {
-        let agents = || {
-            let agents = self
-                .others()
-                .filter(|other| other.status != PoolStatus::Left);
-            agents.map(|other| (other.cluster, other.is_server.then_some(other.status)))
+        let wanted = match self.remembered {
+            Some(remembered) => remembered,
+            None => {
+                let agents = present_others(self.pool, self.own)
+                    .map(|other| (other.cluster, other.is_server.then_some(other.status)));
+                clusters::choose(agents)?.id
+            }
         };
-        let chosen = || clusters::choose(agents()).map(|cluster: ClusterId| cluster.id);
-        let wanted = self.remembered.or_else(chosen)?;
-        // A server may have started another cluster that the pool does not show yet.
-        let matters = |(tag, status): (ClusterTag, Option<PoolStatus>)| {
-            let is_server = status.is_some();
-            tag.cluster()
-                .is_some_and(|of| of.id != wanted || (is_server && !of.is_temporary))
-        };
-        agents().any(matters).then_some(wanted)
+
+        // The id is announced if the pool shows another cluster, or a server that stores the wanted
+        // cluster on disk. Even if only one cluster is visible, a server that the pool does not
+        // show yet may have started another one, which must not add this server.
+        let must_announce = present_others(self.pool, self.own).any(|other| {
+            let Some(cluster) = other.cluster.cluster() else {
+                return false;
+            };
+            let is_durable_server = other.is_server && !cluster.is_temporary;
+            cluster.id != wanted || is_durable_server
+        });
+        must_announce.then_some(wanted)
     }
 }
 
-/// The cluster of a server that has just begun it, without data of users.
+/// True for a server that has not left the pool, and belongs to a cluster that is stored on disk.
+fn is_server_with_data(member: &PoolMember) -> bool {
+    let is_durable = member
+        .cluster
+        .cluster()
+        .is_some_and(|cluster| !cluster.is_temporary);
+    member.is_server && is_durable && member.status != PoolStatus::Left
+}
+
+/// Returns the obstacle that a server with data presents. `hello` is its recent introduction.
+fn obstacle_of(
+    server: &PoolMember,
+    hello: Option<&Hello>,
+    has_met: &dyn Fn(&NodeName) -> bool,
+) -> Obstacle {
+    let name = server.name.clone();
+    if server.status != PoolStatus::Alive {
+        return Obstacle::HasData {
+            name,
+            is_alive: false,
+        };
+    }
+    match hello {
+        Some(hello) if !hello.has_leader => Obstacle::HasData {
+            name,
+            is_alive: true,
+        },
+        None if !has_met(&name) => Obstacle::Unknown(name),
+        // A server stops repeating its introduction once it has a leader.
+        _ => Obstacle::HasLeader(name),
+    }
+}
+
+/// A cluster that this server has just started, and that has no user data yet.
 #[derive(Debug)]
 pub(crate) struct NewCluster<'a> {
     /// The name of this server.
@@ -189,13 +228,14 @@ pub(crate) struct NewCluster<'a> {
 }
 
 impl NewCluster<'_> {
-    /// The cluster for which this one ends, with a server of it that answers: of those that never
-    /// end themselves, the one with most agents. Of two new ones, both stay.
+    /// Returns the cluster in favour of which this one is abandoned, and a live server of it. That
+    /// is the established cluster with the most agents. If two clusters are both new, both stay.
     pub fn successor(&self) -> Option<(NodeName, ClusterId)> {
         let mut clusters = SortedMap::<Uuid, Vec<(&PoolMember, ClusterId)>>::new();
-        for server in others(self.pool, self.own).filter(|other| other.is_server) {
-            let cluster = server.cluster.cluster().filter(|known| !known.is_temporary);
-            if let Some(cluster) = cluster.filter(|_| server.status != PoolStatus::Left) {
+        for server in present_others(self.pool, self.own).filter(|other| other.is_server) {
+            if let Some(cluster) = server.cluster.cluster()
+                && !cluster.is_temporary
+            {
                 clusters
                     .entry(cluster.id)
                     .or_default()
@@ -207,27 +247,38 @@ impl NewCluster<'_> {
                 .iter()
                 .any(|(server, _)| matches!(server.cluster, ClusterTag::Of(_)))
         });
-        // Another server of this cluster may know of data.
+        // If another server reports this cluster as established, that server may know of user data.
         if clusters.contains_key(&self.id) {
             return None;
         }
-        let agents = |id: Uuid| {
-            let present =
-                others(self.pool, self.own).filter(|other| other.status != PoolStatus::Left);
-            present
-                .filter(|other| other.cluster.cluster().is_some_and(|of| of.id == id))
-                .count()
-        };
-        let (_, best) = clusters
+
+        let (_, servers) = clusters
             .into_iter()
-            .max_by_key(|(id, _)| (agents(*id), *id))?;
-        let mut alive = best
+            .max_by_key(|(id, _)| (self.agent_count(*id), *id))?;
+        let (server, cluster) = servers
             .into_iter()
-            .filter(|(member, _)| member.status == PoolStatus::Alive);
-        alive
-            .next()
-            .map(|(server, cluster)| (server.name.clone(), cluster))
+            .find(|(server, _)| server.status == PoolStatus::Alive)?;
+        Some((server.name.clone(), cluster))
     }
+
+    /// Counts the other agents that belong to this cluster and have not left the pool.
+    fn agent_count(&self, cluster: Uuid) -> usize {
+        present_others(self.pool, self.own)
+            .filter(|other| cluster_id(other) == Some(cluster))
+            .count()
+    }
+}
+
+fn cluster_id(member: &PoolMember) -> Option<Uuid> {
+    member.cluster.cluster().map(|cluster| cluster.id)
+}
+
+/// Returns the other agents that have not left the pool.
+fn present_others<'a>(
+    pool: &'a PoolMembers,
+    own_name: &NodeName,
+) -> impl Iterator<Item = &'a PoolMember> {
+    others(pool, own_name).filter(|other| other.status != PoolStatus::Left)
 }
 
 fn others<'a>(pool: &'a PoolMembers, own_name: &NodeName) -> impl Iterator<Item = &'a PoolMember> {

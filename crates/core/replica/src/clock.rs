@@ -16,7 +16,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// driver does not read both at the same instant.
 const JUMP_MS_MIN: u64 = 2000;
 
-/// A lag that stays the same for this long comes from the clocks, and not from a delay.
+/// If log entries arrive equally late for this long, the cause is a difference between the clocks
+/// and not a passing delay.
 const STEADY_MS_MIN: u64 = 10_000;
 
 /// The replica's clock.
@@ -31,12 +32,13 @@ pub(crate) struct Clock {
     ticked_at: Duration,
     /// The wall time at the last step, in milliseconds since 1970. It may jump.
     pub wall_ms: u64,
-    /// The wall time less the driver's time at the last step. Only a jump changes it.
+    /// The wall time minus the driver's time at the last step. This offset only changes when the
+    /// wall clock jumps.
     wall_offset_ms: Option<i64>,
 }
 
 impl Clock {
-    /// Starts at this time of the driver.
+    /// Creates a clock that reads zero at `driver_now`. `multiplier` scales the tick interval.
     pub fn new(driver_now: Duration, multiplier: u32) -> Clock {
         let tick = TICK * multiplier.max(1);
         Clock {
@@ -60,7 +62,7 @@ impl Clock {
         self.tick * ELECTION_TICKS
     }
 
-    /// The time since the replica started, without gaps.
+    /// The time since the replica started, not counting the time for which it was suspended.
     pub fn now(&self) -> Duration {
         self.now
     }
@@ -70,8 +72,8 @@ impl Clock {
         self.stepped_at
     }
 
-    /// Advances to the driver's time. True if there was a gap, of which only a part is counted: the
-    /// other servers may have elected a new leader meanwhile.
+    /// Advances the clock to the driver's time. Returns true after a long pause, of which only a
+    /// part is counted. The other servers may have elected a new leader during such a pause.
     pub fn advance(&mut self, driver_now: Duration) -> bool {
         let passed = driver_now.saturating_sub(self.stepped_at);
         self.stepped_at = self.stepped_at.max(driver_now);
@@ -79,8 +81,8 @@ impl Clock {
         passed > self.gap_max
     }
 
-    /// Sets the wall time, after [`Clock::advance`]. Returns by how much it has jumped ahead since
-    /// the last step, if it has jumped; a jump back is negative.
+    /// Sets the wall time; call [`Clock::advance`] first. If the wall clock has jumped since the
+    /// last step, returns the size of the jump in milliseconds, which is negative for a jump back.
     pub fn set_wall(&mut self, wall_ms: u64) -> Option<i64> {
         self.wall_ms = wall_ms;
         let driver_ms = i64::try_from(self.stepped_at.as_millis()).unwrap_or(i64::MAX);
@@ -108,13 +110,13 @@ impl Clock {
     }
 }
 
-/// Compares the wall clock with the dates that leaders have put on the log's entries.
+/// Compares this server's wall clock with the timestamps that leaders have put on log entries.
 ///
 /// An entry from the future proves that a clock is wrong. An entry from the past may only be late,
 /// so it takes two entries that are equally late to show that this clock is ahead.
 ///
-/// The problem `clock-differs` has the same limit, [`BACKDATING_S`], but compares the clocks of the
-/// running servers. Only the log shows that a single server, or all of them, went back in time.
+/// The diagnosis `clock-differs` uses the same limit, [`BACKDATING_S`], but compares the clocks of
+/// the running servers. Only the log shows that a lone server, or every server, went back in time.
 #[derive(Debug, Default)]
 pub(crate) struct ClockSkew {
     last_stamp_ms: u64,
@@ -130,8 +132,8 @@ struct LateEntry {
 }
 
 impl ClockSkew {
-    /// Takes the date of the newest applied entry. Returns how far the wall clock is ahead, once
-    /// each time that the clocks begin to differ. The number is negative if it is behind.
+    /// Records the timestamp of the newest applied entry. Each time the clocks start to differ,
+    /// returns once how many milliseconds the wall clock is ahead (negative if it is behind).
     pub fn observe(&mut self, wall_ms: u64, stamp_ms: u64) -> Option<i64> {
         if stamp_ms == self.last_stamp_ms {
             return None;

@@ -15,21 +15,22 @@ use crate::message::Hello;
 pub struct ReplicaConfig {
     /// This server's Raft id. It is not 0, and no other data directory ever has the same.
     pub id: u64,
-    /// The Raft ids of the first voters; none if this server waits for a cluster. A snapshot
-    /// replaces them, and the log changes them.
+    /// The Raft ids of the initial voters, or empty if this server waits for a cluster. A snapshot
+    /// replaces the voters, and log entries change them.
     pub voters: Vec<u64>,
     /// The number of entries after which a snapshot may be due.
     pub snapshot_entries: u64,
-    /// The bytes of entries after which a snapshot is due.
+    /// The total size of new entries, in bytes, after which a snapshot is due.
     pub snapshot_bytes: u64,
     /// The maximum time that a consistent read waits for a quorum.
     pub leader_wait: Duration,
-    /// The introduction of this server to others; none with fixed members, as in some tests.
+    /// The message with which this server introduces itself to others. `None` if the members are
+    /// fixed, as in some tests.
     pub hello: Option<Hello>,
     /// True if there are other agents to join. A server without data then waits for an answer
     /// before it starts a cluster.
     pub joins: bool,
-    /// The cluster that this server belonged to, if it is remembered apart from the log.
+    /// The cluster that this server belonged to, if that was stored separately from the log.
     pub remembered_cluster: Option<uuid::Uuid>,
     /// True if this server keeps everything in memory.
     pub is_temporary: bool,
@@ -41,10 +42,10 @@ pub struct ReplicaConfig {
     pub first: Option<(uuid::Uuid, CaRoot)>,
     /// The settings of autopilot for a new cluster.
     pub autopilot: AutopilotSettings,
-    /// The feature gates that a new cluster has set, by name.
+    /// The initial feature gates of a new cluster, by name.
     pub feature_gates: BTreeMap<String, bool>,
     pub automatic_entries: AutomaticEntries,
-    /// Finds the permissions of callers.
+    /// Resolves the ACL token of a caller to its permissions.
     pub acl: std::sync::Arc<tribune_state::acl::Resolver>,
     /// Multiplies all timeouts of consensus; 0 means 1.
     pub raft_multiplier: u32,
@@ -54,7 +55,8 @@ pub struct ReplicaConfig {
     pub seed: u64,
 }
 
-/// The configuration entries that a new cluster gets by itself, so that nobody would miss them.
+/// The configuration entries that a new cluster creates by itself. They do not count as user data,
+/// because nothing is lost if the cluster is abandoned.
 #[derive(Clone, Debug, Default)]
 pub struct AutomaticEntries {
     /// The entries in `config_entries.bootstrap` when this server started.
@@ -64,13 +66,13 @@ pub struct AutomaticEntries {
 }
 
 impl AutomaticEntries {
-    /// False for an entry that a user has created or changed.
+    /// True if the cluster created this entry by itself, and no user has changed it since.
     pub(crate) fn contains(&self, row: &EntryRow) -> bool {
         if self.are_copies {
             return !kind::OWN.contains(&row.kind.as_str());
         }
         self.bootstrap
             .get(&row.kind, &row.name)
-            .is_some_and(|own| own.json == row.json)
+            .is_some_and(|configured| configured.json == row.json)
     }
 }

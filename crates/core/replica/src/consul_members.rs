@@ -1,9 +1,9 @@
-//! Consul's agents in the gossip pool, and what follows from them for a server: whether its cluster
-//! accepts writes, and whether it offers itself, which it does with the tag `role=consul`.
+//! Consul's agents in the gossip pool, and what their presence means for a server: whether its
+//! cluster accepts writes, and whether it *offers itself* to them by setting the tag `role=consul`.
 //!
-//! Consul's agents use every member with that role, and Consul's leader adds it to Raft. So in a
-//! pool that they can join, a server has the role only while somebody needs it.
-//! Invariant: a cluster accepts no write while its leader sees Consul's servers that could elect
+//! Consul's agents send requests to every member with that role, and Consul's leader adds such a
+//! member to Raft. So in a pool that they can join, a server has the role only while it is needed.
+//! Invariant: a cluster accepts no write while its leader sees Consul servers that could elect
 //! a leader.
 
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use crate::agents::{ROLE, ROLE_SERVER, TRIBUNE_ROLE, is_of, port_address, status
 use crate::leader::node_reconciliation::PoolStatus;
 use crate::request_types::{Consistency, Read};
 
-/// The end of the tag `build` of Tribune's agents.
+/// The suffix of the `build` tag that identifies a Tribune agent.
 pub(crate) const TRIBUNE_BUILD: &str = ":tribune";
 
 /// The program that a member of the pool runs.
@@ -26,7 +26,7 @@ pub enum Program {
     Tribune,
     ConsulClient,
     ConsulServer {
-        /// True if it elects itself without any other server.
+        /// True if the Consul server can elect itself without any other server.
         leads_alone: bool,
     },
 }
@@ -58,24 +58,24 @@ pub fn is_consul(member: &Member) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsulServer {
     pub name: String,
-    /// Its server port.
+    /// The address of the Consul server's RPC port.
     pub address: Option<SocketAddr>,
     pub is_alive: bool,
 }
 
-/// What Consul's living servers can do.
+/// Whether the live Consul servers in the pool could elect a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Rivals {
     #[default]
     None,
-    /// There is one, which needs others for a quorum.
+    /// One Consul server is alive, and it needs others for a quorum.
     WithoutQuorum,
-    /// They have a leader, or could elect one.
+    /// The Consul servers have a leader, or could elect one.
     Electable,
 }
 
 impl Rivals {
-    /// `programs` has one item for each living member.
+    /// Assesses the Consul servers among `programs`, which has one item for each live member.
     pub(crate) fn among(programs: impl Iterator<Item = Program>) -> Rivals {
         programs.fold(Rivals::None, Rivals::with)
     }
@@ -89,15 +89,16 @@ impl Rivals {
     }
 }
 
-/// The members of a pool that are not current agents of Tribune.
+/// A summary of which programs the members of a pool run: Consul, or some version of Tribune.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Census {
-    /// By name.
+    /// The Consul servers that have not left the pool, sorted by name.
     pub consul_servers: Vec<ConsulServer>,
     pub rivals: Rivals,
     /// The gossip addresses of Consul's living client agents.
     pub consul_clients: Vec<SocketAddr>,
-    /// Tribune's living agents that know a server only by `role=consul`.
+    /// The addresses of live Tribune agents whose older version recognises a server only by the tag
+    /// `role=consul`.
     pub earlier_agents: Vec<SocketAddr>,
     /// The names of Tribune's agents that have not left.
     pub tribune_agents: Vec<String>,
@@ -111,11 +112,9 @@ impl Census {
             let status = status(member);
             let is_alive = status == PoolStatus::Alive;
             if program.is_consul_server() && status != PoolStatus::Left {
-                let name = member.name.to_string();
-                let address = port_address(member);
                 census.consul_servers.push(ConsulServer {
-                    name,
-                    address,
+                    name: member.name.to_string(),
+                    address: port_address(member),
                     is_alive,
                 });
             }
@@ -145,7 +144,7 @@ impl Census {
 /// Decides whether a cluster accepts writes, answers reads, and serves Consul's agents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Duty {
-    /// None in a cluster that has always served.
+    /// The mode of the cluster, or `None` if it has always served and never had a mode set.
     pub mode: Option<Mode>,
     pub rivals: Rivals,
 }
@@ -160,16 +159,19 @@ impl Duty {
         self.mode == Some(Mode::Withdrawn) || self.rivals == Rivals::Electable
     }
 
-    /// True after a move. Any Consul servers at the old addresses must now stay out of the pool.
+    /// True after a migration from Consul. Any Consul servers at the old addresses must now stay
+    /// out of the pool.
     pub fn has_replaced_consul(self) -> bool {
         matches!(self.mode, Some(Mode::Serving | Mode::Standby))
     }
 
-    /// False if Consul's agents have other servers, or are about to.
+    /// True if this cluster may serve Consul's agents. False if they have Consul servers to use, or
+    /// are about to.
     pub fn answers_consul_agents(self) -> bool {
         match self.mode {
             None => self.rivals == Rivals::None,
-            // After a move, an old server that returns alone must not take the fleet down.
+            // After a migration, one old Consul server that comes back without a quorum must not
+            // leave all agents without servers.
             Some(Mode::Serving | Mode::Standby) => self.rivals != Rivals::Electable,
             Some(Mode::Withdrawn) => false,
         }
@@ -188,8 +190,8 @@ pub fn awaits_data(view: &View) -> bool {
             .all(|service| service.id.as_str() == SERVER_SERVICE)
 }
 
-/// True for a read that a superseded cluster refuses: it is for a user, who expects current data.
-/// Tokens, snapshots and the state of the cluster itself are needed to finish a move.
+/// True for a user's read of current data, which a cluster refuses once Consul has superseded it.
+/// Reads of tokens, snapshots and cluster state stay allowed, because a migration needs them.
 pub fn needs_current_data(query: &Query, read: &Read) -> bool {
     let is_user_data = match query {
         Query::Catalog(query) => query.what != Catalog::Census,
@@ -204,38 +206,42 @@ pub fn needs_current_data(query: &Query, read: &Read) -> bool {
     is_user_data && !is_internal && read.consistency != Consistency::Stale
 }
 
-/// A server in a pool that Consul's agents can join.
+/// The state from which a server decides whether to offer itself to Consul's agents.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate {
     pub mode: Option<Mode>,
-    /// True once a leader has confirmed its state. Before, its mode may be out of date.
+    /// True once a leader has confirmed this server's state. Until then, `mode` may be out of date.
     pub is_current: bool,
     pub serves_consul_agents: bool,
 }
 
 impl Candidate {
-    /// True if it should have the tag `role=consul`. The census must cover the whole pool.
+    /// True if this server should have the tag `role=consul`. The census must cover the whole pool.
     pub fn offers_itself(self, census: &Census) -> bool {
-        if !(Duty {
+        let duty = Duty {
             mode: self.mode,
             rivals: census.rivals,
-        })
-        .answers_consul_agents()
-        {
+        };
+        if !duty.answers_consul_agents() {
             return false;
         }
         let has_earlier_agents = !census.earlier_agents.is_empty();
         if self.mode.is_some() {
-            return self.is_current && (self.serves_consul_agents || has_earlier_agents);
+            let is_needed = self.serves_consul_agents || has_earlier_agents;
+            return self.is_current && is_needed;
         }
-        // One of Consul's servers can join at any time, and learns the tags before this server
-        // learns of it. So a cluster that has never met one waits until an agent needs it.
-        // Servers that have only failed may come back, until an operator says otherwise.
-        let is_free = census.consul_servers.is_empty();
+
+        // Failed Consul servers count too: they may come back until an operator removes them.
+        let has_no_consul_servers = census.consul_servers.is_empty();
+        if has_earlier_agents {
+            // Servers of older Tribune versions need the tag to elect a leader with this server.
+            return has_no_consul_servers || self.is_current;
+        }
+
+        // A Consul server can join at any time, and would see the tag before this server sees that
+        // server. So a cluster that has never met one sets the tag only when an agent needs it.
         let is_needed = self.serves_consul_agents && !census.consul_clients.is_empty();
-        // Earlier servers need the tag in order to elect a leader with this one.
-        (is_needed && is_free && self.is_current)
-            || (has_earlier_agents && (is_free || self.is_current))
+        is_needed && has_no_consul_servers && self.is_current
     }
 }
 

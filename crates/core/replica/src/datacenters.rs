@@ -24,12 +24,12 @@ pub struct Datacenter {
 
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct WanServer {
-    /// Without the datacenter.
+    /// The server's node name, without the `.datacenter` suffix that it has in the WAN pool.
     pub node: String,
-    /// Its server port at its WAN address.
+    /// The server's WAN address, with the number of its server port.
     pub address: SocketAddr,
     pub is_alive: bool,
-    /// None until it has answered a probe.
+    /// The server's network coordinate, or `None` until it has answered a probe.
     pub coordinate: Option<Coordinate>,
 }
 
@@ -37,14 +37,19 @@ pub struct WanServer {
 pub type PoolCoordinates = BTreeMap<NodeName, tribune_gossip::Coordinate>;
 
 impl Datacenter {
-    /// This server's datacenter first, and then the others by their distance from this server.
-    /// Servers that take no requests from other datacenters are left out.
-    pub fn all(members: &Members, coordinates: &PoolCoordinates, own: &str) -> Vec<Datacenter> {
+    /// Returns all datacenters: first that of the server named `own_name`, then the others by their
+    /// distance from it. Servers that do not accept requests from other datacenters are left out.
+    pub fn all(
+        members: &Members,
+        coordinates: &PoolCoordinates,
+        own_name: &str,
+    ) -> Vec<Datacenter> {
         let coordinate = |name: &str| coordinates.get(name).map(stored_coordinate);
-        let home = members
-            .get(own)
+        let own_datacenter = members
+            .get(own_name)
             .and_then(|member| member.tags.get("dc"))
             .unwrap_or_default();
+
         let mut by_name: SortedMap<&str, Vec<WanServer>> = SortedMap::new();
         for member in members.values().filter(|member| takes_requests(member)) {
             let Some((name, address)) = member.tags.get("dc").zip(server_address(member)) else {
@@ -61,17 +66,21 @@ impl Datacenter {
                 coordinate: coordinate(&member.name),
             });
         }
-        let datacenter = |(name, servers): (&str, _)| Datacenter {
-            name: name.into(),
-            servers,
-        };
-        let mut all: Vec<_> = by_name.into_iter().map(datacenter).collect();
-        let here = coordinate(own).unwrap_or_default();
-        let distance = |it: &Datacenter| {
-            if it.name == home {
+
+        let mut all: Vec<Datacenter> = by_name
+            .into_iter()
+            .map(|(name, servers)| Datacenter {
+                name: name.into(),
+                servers,
+            })
+            .collect();
+        let own_coordinate = coordinate(own_name).unwrap_or_default();
+        // The negative distance sorts this server's datacenter before all others.
+        let distance = |datacenter: &Datacenter| {
+            if datacenter.name == own_datacenter {
                 -1.0
             } else {
-                it.distance_s(&here)
+                datacenter.distance_s(&own_coordinate)
             }
         };
         all.order_by(|one, other| distance(one).total_cmp(&distance(other)));
@@ -82,7 +91,8 @@ impl Datacenter {
         is_same_datacenter(&self.name, name)
     }
 
-    /// The servers to send requests to. If all have failed, one of them may be back already.
+    /// Returns the addresses of the live servers. If every server has failed, returns all
+    /// addresses, because one of the servers may already be back.
     pub fn addresses(&self) -> BTreeSet<SocketAddr> {
         let has_living = self.servers.iter().any(|server| server.is_alive);
         let usable = self
@@ -92,7 +102,8 @@ impl Datacenter {
         usable.map(|server| server.address).collect_set()
     }
 
-    /// The median round trip from a server of another datacenter; none until it is measured.
+    /// Returns the median round-trip time from a server in `from` to this datacenter's servers, or
+    /// `None` until it has been measured.
     pub fn round_trip_ms(&self, from: &Datacenter) -> Option<f64> {
         let here = from
             .servers
@@ -101,7 +112,8 @@ impl Datacenter {
         Some(self.distance_s(here) * 1000.0).filter(|time| time.is_finite())
     }
 
-    /// The median round trip to its servers, in seconds; infinite while none is measured.
+    /// Returns the median round-trip time to this datacenter's servers, in seconds. The result is
+    /// infinite while none of them has a coordinate.
     fn distance_s(&self, from: &Coordinate) -> f64 {
         let measured = self
             .servers
@@ -116,7 +128,7 @@ impl Datacenter {
     }
 }
 
-/// A measured coordinate in the form of the catalog.
+/// Converts a coordinate that gossip has measured to the type that the catalog stores.
 pub fn stored_coordinate(measured: &tribune_gossip::Coordinate) -> Coordinate {
     let tribune_gossip::Coordinate {
         vec,
@@ -132,6 +144,7 @@ pub fn stored_coordinate(measured: &tribune_gossip::Coordinate) -> Coordinate {
     }
 }
 
+/// True for a member that has not left, and whose version accepts requests from other datacenters.
 fn takes_requests(member: &Member) -> bool {
     let number = |version: &str| version.parse::<u32>().ok();
     member.tags.get(PORT_VERSION).and_then(number) >= number(PORT_VERSION_DATACENTERS)

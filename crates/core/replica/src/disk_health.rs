@@ -1,8 +1,8 @@
-//! Whether the disk of this server is good, as its clients and the other servers must know it.
+//! The health of this server's disk, as it is reported to client agents and the other servers.
 //!
-//! A follower whose disk stores no new entries stays in the cluster, and its state becomes old. It
-//! says so in its tags, so that client agents use other servers and the leader does not count it as
-//! healthy. An almost full disk has the tag too: its server should not lead.
+//! A follower whose disk stores no new entries stays in the cluster, but its state becomes stale.
+//! It reports this in a gossip tag, so that client agents use other servers and the leader does not
+//! count it as healthy. An almost full disk sets the tag too, because its server should not lead.
 
 use std::time::Duration;
 
@@ -15,24 +15,24 @@ pub const DISK: &str = "disk";
 /// their server again and again.
 const BETTER_AFTER: Duration = Duration::from_secs(10);
 
-/// The health of a server's disk, the best first.
+/// The health of a server's disk. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskHealth {
-    /// It stores new entries.
+    /// The disk stores new entries.
     #[default]
     Good,
-    /// It has little space left, and still stores new entries. Other servers see it as full.
+    /// The disk has little space left, but still stores new entries. Other servers see it as full.
     AlmostFull,
-    /// It has been writing the same entries for long.
+    /// A write to the disk has been in progress for a long time.
     Stalled,
-    /// It stores no new entries.
+    /// The disk has no space for new entries.
     Full,
-    /// It stores none either: it is read-only, or the data directory was removed.
+    /// The disk is read-only, or the data directory was removed.
     Unwritable,
 }
 
 impl DiskHealth {
-    /// The value of the tag; none for a good disk.
+    /// Returns the value of the [`DISK`] tag, or `None` for a good disk.
     pub fn tag(self) -> Option<&'static str> {
         match self {
             DiskHealth::Good => None,
@@ -42,7 +42,8 @@ impl DiskHealth {
         }
     }
 
-    /// Reads the tag of a member. Other trouble of a later version counts as a stalled disk.
+    /// Reads a member's disk health from its tags. An unknown value, which a later version may set,
+    /// counts as a stalled disk.
     pub fn of(member: &Member) -> DiskHealth {
         match member.tags.get(DISK) {
             None => DiskHealth::Good,
@@ -53,16 +54,17 @@ impl DiskHealth {
     }
 }
 
-/// Follows the health of this server's disk.
+/// Tracks the health of this server's disk. It reports a problem at once, and a recovery only after
+/// a delay.
 #[derive(Debug, Default)]
 pub(crate) struct DiskWatch {
     health: DiskHealth,
-    /// When it was last as bad as that.
+    /// When the disk was last found to be as bad as `health`.
     found_at: Duration,
 }
 
 impl DiskWatch {
-    /// To be called at each tick with the current state of the disk.
+    /// Records the current state of the disk. Call this at each tick.
     pub fn update(&mut self, now: Duration, found: DiskHealth) {
         if found >= self.health || now >= self.found_at + BETTER_AFTER {
             self.health = found;
@@ -70,7 +72,7 @@ impl DiskWatch {
         }
     }
 
-    /// The health, which remembers trouble for a while.
+    /// Returns the health to report, which stays bad for a while after the disk has recovered.
     pub fn health(&self) -> DiskHealth {
         self.health
     }

@@ -24,14 +24,14 @@ pub enum Effect {
     Send(Vec<ServerMessage>),
     /// Introduce this server with this message, as the first one on every new connection.
     Introduce(ServerMessage),
-    /// Keep connections to the servers at these addresses, and to no others that are members. Each
-    /// has its Raft id.
+    /// Keep connections to exactly these servers, each given by its Raft id and its address. Close
+    /// the connections to any other members.
     Connect(Vec<(u64, String)>),
     /// Report that the cluster has these members now.
     Members(MemberNames),
-    /// Say in the gossip pool that this server belongs to this cluster, and remember it.
+    /// Announce in the gossip pool that this server belongs to this cluster, and remember it.
     Cluster(ClusterTag),
-    /// Tell clients that there is no leader for this reason; none if there is one.
+    /// Tell clients why there is no leader. `None` means that there is a leader.
     NoLeader(Option<NoLeaderCause>),
     /// Report this to the operator.
     Notice(Notice),
@@ -40,7 +40,7 @@ pub enum Effect {
     Append(Batch),
     /// Make this state visible to readers, then wake the blocking queries that its events concern.
     Publish(StateUpdate),
-    /// Answer a write. Its effect is already published.
+    /// Answer a write. The state that contains the write has already been published.
     Reply {
         request: RequestId,
         /// The outcome of the command.
@@ -49,7 +49,7 @@ pub enum Effect {
     /// Answer a request for a confirmed read.
     ReadReady {
         request: RequestId,
-        /// The source of its answer.
+        /// Where the answer to the read comes from.
         result: Result<ConfirmedRead, ClusterError>,
     },
     /// Answer the query of another server with [`crate::requests::answer_query`], on another
@@ -70,7 +70,7 @@ pub enum Effect {
         from: u64,
         /// The index of the snapshot's last entry.
         index: u64,
-        /// The term of that entry.
+        /// The term of the snapshot's last entry.
         term: u64,
     },
     /// Drop the log up to this index, which a durable snapshot contains.
@@ -87,20 +87,22 @@ pub enum Effect {
 /// The source of the answer to a confirmed read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfirmedRead {
-    /// Any state with the entry at this index. This server has published one.
+    /// Any state that contains the entry at this index can answer the read. This server has already
+    /// published such a state.
     State(u64),
     /// The answer of the leader, as [`tribune_state::codec::encode_answer`] writes it.
     Answer(Bytes),
-    /// The leader has no answer for another server: it is too long, or their versions differ.
+    /// The leader cannot send the answer, because it is too long or the two servers' versions
+    /// differ.
     NoAnswer,
 }
 
-/// A query of another server.
+/// A query that another server has asked this one to answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteQuery {
     /// The Raft id of this server.
     pub own: u64,
-    /// Identifies this start of the server.
+    /// The random id of this server's process, which changes at each start.
     pub own_process: u64,
     /// The Raft id of the other server.
     pub from: u64,
@@ -111,14 +113,14 @@ pub struct RemoteQuery {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberNames {
     pub voters: Vec<String>,
-    /// The servers that have no vote, or not yet.
+    /// The servers that have no vote, including those that wait to become voters.
     pub learners: Vec<String>,
 }
 
 /// Something that an operator should know.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// This server does not accept another.
+    /// This server has refused to accept another server.
     Refused {
         /// The other server.
         server: Box<ServerRow>,
@@ -126,7 +128,7 @@ pub enum Notice {
     },
     /// The cluster does not accept this server.
     CannotJoin(Refusal),
-    /// There is no leader for some time.
+    /// The cluster has had no leader for some time.
     NoLeader(NoLeaderCause),
     /// A member does not answer any more.
     Failed(Box<ServerRow>),
@@ -134,33 +136,32 @@ pub enum Notice {
     BadDisk(Box<ServerRow>, DiskHealth),
     /// A member that had failed answers again.
     Returned(Box<ServerRow>),
-    /// This server leads, and another one is to take over.
+    /// This server is handing its leadership over to another server.
     HandsOver(HandOver),
     /// The wall clock of this machine has jumped ahead, or back if the number is negative.
     ClockJumped { by_ms: i64 },
-    /// The wall clock of this machine is ahead of the dates in the log, or behind them if the
+    /// The wall clock of this machine is ahead of the timestamps in the log, or behind them if the
     /// number is negative.
     ClockDiffers { ahead_ms: i64 },
 }
 
-/// A state to publish, with the events since the one before.
+/// A state to publish, with the events that have occurred since the last published state.
 #[derive(Debug)]
 pub struct StateUpdate {
     pub view: View,
-    /// The changes since the state before.
     pub events: Vec<Event>,
 }
 
 /// A snapshot to write.
 #[derive(Debug)]
 pub struct SnapshotOrder {
-    /// The state.
+    /// The state to write into the snapshot.
     pub view: View,
-    /// The index of its last entry.
+    /// The index of the last entry that `view` contains.
     pub index: u64,
-    /// The term of its last entry.
+    /// The term of the entry at `index`.
     pub term: u64,
-    /// The members of the cluster after that entry.
+    /// The members of the cluster after the entry at `index`.
     pub members: Members,
 }
 
@@ -169,8 +170,8 @@ pub struct SnapshotOrder {
 pub struct Role {
     /// The Raft id of the leader; 0 if there is none, or if it does not accept requests yet.
     pub leader: u64,
-    /// When this server last heard the leader, or as the leader a majority, as time since the node
-    /// started.
+    /// When this server last heard from the leader or, if it leads, from a majority. Measured as
+    /// time since the node started.
     pub heard_at: Duration,
     /// True if this server leads.
     pub is_leader: bool,
@@ -188,34 +189,37 @@ pub struct Role {
     pub committed: u64,
     /// The index of the last entry in the log.
     pub last: u64,
-    /// The last entry of the newest snapshot; 0 if there is none.
+    /// The index of the newest snapshot's last entry, or 0 if there is no snapshot.
     pub snapshot_index: u64,
-    /// The term of that entry.
+    /// The term of the entry at `snapshot_index`.
     pub snapshot_term: u64,
     /// The health of this server's disk.
     pub disk: DiskHealth,
-    /// The last entry of a write that was answered before this server had applied it.
+    /// The highest log index of a write that this server answered before it had applied the write.
     pub answered_at: u64,
-    /// The highest level that the leader is known to support.
+    /// The highest format level that the leader is known to support.
     pub leader_level: Level,
 }
 
 impl Role {
-    /// True if this server follows and its disk stores no new entries, so that its state becomes
-    /// old.
+    /// True if this server is a follower whose disk stores no new entries, so that its state
+    /// becomes stale.
     pub fn is_stuck(&self) -> bool {
         self.disk >= DiskHealth::Stalled && !self.is_leader
     }
 
-    /// True if client agents must get the status now, instead of at their next question. A server
-    /// that has just caught up may only now know the leader's address.
+    /// True if the change since `before` must be pushed to client agents, instead of waiting for
+    /// their next status request. A server may learn the leader's address only when it catches up.
     pub fn is_news_for_agents(&self, before: &Role) -> bool {
         self.leader != before.leader || self.caught_up != before.caught_up
     }
 
-    /// True if a leader has a newer state than this one of this server. Even a stale read must show
-    /// what its client has written here.
+    /// True if a read should go to the leader because `view`, this server's state, is too old. Even
+    /// a stale read must show what its client has written through this server.
     pub(crate) fn leader_has_newer(&self, view: &View) -> bool {
-        self.leader != 0 && (self.is_stuck() || view.at().0 < self.answered_at)
+        if self.leader == 0 {
+            return false;
+        }
+        self.is_stuck() || view.at().0 < self.answered_at
     }
 }

@@ -1,4 +1,4 @@
-//! Gives a part of the replica a generator of random numbers of its own.
+//! Gives each part of the replica its own random number generator.
 
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};

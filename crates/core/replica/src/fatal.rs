@@ -24,17 +24,17 @@ pub enum Fatal {
     Level {
         /// The index of the entry.
         index: u64,
-        /// The level, and the highest that this program knows.
+        /// The format level that the entry sets, and the highest level that this program knows.
         why: UnknownLevel,
     },
-    /// The cluster continues without the data of this server.
+    /// The cluster was recovered from another server's data, so this server's data is obsolete.
     #[error(
         "the cluster was recovered from the data of another server, and this one has older data: \
          delete the data directory and start this server again, and it joins"
     )]
     Recovered,
-    /// The cluster of this server has just begun and has no data of users, and another one in its
-    /// pool lasts.
+    /// This server's cluster is new and has no user data, and the gossip pool contains an
+    /// established cluster. The server must restart to join that cluster.
     #[error(
         "this server leads a new cluster without any user data, and server {name:?} belongs to \
          another one: the log of the new one stays in the data directory, as log.former-*. This \
@@ -61,7 +61,7 @@ pub enum Fatal {
         /// The address of the other server.
         address: String,
     },
-    /// This server has another state than the others after the same entry.
+    /// This server's state differs from that of the other servers after the same entry.
     #[error(
         "the state after entry {index} differs from that of the other servers: start this server \
          again. If this happens again, restart the leader, and if that does not help, delete this \

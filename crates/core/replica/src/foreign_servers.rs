@@ -15,32 +15,33 @@ use crate::message::Hello;
 /// Why a server does not accept another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional, thiserror::Error)]
 pub enum Refusal {
-    /// They are in different datacenters.
+    /// The two servers are in different datacenters.
     #[error("it belongs to datacenter {other:?}, and this server to {own:?}: correct retry_join")]
     Datacenter {
-        /// That of the server that refuses.
+        /// The datacenter of the server that refuses.
         own: String,
-        /// That of the other one.
+        /// The datacenter of the refused server.
         other: String,
     },
-    /// They belong to different clusters.
+    /// The two servers belong to different clusters.
     #[error(
         "it belongs to another cluster, with {other} known servers, and this one to a cluster with \
-         {own}: correct retry_join{}", deletion(*own, *other)
+         {own}: correct retry_join{}", deletion_advice(*own, *other)
     )]
     Cluster {
         /// The number of servers in the cluster of the server that refuses.
         own: usize,
-        /// The number of servers that are known of the other cluster.
+        /// The number of known servers in the cluster of the refused server.
         other: usize,
     },
-    /// The cluster was recovered from the data of one server, and the other has older data.
+    /// The cluster was recovered from one server's data, and the refused server has older data.
     #[error(
         "its data is from before the recovery of this cluster: delete its data directory, and it \
          will rejoin"
     )]
     Recovered,
-    /// Its log is older than when it last ran, so entries that it acknowledged may be missing.
+    /// The refused server's log is older than when it last ran, so entries that it acknowledged may
+    /// be missing.
     #[error(
         "it runs with an older copy of its data directory, which lacks writes that it \
          acknowledged: delete the directory, and it will rejoin"
@@ -55,34 +56,35 @@ pub enum Refusal {
         /// The address of the accepted server.
         address: String,
     },
-    /// A running server has its name, node ID or address.
+    /// A running server has the same name, node ID or address as the refused server.
     #[error(
         "the running server {name:?} at {address} has the same {what}: give the new server \
          another {what}, or stop the running server to replace it"
     )]
     InUse {
-        /// What they share.
+        /// What the two servers have in common: "name", "address" or "node ID".
         what: String,
         /// The name of the running server.
         name: String,
         address: String,
     },
-    /// An operator has removed it from the cluster.
+    /// An operator has removed the refused server from the cluster.
     #[error(
         "an operator has removed it from the cluster: stop it, delete its data directory, and \
          start it to add it again"
     )]
     Removed,
-    /// It cannot read the data of the cluster.
+    /// The refused server's version is too old to read the cluster's data.
     #[error("its version is too old for the data of the cluster: install a later one")]
     OldVersion,
-    /// Both have data of one cluster, and went on without each other after a recovery.
+    /// Both servers have data of the same cluster, but their histories diverged after a recovery.
     #[error(
         "its cluster and this server's cluster diverged after a recovery: find out \
          which one has the data that you want, and delete the data directories of the other"
     )]
     Divided,
-    /// It is no member, and has a log from before any cluster had formed. That may be another log.
+    /// The refused server is not a member, and its log dates from before any cluster had formed.
+    /// That log may be unrelated to this cluster's log.
     #[error(
         "it failed while the cluster was forming, and has no user data: unless it rejoins by \
          itself, delete its data directory"
@@ -90,10 +92,10 @@ pub enum Refusal {
     Unformed,
 }
 
-/// What to do with a server that has no data of value. Only the smaller cluster's servers qualify:
-/// the other cluster has the data that clients use.
-fn deletion(own_servers: usize, other: usize) -> &'static str {
-    match other.cmp(&own_servers) {
+/// Returns advice on which server's data directory may be deleted. That is only ever a server of
+/// the smaller cluster, because the larger one has the data that clients use.
+fn deletion_advice(own_servers: usize, other_servers: usize) -> &'static str {
+    match other_servers.cmp(&own_servers) {
         Ordering::Less => " or, if it has no data of value, delete its data directory",
         Ordering::Greater => {
             " or, if this server has no data of value, delete the data directory of this server"
@@ -103,7 +105,7 @@ fn deletion(own_servers: usize, other: usize) -> &'static str {
 }
 
 impl Refusal {
-    /// A new server shares something with a running one.
+    /// Creates the refusal for a new server that has the name, address or node ID of a running one.
     pub fn in_use(running: &ServerRow, new: &ServerRow) -> Refusal {
         Refusal::InUse {
             what: running.shares(new).unwrap_or_default().to_owned(),
@@ -116,7 +118,7 @@ impl Refusal {
 /// The result of comparing the introductions of this server and of another.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Comparison {
-    /// Both belong together.
+    /// The two servers may belong to the same cluster.
     Same,
     /// The other server does not belong here.
     Refused(Refusal),
@@ -124,27 +126,26 @@ pub(crate) enum Comparison {
     Outdated(Fatal),
 }
 
-/// Compares the clusters of two servers. `servers` are the numbers of servers in both.
+/// Compares the clusters of two servers. `servers` contains the number of servers in this server's
+/// cluster, followed by the number in the other's.
 pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> Comparison {
     if own_hello.datacenter != other.datacenter {
-        let own_datacenter = own_hello.datacenter.clone();
-        let other = other.datacenter.clone();
         return Comparison::Refused(Refusal::Datacenter {
-            own: own_datacenter,
-            other,
+            own: own_hello.datacenter.clone(),
+            other: other.datacenter.clone(),
         });
     }
     if own_hello.cluster_id.is_nil() || other.cluster_id.is_nil() {
         return Comparison::Same;
     }
     if own_hello.cluster_id != other.cluster_id {
-        let [own_servers, other] = servers;
+        let [own_servers, other_servers] = servers;
         return Comparison::Refused(Refusal::Cluster {
             own: own_servers,
-            other,
+            other: other_servers,
         });
     }
-    // A server without data has none from before a recovery.
+    // A server that is not a member has no data, so it cannot have data from before a recovery.
     if own_hello.recoveries == other.recoveries || !own_hello.is_member || !other.is_member {
         Comparison::Same
     } else if own_hello.recoveries.starts_with(&other.recoveries) {
@@ -156,11 +157,11 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
     }
 }
 
-/// Decides which of two running processes with copies of one data directory goes on: the one with a
-/// leader, else the one whose directory was started less often.
+/// Decides which of two processes that run with copies of one data directory may continue. The one
+/// that has a leader wins, and otherwise the one whose directory was started less often.
 ///
 /// # Errors
-/// If it is the other one.
+/// Returns [`Fatal::Copied`] if the other process wins, so that this one must stop.
 pub(crate) fn compare_copies(own_hello: &Hello, other: &Hello) -> Result<(), Fatal> {
     let rank = |hello: &Hello| (!hello.has_leader, hello.server.boot_count, hello.process);
     if rank(own_hello) < rank(other) {

@@ -1,11 +1,11 @@
-//! The writes and signals of this server's clients while another server leads, or none does.
+//! Forwards the writes and signals of this server's clients while this server is not the leader.
 //!
-//! They are sent to the leader, again if an answer is missing, and to each new leader. A write
-//! carries its [`Origin`], so that the cluster applies it once. A client agent gives its writes an
-//! origin of its own, because it may send them to another server too.
+//! Each request is sent to the leader, sent again if no answer arrives, and sent to each new
+//! leader. A write carries its [`Origin`], so that the cluster applies it only once. A client agent
+//! assigns the origin of its writes itself, because it may send them to another server too.
 //!
-//! The client gets the answer when this server has applied the write too. With a full or stalled
-//! disk that may never happen. Then the server asks for the outcome, and answers with it.
+//! The client gets its answer once this server has applied the write. With a full or stalled disk
+//! that may never happen. The server then asks the leader for the outcome, and answers with that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,38 +22,42 @@ use crate::request_types::{ClusterError, LeaderWork, Priority, RequestId, Signal
 /// A request is sent again after this time without an answer: the network may have lost it.
 const RESEND_AFTER: Duration = Duration::from_secs(2);
 
-/// The same while this server does not apply entries: the leader tells the outcome of a write only
-/// if it gets the write again. The time doubles with each attempt, since a write may be large.
+/// The first resend interval while this server cannot apply entries. It is short because the leader
+/// reports the outcome of a write only when it receives the write again. The interval doubles with
+/// each attempt, since a write may be large.
 const RESEND_AFTER_IF_STUCK: Duration = Duration::from_millis(200);
 
-/// The outcome of a write waits for this time until this server has applied the write.
+/// After the leader has reported the outcome of a write, the answer to the client waits at most
+/// this long for this server to apply the write.
 const OUTCOME_WAIT: Duration = Duration::from_millis(500);
 
-/// A new leader answers no request until it has committed an entry. A server that does not learn of
-/// that, because it is far behind, sends its requests after this time.
+/// A new leader answers no request until it has committed an entry. A follower that is too far
+/// behind to see that commit waits this long, and then sends its requests anyway.
 pub(crate) const READY_AFTER: Duration = Duration::from_millis(500);
 
-/// Identifies a request: the process of its [`Origin`], and its sequence there.
+/// Identifies a request by the process id and the sequence number of its [`Origin`].
 type RequestKey = (u64, u64);
 
 /// The requests of this server's clients that need the leader.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarding {
-    /// Identifies this start of the server.
+    /// The random id of this server's process, which changes at each start.
     process: u64,
     last_number: u64,
-    /// The numbers of all requests without an answer, also of those that this server carries out.
+    /// The sequence numbers of all unanswered requests, including those that this server executes
+    /// as the leader.
     unanswered: BTreeSet<u64>,
     waiting: BTreeMap<RequestKey, WaitingRequest>,
     waiting_bytes: usize,
     /// The waiting requests that must be sent next.
     unsent: BTreeSet<RequestKey>,
-    /// The leader that got the requests, and its term.
+    /// The Raft id and the term of the leader to which the requests are sent.
     leader: (u64, u64),
     leader_since: Duration,
-    /// Outcomes of writes that this server has not applied yet, by log index, and when they came.
+    /// The outcomes of writes that this server has not applied yet, keyed by log index, each with
+    /// its time of arrival.
     outcomes: BTreeMap<(u64, RequestId), (Duration, Outcome)>,
-    /// The last entry of a write that was answered before this server had applied it.
+    /// The highest log index of a write that this server answered before it had applied the write.
     answered_at: u64,
 }
 
@@ -61,15 +65,16 @@ pub(crate) struct Forwarding {
 struct WaitingRequest {
     request: RequestId,
     work: LeaderWork,
-    /// For a write of a client agent: the last of its writes that needs no answer any more.
+    /// For a write from a client agent, the sequence number up to which that agent no longer needs
+    /// answers to its writes.
     answered: u64,
     bytes: usize,
-    /// After this time without a leader, the request fails.
+    /// The request fails at this time. Each new leader extends the deadline.
     deadline: Duration,
     sent_at: Option<Duration>,
-    /// How often it was sent to the current leader.
+    /// How often the request was sent to the current leader.
     attempts: u32,
-    /// True if an earlier leader may have written it.
+    /// True if an earlier leader may already have written the request to its log.
     is_uncertain: bool,
 }
 
@@ -81,28 +86,40 @@ impl WaitingRequest {
         is_uncertain: bool,
     ) -> WaitingRequest {
         let bytes = encoded_bytes(&work);
-        let sent_at = None;
-        let attempts = 0;
-        let answered = 0;
         WaitingRequest {
             request,
             work,
-            answered,
+            answered: 0,
             bytes,
             deadline,
-            sent_at,
-            attempts,
+            sent_at: None,
+            attempts: 0,
             is_uncertain,
         }
     }
 
-    /// The error of a write that has no answer.
-    fn lost(&self) -> ClusterError {
+    /// Returns the error for a request that got no answer. The error tells the client whether the
+    /// write may have been applied (`LeadershipLost`) or was never sent (`NoLeader`).
+    fn unanswered_error(&self) -> ClusterError {
         if self.is_uncertain || self.attempts > 0 {
             ClusterError::LeadershipLost
         } else {
             ClusterError::NoLeader
         }
+    }
+
+    /// True if the request was sent, and has waited so long for an answer that it is sent again.
+    fn needs_resend(&self, now: Duration, is_stuck: bool) -> bool {
+        let Some(sent_at) = self.sent_at else {
+            return false;
+        };
+        let interval = if is_stuck {
+            let doublings = self.attempts.saturating_sub(1).min(8);
+            (RESEND_AFTER_IF_STUCK * (1 << doublings)).min(RESEND_AFTER)
+        } else {
+            RESEND_AFTER
+        };
+        sent_at + interval <= now
     }
 }
 
@@ -121,11 +138,11 @@ impl ClientAnswer {
     }
 }
 
-/// A request that this server carries out, since it leads now.
+/// A waiting request that this server executes itself, because it has become the leader.
 pub(crate) struct OwnRequest {
     pub request: RequestId,
     pub work: LeaderWork,
-    /// Identifies a write.
+    /// Identifies the write, so that it is applied only once.
     pub origin: Origin,
 }
 
@@ -138,25 +155,25 @@ impl Forwarding {
         }
     }
 
-    /// The last entry of a write that was answered before this server had applied it. Its clients
-    /// must not read an older state.
+    /// Returns the highest log index of a write that this server answered before it had applied the
+    /// write. This server's clients must not read an older state.
     pub fn answered_at(&self) -> u64 {
         self.answered_at
     }
 
-    /// Identifies this start of the server.
+    /// Returns the random id of this server's process, which changes at each start.
     pub fn process(&self) -> u64 {
         self.process
     }
 
-    /// The origin of a new write that this server carries out.
+    /// Assigns an origin to a new request, which counts as unanswered from now on.
     pub fn begin(&mut self) -> Origin {
         self.last_number += 1;
         self.unanswered.insert(self.last_number);
         self.origin(self.last_number)
     }
 
-    /// To be called when the client of a write has its answer.
+    /// Records that the client of the write with this origin has received its answer.
     pub fn end(&mut self, origin: Origin) {
         if origin.process == self.process {
             self.unanswered.remove(&origin.sequence);
@@ -171,15 +188,17 @@ impl Forwarding {
         }
     }
 
-    /// All requests up to this number have an answer.
+    /// Returns the sequence number up to which all requests have been answered.
     fn answered(&self) -> u64 {
         self.unanswered
             .first()
             .map_or(self.last_number, |first| first - 1)
     }
 
-    /// Adds a request of a client, with the origin that a client agent gave it. Returns a refusal
-    /// if too many wait, or the end of an earlier copy of the same request.
+    /// Queues a client's request. `origin` is set if a client agent has assigned one.
+    ///
+    /// Returns an error answer for this request if the queue is full, or for an earlier copy of the
+    /// same request that this one replaces.
     pub fn add(
         &mut self,
         request: RequestId,
@@ -212,8 +231,8 @@ impl Forwarding {
         self.insert(origin, WaitingRequest::new(request, work, deadline, true))
     }
 
-    /// Adds a request. A newer copy replaces an earlier one, whose client agent has lost its
-    /// connection.
+    /// Queues a request. If an earlier copy is still waiting, its client agent has lost its
+    /// connection. The new copy then replaces it, and the error answer for the old one is returned.
     fn insert(&mut self, origin: Origin, mut waiting: WaitingRequest) -> Option<ClientAnswer> {
         waiting.answered = origin.answered;
         self.waiting_bytes += waiting.bytes;
@@ -228,7 +247,8 @@ impl Forwarding {
         Some(ClientAnswer::failed(earlier.request, &earlier.work, error))
     }
 
-    /// Sets the leader, with its term. A new one gets all requests.
+    /// Sets the Raft id and the term of the leader. If they have changed, all waiting requests are
+    /// sent again.
     pub fn set_leader(&mut self, now: Duration, leader: (u64, u64), leader_wait: Duration) {
         if self.leader == leader {
             return;
@@ -245,7 +265,7 @@ impl Forwarding {
         }
     }
 
-    /// How long the leader has led.
+    /// Returns how long ago this server learned of the current leader.
     pub fn leader_age(&self, now: Duration) -> Duration {
         now.saturating_sub(self.leader_since)
     }
@@ -255,9 +275,9 @@ impl Forwarding {
         !self.unsent.is_empty()
     }
 
-    /// The requests to send to the leader now.
+    /// Returns the requests to send to the leader now, and marks them as sent.
     pub fn take_unsent(&mut self, now: Duration) -> Vec<LeaderRequest> {
-        let term = self.leader.1;
+        let (_, term) = self.leader;
         let own_answered = self.answered();
         let mut requests = Vec::new();
         for key in std::mem::take(&mut self.unsent) {
@@ -287,7 +307,7 @@ impl Forwarding {
         requests
     }
 
-    /// Removes all waiting requests, since this server leads now.
+    /// Removes and returns all waiting requests. Called when this server has become the leader.
     pub fn take_all(&mut self) -> Vec<OwnRequest> {
         self.unsent.clear();
         self.waiting_bytes = 0;
@@ -308,7 +328,8 @@ impl Forwarding {
         requests.collect()
     }
 
-    /// Removes the write of an entry that this server applies now, if a client waits for it here.
+    /// Called when this server applies the write with this origin. If a client waits for the write
+    /// here, removes the request and returns its id.
     pub fn take(&mut self, origin: &Origin) -> Option<RequestId> {
         self.remove((origin.process, origin.sequence))
             .map(|waiting| waiting.request)
@@ -324,7 +345,7 @@ impl Forwarding {
     ) -> Option<ClientAnswer> {
         let waiting = self.remove((response.process, response.number))?;
         let request = waiting.request;
-        let lost = waiting.lost();
+        let unanswered_error = waiting.unanswered_error();
         Some(match (&waiting.work, response.result) {
             (LeaderWork::Write(..), Ok(LeaderAnswer::Write { outcome, at })) => {
                 if at > applied {
@@ -336,11 +357,12 @@ impl Forwarding {
             (LeaderWork::Signal(_), Ok(LeaderAnswer::Signal(outcome))) => {
                 ClientAnswer::Signal(request, Ok(outcome))
             }
-            // If the leader got the request twice, it may refuse one and write the other.
+            // An error is only certain if the request was sent once. A leader that got it twice may
+            // have refused one copy and written the other.
             (work, Err(error)) if waiting.attempts <= 1 => {
                 ClientAnswer::failed(request, work, error)
             }
-            (work, _) => ClientAnswer::failed(request, work, lost),
+            (work, _) => ClientAnswer::failed(request, work, unanswered_error),
         })
     }
 
@@ -355,7 +377,7 @@ impl Forwarding {
         Some(waiting)
     }
 
-    /// The answers of writes that this server has applied now.
+    /// Removes and returns the answers to the writes up to the log index `applied`.
     pub fn applied(&mut self, applied: u64) -> Vec<ClientAnswer> {
         let mut answers = Vec::new();
         while let Some(first) = self.outcomes.first_entry()
@@ -367,53 +389,50 @@ impl Forwarding {
         answers
     }
 
-    /// The answers of writes that this server has not applied in time. Publish
-    /// [`Forwarding::answered_at`] before them. `is_stuck` is true if it applies nothing for a
-    /// while.
+    /// Removes and returns the answers to writes that this server has not applied in time. The
+    /// caller must publish [`Forwarding::answered_at`] before it sends them. If `is_stuck` is true,
+    /// this server cannot apply entries at present, so all answers are due at once.
     pub fn overdue(&mut self, now: Duration, is_stuck: bool) -> Vec<ClientAnswer> {
         if self.outcomes.is_empty() {
             return Vec::new();
         }
-        let is_due = |came_at: Duration| is_stuck || came_at + OUTCOME_WAIT <= now;
-        let due = self
-            .outcomes
-            .extract_if(.., |_, (came_at, _)| is_due(*came_at));
-        let answers = due.map(|((at, request), (_, outcome))| {
-            self.answered_at = self.answered_at.max(at);
-            ClientAnswer::Write(request, Ok(outcome))
+        let due = self.outcomes.extract_if(.., |_, (arrived_at, _)| {
+            is_stuck || *arrived_at + OUTCOME_WAIT <= now
         });
-        answers.collect()
+        let mut answers = Vec::new();
+        for ((at, request), (_, outcome)) in due {
+            self.answered_at = self.answered_at.max(at);
+            answers.push(ClientAnswer::Write(request, Ok(outcome)));
+        }
+        answers
     }
 
-    /// Fails the requests that waited too long, and prepares others to be sent again. `is_stuck`
-    /// is true if this server applies nothing for a while, because of its disk.
+    /// Fails the requests whose deadline has passed, and marks unanswered ones to be sent again.
+    /// `is_stuck` is true if this server cannot apply entries at present because of its disk.
     pub fn tick(&mut self, now: Duration, is_stuck: bool) -> Vec<ClientAnswer> {
         if self.waiting.is_empty() {
             return Vec::new();
         }
-        let is_late = |waiting: &WaitingRequest| waiting.deadline <= now;
-        let late = self.waiting.iter().filter(|(_, waiting)| is_late(waiting));
-        let late: Vec<RequestKey> = late.map(|(key, _)| *key).collect();
-        let failed = late
-            .into_iter()
-            .filter_map(|key| self.remove(key))
-            .map(|waiting| ClientAnswer::failed(waiting.request, &waiting.work, waiting.lost()));
-        let failed = failed.collect();
-        let resend_after = |attempts: u32| {
-            let doubled = RESEND_AFTER_IF_STUCK * (1 << attempts.saturating_sub(1).min(8));
-            if is_stuck {
-                doubled.min(RESEND_AFTER)
-            } else {
-                RESEND_AFTER
+
+        let expired: Vec<RequestKey> = self
+            .waiting
+            .iter()
+            .filter(|(_, waiting)| waiting.deadline <= now)
+            .map(|(key, _)| *key)
+            .collect();
+        let mut failed = Vec::new();
+        for key in expired {
+            if let Some(waiting) = self.remove(key) {
+                let error = waiting.unanswered_error();
+                failed.push(ClientAnswer::failed(waiting.request, &waiting.work, error));
             }
-        };
-        let is_lost = |waiting: &WaitingRequest| {
-            waiting
-                .sent_at
-                .is_some_and(|at| at + resend_after(waiting.attempts) <= now)
-        };
-        let lost = self.waiting.iter().filter(|(_, waiting)| is_lost(waiting));
-        self.unsent.extend(lost.map(|(key, _)| *key));
+        }
+
+        for (key, waiting) in &self.waiting {
+            if waiting.needs_resend(now, is_stuck) {
+                self.unsent.insert(*key);
+            }
+        }
         failed
     }
 }

@@ -23,38 +23,37 @@ pub enum Input {
     Propose(Proposal),
     /// Confirm with a quorum which server leads, and return the source of the answer to a read.
     Read {
-        /// The id for the answer.
+        /// The id that the answer will carry.
         request: RequestId,
-        /// The query, for the leader. It is used if this server is far behind; empty if this
-        /// server must answer itself.
+        /// The encoded query, which is sent to the leader if this server is far behind. Empty if
+        /// this server must answer the query itself.
         query: Bytes,
     },
     /// Change the data that only the leader holds in memory.
     Signal {
-        /// The id for the answer.
+        /// The id that the answer will carry.
         request: RequestId,
-        /// The change.
         signal: Signal,
     },
     /// Let another server lead, because this one is about to stop.
     HandOver,
     /// The agents in the gossip pool, after each change.
     Pool {
-        /// Those that this server knows.
+        /// The agents that this server knows of.
         agents: PoolMembers,
-        /// True once these are all of them.
+        /// True once `agents` covers the whole pool.
         is_complete: bool,
     },
     /// An event of the log, such as the answer to [`crate::Effect::Append`].
     Log(LogEvent),
-    /// A snapshot is durable.
+    /// A snapshot has been written and synced to disk.
     SnapshotSaved {
-        /// The index of its last entry.
+        /// The index of the snapshot's last entry.
         index: u64,
-        /// The length of its file.
+        /// The size of the snapshot file.
         bytes: u64,
     },
-    /// A snapshot of the leader is complete, durable and loaded; none if it could not be fetched.
+    /// The leader's snapshot has been downloaded, synced and loaded. `None` if the download failed.
     SnapshotFetched(Option<Box<RestoredState>>),
     /// A snapshot failed. The replica will retry.
     SnapshotFailed {
@@ -66,10 +65,10 @@ pub enum Input {
 /// A command to write.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Proposal {
-    /// The id for the answer.
+    /// The id that the answer will carry.
     pub request: RequestId,
     pub command: Command,
-    /// Who sends it, and by which interface.
+    /// Who sends the command, and through which interface.
     pub write: Write,
     /// Identifies the write of a client agent, which may send it again, also to another server.
     pub origin: Option<Origin>,
@@ -79,13 +78,13 @@ pub struct Proposal {
 #[derive(Debug, Default)]
 pub struct RestoredState {
     pub store: Store,
-    /// The term of its last entry.
+    /// The term of the snapshot's last entry.
     pub term: u64,
-    /// The members of the cluster after that entry.
+    /// The members of the cluster after the snapshot's last entry.
     pub members: Members,
     /// The length of the snapshot's file, in bytes.
     pub snapshot_bytes: u64,
-    /// The format of its records. Others only get a snapshot in today's format, because the version
-    /// before may not read an older one.
+    /// The format of the snapshot's records. Only a snapshot in the current format is sent to other
+    /// servers, because the previous version of Tribune may be unable to read an older format.
     pub format: DataFormat,
 }

@@ -6,8 +6,8 @@
 //! carry out, in order. [`requests`] handles the part of a request before and after that.
 //! Invariant: a batch is published before any of its writes is answered.
 //!
-//! Most steps have nothing to do, and their cost dominates idle servers and the simulator. So many
-//! functions check for an empty list first, although the result would be the same without that.
+//! Most steps have nothing to do, and their cost dominates idle servers and the simulator. That is
+//! why many functions return early for an empty list, although the result would be the same.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]

@@ -22,27 +22,27 @@ use crate::request_types::{ClusterError, LeaderWork, SignalOutcome};
 pub struct ServerMessage {
     /// The Raft id of the sender.
     pub from: u64,
-    /// Identifies this start of the sender.
+    /// The random id of the sender's process, which changes at each start.
     pub process: u64,
     /// The Raft id of the receiver; 0 if the sender does not know it yet.
     pub to: u64,
-    /// The content.
     pub body: MessageBody,
 }
 
 /// The content of a message. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum MessageBody {
-    /// A message of consensus.
+    /// A Raft protocol message.
     Raft(RaftMessage),
     /// A request that only the leader can carry out.
     Request(Box<LeaderRequest>),
     /// The leader's answer to a request.
     Response(Box<LeaderResponse>),
-    /// A server introduces itself, or another that it has met. The receiver's own introduction asks
-    /// it for a new one; earlier versions ignore that.
+    /// A server introduces itself, or another server that it has met. Sending a server its own
+    /// introduction asks it for a new one; older versions ignore that request.
     Hello(Box<Hello>),
-    /// The receiver does not belong here, if it is this process.
+    /// Tells the receiver that the sender does not accept it. The refusal only applies if `process`
+    /// is the receiver's current process.
     Refuse {
         /// The process that introduced itself.
         process: u64,
@@ -50,33 +50,33 @@ pub enum MessageBody {
     },
     /// The leader offers a snapshot to a server that is far behind.
     SnapshotOffer(Box<SnapshotOffer>),
-    /// A query of a server that is far behind.
+    /// A query that a server forwards because its own state is far behind.
     Query(QueryRequest),
-    /// The answer to it.
+    /// The answer to a forwarded query.
     Answer(QueryResponse),
 }
 
 /// The offer of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, DeserializePositional)]
 pub struct SnapshotOffer {
-    /// The offer for consensus.
+    /// The Raft message that offers the snapshot.
     pub raft: RaftMessage,
     /// The lock delays, which no snapshot contains.
     pub lock_delays: Vec<LockDelay>,
 }
 
-/// A request to the leader. A repeated one has the same number.
+/// A request to the leader. A request that is sent again keeps its number.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct LeaderRequest {
-    /// Identifies the start of the server that got the request from a client.
+    /// The random id of the process that received the request from a client.
     pub process: u64,
-    /// The number of the request at that server.
+    /// The sequence number of the request within `process`.
     pub number: u64,
-    /// All its requests up to this number have their answers.
+    /// All requests of `process` up to this number have been answered.
     pub answered: u64,
     /// The leader's term. A leader of another term ignores the request.
     pub term: u64,
-    /// The server waits for the answer for this time, then the request is of no use.
+    /// How much longer the sender waits for the answer. After that, the request can be dropped.
     pub remaining_ms: u64,
     /// What the leader is to do.
     pub work: LeaderWork,
@@ -85,80 +85,81 @@ pub struct LeaderRequest {
 /// The leader's answer to a request.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct LeaderResponse {
-    /// As in the request.
+    /// Copied from [`LeaderRequest::process`].
     pub process: u64,
-    /// As in the request.
+    /// Copied from [`LeaderRequest::number`].
     pub number: u64,
-    /// The outcome.
     pub result: Result<LeaderAnswer, ClusterError>,
 }
 
 /// The outcome of a request to the leader.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum LeaderAnswer {
-    /// The outcome of a write without a new entry, and the index up to which it needs the state.
-    /// Every server knows the outcome of an entry itself.
+    /// The outcome of a write for which the leader appended no new entry. The outcome of a new
+    /// entry is not sent, because every server computes it when it applies the entry.
     Write {
         outcome: Outcome,
-        /// The index.
+        /// The log index that a state must have reached to reflect this outcome.
         at: u64,
     },
     Signal(SignalOutcome),
 }
 
-/// A query for a server whose state has the necessary entries.
+/// A query that a server which is far behind sends to a server with a current state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct QueryRequest {
-    /// Identifies the start of the server that got the query from a client.
+    /// The random id of the server process that received the query from a client.
     pub process: u64,
-    /// The number of the query at that server.
+    /// The sequence number of the query within `process`.
     pub number: u64,
-    /// The state that answers must contain the entry at this index.
+    /// The query must be answered from a state that contains the entry at this index.
     pub at: u64,
-    /// The server waits for the answer for this time, then the query is of no use.
+    /// How much longer the sender waits for the answer. After that, the query can be dropped.
     pub remaining_ms: u64,
     /// The query, as [`tribune_state::codec::encode_query`] writes it. Only the thread that answers
-    /// decodes it: to compile a filter may take long.
+    /// decodes it, because compiling a filter can take a long time.
     pub query: Bytes,
 }
 
 /// The answer to a query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct QueryResponse {
-    /// As in the request.
+    /// Copied from [`QueryRequest::process`].
     pub process: u64,
-    /// As in the request.
+    /// Copied from [`QueryRequest::number`].
     pub number: u64,
-    /// As in the request.
+    /// Copied from [`QueryRequest::at`].
     pub at: u64,
     /// The answer, as [`tribune_state::codec::encode_answer`] writes it; none if it is longer than
     /// [`ANSWER_BYTES_MAX`], or if this version does not know the query.
     pub answer: Option<Bytes>,
 }
 
-/// The maximum size of an answer for another server. It fits into a frame.
+/// The maximum size of an answer for another server, chosen so that it fits into one RPC frame.
 pub const ANSWER_BYTES_MAX: usize = 2 << 20;
 
-/// The format that this program writes.
+/// The version of the message format, which is the first byte of every encoded message.
 const FORMAT: u8 = 1;
 
-/// Why bytes are not a message.
+/// Why a message cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    /// A later version wrote them.
+    /// A later version of Tribune wrote the message in a format that this version does not know.
     #[error("message has format {0}, this version reads only {FORMAT}")]
     Format(u8),
-    /// They are incomplete or invalid.
+    /// The bytes are incomplete or invalid.
     #[error("message is invalid")]
     Invalid,
 }
 
-/// The room for a message of consensus without its entries, and for an entry without its data.
+/// The buffer space reserved for an encoded Raft message, not counting its entries.
 const HEAD_BYTES: usize = 96;
+/// The buffer space reserved for an encoded entry, not counting its data.
 const ENTRY_HEAD_BYTES: usize = 24;
 
 impl ServerMessage {
-    /// To be called if the message has waited for this time since it arrived.
+    /// Subtracts the time that the message has waited since its arrival from the time that remains
+    /// for its answer.
     pub fn waited(&mut self, time: Duration) {
         let waited_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let remaining_ms = match &mut self.body {
@@ -169,9 +170,10 @@ impl ServerMessage {
         *remaining_ms = remaining_ms.saturating_sub(waited_ms);
     }
 
-    /// The bytes of this message.
+    /// Encodes the message for the network.
     pub fn encode(&self) -> Vec<u8> {
-        // Heartbeats, appends and their responses fit, so most messages need one allocation.
+        // The buffer is sized for heartbeats, appends and their responses, so most messages need
+        // only one allocation.
         let entries = match &self.body {
             MessageBody::Raft(raft) => raft.entries.as_slice(),
             _ => &[],
@@ -184,7 +186,7 @@ impl ServerMessage {
         tribune_state::codec::append(self, bytes)
     }
 
-    /// Reads a message back. It allocates little more than the length of `bytes`.
+    /// Decodes a message. This allocates little more than the length of `bytes`.
     ///
     /// # Errors
     /// If the format is unknown, or the bytes are not exactly one message.
@@ -207,18 +209,18 @@ pub struct Hello {
     /// A random id of this start of the server, which the replica sets. Two running processes with
     /// one Raft id have copies of one data directory.
     pub process: u64,
-    /// True if it knows a leader.
+    /// True if the server knows of a leader.
     pub has_leader: bool,
     pub datacenter: String,
-    /// The id of its cluster; nil if it has none, or not yet.
+    /// The id of the server's cluster, or nil if it has none yet.
     pub cluster_id: Uuid,
-    /// The recoveries of its cluster.
+    /// The recoveries that the server's cluster has gone through, oldest first.
     pub recoveries: Vec<Recovery>,
-    /// True if it is a member of a cluster, or starts one.
+    /// True if the server is a member of a cluster, or is starting one.
     pub is_member: bool,
-    /// The number of servers that it expects before a cluster is started.
+    /// The number of servers that the server expects before a cluster is started.
     pub bootstrap_expect: u32,
-    /// The Raft ids of the servers without a cluster that it knows, with its own.
+    /// The Raft ids of the servers without a cluster that the server knows of, including its own.
     pub candidates: BTreeSet<u64>,
 }
 

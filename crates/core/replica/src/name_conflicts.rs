@@ -2,8 +2,8 @@
 //!
 //! No rule can say which of them is meant: a new one may be a mistake, and an old one may have been
 //! replaced. So neither gets requests from other datacenters while both run.
-//! Invariant: only a living server that names its cluster counts. One of an earlier version names
-//! none, and neither does one that has lost its data and waits to join.
+//! Invariant: only a live server that announces its cluster counts. Older versions announce none,
+//! and neither does a server that has lost its data and waits to join.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -18,7 +18,8 @@ use uuid::Uuid;
 
 use crate::clusters::ClusterTag;
 
-/// Servers send this to client agents in a binary form, so its fields never change.
+/// Several clusters that use the same datacenter name. Servers send this type to client agents in a
+/// binary encoding, so its fields must never change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct NameConflict {
     pub datacenter: String,
@@ -29,21 +30,21 @@ pub struct NameConflict {
 impl NameConflict {
     pub fn all(members: &Members) -> Vec<NameConflict> {
         let mut by_name = SortedMap::<&str, SortedMap<Uuid, Vec<_>>>::new();
-        for member in members
-            .values()
-            .filter(|member| member.status == MemberStatus::Alive)
-        {
-            if let Some((name, cluster)) =
-                member.tags.get("dc").zip(ClusterTag::of(member).cluster())
-            {
-                let servers = by_name
-                    .entry(name)
-                    .or_default()
-                    .entry(cluster.id)
-                    .or_default();
-                servers.push((member.name.to_string(), member.address));
+        for member in members.values() {
+            if member.status != MemberStatus::Alive {
+                continue;
             }
+            let Some(datacenter) = member.tags.get("dc") else {
+                continue;
+            };
+            let Some(cluster) = ClusterTag::of(member).cluster() else {
+                continue;
+            };
+            let clusters = by_name.entry(datacenter).or_default();
+            let servers = clusters.entry(cluster.id).or_default();
+            servers.push((member.name.to_string(), member.address));
         }
+
         let shared = by_name
             .into_iter()
             .filter(|(_, clusters)| clusters.len() > 1);
@@ -72,11 +73,12 @@ impl fmt::Display for NameConflict {
             self.datacenter
         )?;
         for (number, servers) in self.clusters.iter().enumerate() {
-            let named = servers
+            let descriptions: Vec<String> = servers
                 .iter()
-                .map(|(name, address)| format!("{name} at {}", address.ip()));
+                .map(|(name, address)| format!("{name} at {}", address.ip()))
+                .collect();
             let start = if number == 0 { ": one" } else { "; another" };
-            write!(out, "{start} has {}", Vec::from_iter(named).join(", "))?;
+            write!(out, "{start} has {}", descriptions.join(", "))?;
         }
         out.write_str(
             ". Other datacenters send them no requests until you stop or rename all but one",

@@ -18,20 +18,20 @@ pub enum NoLeaderCause {
     Refused(Refusal),
     /// This server has no data, and may not start a cluster.
     Obstacle(Obstacle),
-    /// No server says how many form a cluster.
+    /// No server has `bootstrap_expect` set.
     NoExpectation,
-    /// This server has no data, and expects another number of servers than others.
+    /// This server has no data, and its `bootstrap_expect` differs from that of other servers.
     Expectations {
-        /// What this server expects.
+        /// This server's `bootstrap_expect`.
         own: u32,
-        /// What others expect, by their names.
+        /// The name and the `bootstrap_expect` of each other server.
         others: Vec<(NodeName, u32)>,
     },
-    /// Not all expected servers are here.
+    /// Fewer servers have been found than `bootstrap_expect` requires.
     TooFew {
         /// The number that this server expects.
         expected: u32,
-        /// Those that are here.
+        /// The names of the servers that have been found.
         found: Vec<String>,
     },
 }
@@ -41,15 +41,15 @@ pub enum NoLeaderCause {
 pub struct MissingVoters {
     /// The name of this server.
     pub own: String,
-    /// The names and addresses of those that may be started again.
+    /// The names and addresses of the voters that do not answer, and could be started again.
     pub silent: Vec<(String, String)>,
-    /// The names of the silent ones that answer gossip, and have their data.
+    /// The names of the voters in `silent` that still answer gossip, and still have their data.
     pub gossiping: Vec<String>,
-    /// The names of those that run and cannot write their data, so that they cannot vote.
+    /// The names of the running voters that cannot write to disk, and therefore cannot vote.
     pub unwritable: Vec<String>,
-    /// The names of those that run without the data that they had.
+    /// The names of the running voters that have lost their data.
     pub empty: Vec<String>,
-    /// The number of all voters.
+    /// The total number of voters.
     pub voters: usize,
 }
 
@@ -58,7 +58,9 @@ impl fmt::Display for NoLeaderCause {
         match self {
             NoLeaderCause::Missing(missing) => missing.fmt(out),
             NoLeaderCause::Electing => out.write_str("an election is under way"),
-            NoLeaderCause::Refused(why) => write!(out, "the cluster refuses this server: {why}"),
+            NoLeaderCause::Refused(refusal) => {
+                write!(out, "the cluster refuses this server: {refusal}")
+            }
             NoLeaderCause::Obstacle(Obstacle::Joining) => out.write_str(
                 "this server has no data, and no other agent has answered yet: check retry_join, \
                  the network, and that all agents have the same encrypt key",
@@ -119,7 +121,7 @@ impl fmt::Display for NoLeaderCause {
     }
 }
 
-/// The way out comes first: a log may cut long lines.
+/// The message starts with the remedy, because log collectors may truncate long lines.
 impl fmt::Display for MissingVoters {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let MissingVoters {
@@ -134,7 +136,8 @@ impl fmt::Display for MissingVoters {
         let names: Vec<&str> = names.map(String::as_str).collect();
         let lost = empty.join(", ");
         let recover = format!("stop {own_name} and run `tribune recover` there");
-        if empty.len() * 2 >= *voters {
+        let is_quorum_lost = empty.len() * 2 >= *voters;
+        if is_quorum_lost {
             write!(out, "too many servers lost their data ({lost}): {recover}")?;
         } else if gossiping.is_empty() {
             let names = names.join(", ");
@@ -143,7 +146,8 @@ impl fmt::Display for MissingVoters {
                 "start {names} again or, if the data there is lost, {recover}"
             )?;
         } else {
-            // They may have a leader among them. A recovery would then split the cluster.
+            // The servers that still gossip may have elected a leader, so a recovery is not
+            // suggested: it would split the cluster.
             write!(
                 out,
                 "gossip still finds {} alive: if that lasts, check TLS and the firewall at the \
@@ -153,12 +157,9 @@ impl fmt::Display for MissingVoters {
         }
         if !silent.is_empty() {
             write!(out, ". {} of {voters} servers do not answer", silent.len())?;
-            for (at, (name, address)) in silent.iter().enumerate() {
-                write!(
-                    out,
-                    "{}{name} ({address})",
-                    if at == 0 { ": " } else { ", " }
-                )?;
+            for (position, (name, address)) in silent.iter().enumerate() {
+                let separator = if position == 0 { ": " } else { ", " };
+                write!(out, "{separator}{name} ({address})")?;
             }
             out.write_str(". If they are running, check the network")?;
         }
@@ -169,7 +170,7 @@ impl fmt::Display for MissingVoters {
                 ". {names} cannot write the data directory: see the log there"
             )?;
         }
-        if !empty.is_empty() && empty.len() * 2 < *voters {
+        if !empty.is_empty() && !is_quorum_lost {
             write!(out, ". {lost} lost the data, and will rejoin")?;
         }
         Ok(())

@@ -1,9 +1,9 @@
-//! Which process speaks for each server.
+//! Tracks which process is accepted as the sender for each server's Raft id.
 //!
-//! A server that restarts is a new process at the same address, and is accepted at once. One at
-//! another address may have moved, or may run with a copy of the data directory. So it has to wait
-//! until the earlier process is silent.
-//! Invariant: of two processes with one Raft id, at most one is heard at any time.
+//! A server that restarts is a new process at the same address, and is accepted at once. A new
+//! process at another address may be a server that has moved, or one that runs with a copy of the
+//! data directory. So it has to wait until the earlier process is silent.
+//! Invariant: of two processes with one Raft id, at most one is accepted at any time.
 
 use std::time::Duration;
 
@@ -12,11 +12,12 @@ use tribune_sorted::SortedMap;
 use crate::membership::GONE_AFTER;
 use crate::message::Hello;
 
-/// The most servers to remember. Beyond it, the one that was silent for longest is forgotten.
+/// The maximum number of servers to remember. At the limit, the server that has been silent for the
+/// longest time is forgotten.
 const SERVERS_MAX: usize = 256;
 
-/// If a process is still heard this time after another one introduced itself, both run. What an
-/// ended process has sent arrives earlier.
+/// If the accepted process is still heard this long after another one with its Raft id introduced
+/// itself, both are running. The last messages of a process that has exited arrive sooner.
 const RIVAL_AFTER: Duration = Duration::from_secs(1);
 
 /// The process of each server, by Raft id.
@@ -28,28 +29,31 @@ pub(crate) struct Processes {
 #[derive(Debug)]
 struct Process {
     id: u64,
-    /// Empty until it has introduced itself.
+    /// The address of the process, or empty until it has introduced itself.
     address: String,
     heard_at: Duration,
     /// Another process with the same Raft id, and when it introduced itself.
     rival: Option<(Duration, Hello)>,
 }
 
-/// What became of a process that had to wait.
+/// The decision about a second process that introduced itself with the Raft id of an accepted one.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Rival {
     /// The earlier process is gone: the server has moved.
     Moved(Hello),
-    /// Both run, with copies of one data directory. The earlier one has this address.
+    /// Both processes are running, with copies of one data directory. The string is the address of
+    /// the earlier process.
     Copy(Hello, String),
 }
 
 impl Processes {
-    /// To be called for each message of a server. False if another process speaks for the server.
+    /// Records a message from a server. Returns false if the message must be ignored, because
+    /// another process is accepted for that Raft id.
     pub fn hear(&mut self, server: u64, process: u64, now: Duration) -> bool {
         match self.accepted.get_mut(&server) {
             Some(known) if known.id == process => known.heard_at = now,
-            // One that waits with an introduction is not heard before `decide` has its address.
+            // While a second process waits, its messages are ignored even if the first one is gone,
+            // because `decide` has yet to report its new address.
             Some(known) if now < known.heard_at + GONE_AFTER || known.rival.is_some() => {
                 return false;
             }
@@ -63,7 +67,7 @@ impl Processes {
         self.accepted.get(&server).map(|known| known.heard_at)
     }
 
-    /// The process of a server that was heard a short time ago.
+    /// Returns the id of a server's process, if that server was heard recently.
     pub fn heard(&self, server: u64, now: Duration) -> Option<u64> {
         let known = self.accepted.get(&server);
         known
@@ -71,8 +75,8 @@ impl Processes {
             .map(|known| known.id)
     }
 
-    /// Processes an introduction, which another server may have passed on. False if the process has
-    /// to wait.
+    /// Processes an introduction. `is_direct` is false if another server has relayed it. Returns
+    /// false if the process is not accepted yet, because an earlier one was heard recently.
     pub fn introduce(&mut self, hello: &Hello, is_direct: bool, now: Duration) -> bool {
         let server = hello.server.raft_id;
         let address = hello.server.address.as_str();
@@ -83,11 +87,12 @@ impl Processes {
                 return true;
             }
             Some(known) if now < known.heard_at + GONE_AFTER => {
-                let is_restart = known.address.is_empty() || known.address == address;
-                if is_direct && !is_restart {
-                    known.rival = Some((now, hello.clone()));
+                if !is_direct {
+                    return false;
                 }
-                if !is_direct || !is_restart {
+                let is_restart = known.address.is_empty() || known.address == address;
+                if !is_restart {
+                    known.rival = Some((now, hello.clone()));
                     return false;
                 }
             }
@@ -99,9 +104,10 @@ impl Processes {
 
     fn accept(&mut self, server: u64, id: u64, address: &str, now: Duration) {
         if self.accepted.len() >= SERVERS_MAX && !self.accepted.contains_key(&server) {
-            let silent = self.accepted.iter().min_by_key(|(_, known)| known.heard_at);
-            let silent = silent.map(|(server, _)| *server);
-            silent.and_then(|server| self.accepted.remove(&server));
+            let longest_silent = self.accepted.iter().min_by_key(|(_, known)| known.heard_at);
+            if let Some((&evicted, _)) = longest_silent {
+                self.accepted.remove(&evicted);
+            }
         }
         let address = address.to_owned();
         self.accepted.insert(
@@ -115,7 +121,8 @@ impl Processes {
         );
     }
 
-    /// Decides about the processes that wait.
+    /// Decides for each waiting process whether its server has moved or was copied. A process keeps
+    /// waiting while that is not clear yet.
     pub fn decide(&mut self, now: Duration) -> Vec<Rival> {
         let mut decided = Vec::new();
         for known in self.accepted.values_mut() {

@@ -11,14 +11,14 @@ use crate::disk::{Disk, DiskError, remove_if_there};
 /// and small enough for a small machine.
 pub const BALLAST_BYTES: u64 = 4 << 20;
 
-/// How much must be free besides the ballast before the log reserves it again.
+/// The free space that must remain next to the ballast before the log reserves the ballast again.
 pub const HEADROOM_BYTES: u64 = 4 << 20;
 
-/// The name of the file.
+/// The name of the ballast file.
 pub const NAME: &str = "ballast";
 const TEMPORARY_NAME: &str = "tmp-ballast";
-/// The first bytes of a file that [`Disk::reserve`] has made. Older ones consist of zeroes, which
-/// take no space on some file systems.
+/// The first bytes of a ballast file that was created with [`Disk::reserve`]. Older ballast files
+/// consist of zeroes, which take no space on some file systems, so they are replaced.
 const MARK: &[u8] = b"reserved";
 
 /// The reserved file of one directory.
@@ -37,7 +37,7 @@ enum BallastState {
 }
 
 impl Ballast {
-    /// A ballast that does not exist yet. With 0 `bytes`, it never will.
+    /// Returns a ballast whose file does not exist yet. A size of 0 disables the ballast.
     pub fn new(bytes: u64) -> Ballast {
         Ballast {
             bytes,
@@ -65,13 +65,14 @@ impl Ballast {
         Ok(ballast)
     }
 
-    /// True while the ballast is released: admit only commands that free space.
+    /// True while the ballast is released. The caller should then admit only commands that free
+    /// space.
     pub fn is_space_low(&self) -> bool {
         self.state == BallastState::Released
     }
 
-    /// Frees the reserved space; false if none was reserved. Afterwards space is low in both cases,
-    /// unless the ballast is disabled.
+    /// Frees the reserved space, and returns false if none was reserved. In both cases space counts
+    /// as low afterwards, unless the ballast is disabled.
     ///
     /// # Errors
     /// If the disk fails. The ballast then counts as released.
@@ -79,12 +80,12 @@ impl Ballast {
         if self.bytes == 0 {
             return Ok(false);
         }
-        let held = self.state == BallastState::Held;
+        let was_held = self.state == BallastState::Held;
         self.state = BallastState::Released;
-        if held {
+        if was_held {
             disk.remove(NAME)?;
         }
-        Ok(held)
+        Ok(was_held)
     }
 
     /// Creates the ballast if it is missing and the disk has room. Call it when the log is idle,
@@ -96,10 +97,10 @@ impl Ballast {
         if self.bytes == 0 || self.state == BallastState::Held {
             return Ok(());
         }
-        match self.make(disk) {
+        match self.create_file(disk) {
             Ok(()) => self.state = BallastState::Held,
             Err(DiskError::Full) => {
-                // A disk without room for a ballast is as low as one whose ballast is released.
+                // If there is no room for the ballast, space is as low as after releasing it.
                 self.state = BallastState::Released;
                 remove_if_there(disk, TEMPORARY_NAME)?;
             }
@@ -108,11 +109,11 @@ impl Ballast {
         Ok(())
     }
 
-    /// Replaces the file, if the disk has room.
+    /// Replaces the ballast file with a newly reserved one, if the disk has room for both.
     fn renew(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
-        match self.make(disk) {
+        match self.create_file(disk) {
             Err(DiskError::Full) => remove_if_there(disk, TEMPORARY_NAME),
-            made => made,
+            result => result,
         }
     }
 
@@ -122,7 +123,7 @@ impl Ballast {
     }
 
     /// Creates the file larger than needed and truncates it, which proves that there is headroom.
-    fn make(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
+    fn create_file(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         remove_if_there(disk, TEMPORARY_NAME)?;
         disk.reserve(TEMPORARY_NAME, self.bytes.saturating_add(HEADROOM_BYTES))?;
         disk.truncate(TEMPORARY_NAME, self.bytes)?;

@@ -28,13 +28,13 @@ pub struct HardState {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Batch {
     /// Drop all entries and continue after this index, which a durable snapshot contains. A
-    /// follower needs this after it has saved a snapshot of the leader that its own log does not
-    /// lead to. The entries of the same batch follow.
+    /// follower needs this after it has saved a snapshot from the leader that does not match its
+    /// own log. The entries of this batch then follow that index.
     pub reset: Option<u64>,
     /// Entries with consecutive indexes. If the first index is not above the last index of the log,
     /// the log first drops its entries from there on, as Raft requires of a follower.
     pub entries: Vec<LogEntry>,
-    /// The new hard state; none keeps the current one.
+    /// The new hard state, or `None` to keep the current one.
     pub hard_state: Option<HardState>,
 }
 

@@ -1,10 +1,10 @@
 //! The interface to the disk: one flat directory of named files, with synchronous calls.
 //!
 //! The crate `disk` implements it with real files, and the simulator with a disk that can fail. In
-//! both, bytes are durable only after `sync`, and names only after `sync_dir`.
+//! both, a file's bytes are durable only after `sync`, and its name only after `sync_dir`.
 
 /// A flat directory of named files. Cloned handles share the directory, so that another thread can
-/// write a snapshot while the log goes on.
+/// write a snapshot while the log keeps appending.
 pub trait Disk: Send {
     /// The names of all files, in ascending order.
     fn list(&self) -> Result<Vec<String>, DiskError>;
@@ -20,8 +20,8 @@ pub trait Disk: Send {
     /// call leaves no new file.
     fn create(&mut self, name: &str, len_reserved: u64) -> Result<(), DiskError>;
 
-    /// Creates a file of `len` bytes that all take space. Bytes from [`Disk::create`] may not: a
-    /// file system may compress them, and store equal blocks once. Otherwise the same.
+    /// Creates a file like [`Disk::create`], but makes sure that all `len` bytes occupy space. A
+    /// file of zeroes may not, because a file system can compress or deduplicate them.
     fn reserve(&mut self, name: &str, len: u64) -> Result<(), DiskError> {
         self.create(name, len)
     }
@@ -45,8 +45,8 @@ pub trait Disk: Send {
     /// Sets the length of a file. New bytes are zeroes.
     fn truncate(&mut self, name: &str, len: u64) -> Result<(), DiskError>;
 
-    /// False if somebody else removed, replaced or truncated the file. Writes to it still
-    /// succeed, but the next start would not find them.
+    /// False if another process has removed, replaced or truncated the file. Writes to the open
+    /// file would still succeed, but they would be missing after the next start.
     fn is_in_place(&self, _name: &str) -> bool {
         true
     }
@@ -77,22 +77,24 @@ pub enum DiskError {
 }
 
 impl DiskError {
-    /// True if earlier writes may be lost, so that the process must stop. To repeat the sync does
-    /// not help: it would succeed without writing the lost bytes.
+    /// True if earlier writes may be lost, so that the process must stop. Repeating the sync does
+    /// not help, because it would succeed without writing the lost bytes.
     pub fn is_fatal(&self) -> bool {
         matches!(self, DiskError::SyncFailed { .. })
     }
 }
 
-/// Reads a whole file; none if it does not exist.
+/// Reads a whole file. Returns `None` if the file does not exist.
 ///
 /// # Errors
 /// If the disk fails.
 pub fn read_file(disk: &dyn Disk, name: &str) -> Result<Option<Vec<u8>>, DiskError> {
-    match disk.len(name) {
-        Err(DiskError::NotFound { .. }) => Ok(None),
-        bytes => disk.read(name, 0, to_usize(bytes?)).map(Some),
-    }
+    let len = match disk.len(name) {
+        Ok(len) => len,
+        Err(DiskError::NotFound { .. }) => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    disk.read(name, 0, to_usize(len)).map(Some)
 }
 
 /// Creates or replaces a file atomically: after a crash it has either the old or the new bytes.
@@ -109,8 +111,8 @@ pub fn replace_file(disk: &mut dyn Disk, name: &str, bytes: &[u8]) -> Result<(),
     disk.sync_dir()
 }
 
-/// Converts a length. One that is too long for the memory of a 32-bit machine becomes `usize::MAX`,
-/// which fails the bounds check of the caller.
+/// Converts a length to `usize`. A length that does not fit on a 32-bit machine becomes
+/// `usize::MAX`, which fails the caller's bounds check.
 pub(crate) fn to_usize(len: u64) -> usize {
     usize::try_from(len).unwrap_or(usize::MAX)
 }

@@ -1,5 +1,5 @@
 //! The encoding of a frame: a header, then the entries of one batch. segment_file.rs contains the
-//! format of the file around it, and recover.rs decides what a damaged frame means.
+//! format of the file around it, and recover/mod.rs decides what a damaged frame means.
 //!
 //! Both checksums include the segment's salt and the frame's offset. Therefore neither a value that
 //! a client stored nor a frame copied from another place can pass for a batch. Each header contains
@@ -14,23 +14,25 @@ use crate::disk::to_usize;
 /// The length of a frame's header. Frames begin at multiples of [`FRAME_ALIGN_BYTES`].
 pub(crate) const FRAME_HEADER_BYTES: usize = 80;
 
-/// Frames begin at multiples of this, so that a search for one checks only every eighth offset.
+/// Frames begin at multiples of this size, so that a search for a frame only has to check every
+/// eighth offset.
 pub(crate) const FRAME_ALIGN_BYTES: usize = 8;
 
-/// The maximum length of a body. It bounds the memory that recovery needs. Normal batches are much
-/// shorter, for the sake of latency.
+/// The maximum length of a frame's body, which bounds the memory that recovery needs. Normal
+/// batches are much shorter, to keep latency low.
 pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
 
-/// The version that this program writes, and the newest that it reads.
+/// The version of the frame format that this program writes, and the newest that it can read.
 pub(crate) const FRAME_VERSION: u8 = 1;
 
-/// A closing frame: it has no entries and proves that the frame before it was durable.
+/// Marks a closing frame, which has no entries and proves that the frame before it was durable.
 pub(crate) const FLAG_CLOSING: u8 = 1;
 
-/// A reset: the log continues after `floor_index`, and all frames before this one are obsolete.
+/// Marks a reset: the log continues after `floor_index`, and all earlier frames are obsolete.
 pub(crate) const FLAG_RESET: u8 = 2;
 
-/// The first bytes of a frame. They are not zero, so that prefilled space never looks like one.
+/// The first bytes of a frame. They are not zero, so that the zeroes of a new segment never look
+/// like a frame.
 const MARKER: [u8; 4] = *b"TFrm";
 
 /// The length of the term, kind and data length that precede the data of an entry.
@@ -43,7 +45,8 @@ pub(crate) struct Position {
     pub offset: u64,
 }
 
-/// The values that the checksums of a frame include.
+/// Where a frame is stored. Both checksums of the frame include these values, so that the frame is
+/// valid only in this place.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FrameLocation {
     pub salt: u64,
@@ -59,7 +62,7 @@ pub(crate) struct FrameMeta {
     /// The end of the last frame that was durable when this frame was written.
     pub synced: Position,
     pub hard_state: HardState,
-    /// The log may have dropped the entries up to here, because a snapshot contains them.
+    /// The log may have dropped the entries up to this index, because a snapshot contains them.
     pub floor_index: u64,
 }
 
@@ -87,12 +90,14 @@ pub(crate) enum HeaderRead {
     Invalid,
 }
 
-/// The length of the body for these entries; none above [`BODY_BYTES_MAX`].
+/// Returns the padded length of a body with these entries, or `None` if it would exceed
+/// [`BODY_BYTES_MAX`].
 pub(crate) fn body_bytes(entries: &[LogEntry]) -> Option<usize> {
     if entries.is_empty() {
         return Some(0);
     }
-    let bytes = entries.iter().try_fold(8usize, |sum, entry| {
+    // The body starts with the index of its first entry.
+    let bytes = entries.iter().try_fold(size_of::<u64>(), |sum, entry| {
         sum.checked_add(ENTRY_HEADER_BYTES)?
             .checked_add(entry.data.len())
     })?;
@@ -100,7 +105,7 @@ pub(crate) fn body_bytes(entries: &[LogEntry]) -> Option<usize> {
     (padded <= BODY_BYTES_MAX).then_some(padded)
 }
 
-/// Appends the frame to `out`; none if the entries are too long for one frame.
+/// Appends an encoded frame to `out`. Returns `None` if the entries are too long for one frame.
 pub(crate) fn encode(
     out: &mut Vec<u8>,
     location: FrameLocation,
@@ -163,12 +168,13 @@ pub(crate) fn decode_header(bytes: &[u8], location: FrameLocation) -> HeaderRead
     }
 }
 
+/// Returns the version and the fields of a header, if its checksum is valid.
 fn checked_header(header: &[u8], location: FrameLocation) -> Option<(u8, FrameHeader)> {
     let (covered, crc) = header.split_last_chunk()?;
-    let is_valid = u32::from_le_bytes(*crc) == salted_crc(location, covered);
-    read_header(covered.get(MARKER.len()..)?)
-        .ok()
-        .filter(|_| is_valid)
+    if u32::from_le_bytes(*crc) != salted_crc(location, covered) {
+        return None;
+    }
+    read_header(covered.get(MARKER.len()..)?).ok()
 }
 
 fn read_header(mut bytes: &[u8]) -> Result<(u8, FrameHeader), TryGetError> {
@@ -208,8 +214,8 @@ fn read_header(mut bytes: &[u8]) -> Result<(u8, FrameHeader), TryGetError> {
     ))
 }
 
-/// Reads the entries after a valid header; none if they are damaged or incomplete. `bytes` begins
-/// with the header and may be longer than the frame.
+/// Decodes the entries that follow a valid header. Returns `None` if they are damaged or
+/// incomplete. `bytes` starts with the header, and may be longer than the frame.
 pub(crate) fn decode_body(
     header: &FrameHeader,
     bytes: &[u8],
@@ -240,14 +246,15 @@ pub(crate) fn decode_body(
         });
         index = index.checked_add(1)?;
     }
-    (rest.len() < FRAME_ALIGN_BYTES && rest.iter().all(|byte| *byte == 0)).then_some(entries)
+    let is_only_padding = rest.len() < FRAME_ALIGN_BYTES && rest.iter().all(|byte| *byte == 0);
+    is_only_padding.then_some(entries)
 }
 
 fn salted_crc(location: FrameLocation, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc_seed(location), bytes)
 }
 
-/// The checksum of the salt and the offset, which both checksums of a frame continue.
+/// Returns the initial value for both checksums of a frame: the checksum of its salt and offset.
 fn crc_seed(location: FrameLocation) -> u32 {
     let words = [location.salt.to_le_bytes(), location.offset.to_le_bytes()];
     crc32c::crc32c(words.as_flattened())

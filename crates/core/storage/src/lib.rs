@@ -3,9 +3,9 @@
 //! count. Snapshot files let the log drop its old segments, recovery reads both at a start, and a
 //! ballast file keeps deletes possible on a full disk.
 //!
-//! It does not interpret entries. All IO uses [`Disk`], so that the same code runs on a real and on
-//! a simulated disk.
-//! Invariant: `open` finds all that `append` acknowledged, or returns an error that says why.
+//! This crate does not interpret entries. All IO goes through [`Disk`], so that the same code runs
+//! on a real disk and on a simulated one.
+//! Invariant: `open` finds everything that `append` acknowledged, or returns an error saying why.
 
 #![forbid(unsafe_code)]
 

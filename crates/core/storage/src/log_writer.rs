@@ -2,9 +2,9 @@
 //! another thread prefills the next segment, and the closing frame waits for a quiet moment. On a
 //! full disk the writer keeps the batch and retries it, and later restores the ballast.
 //!
-//! It does not block and starts no thread. The driver passes in jobs and the time since the node
-//! started, and carries out the outputs. Invariant: batches become durable in the order of their
-//! jobs.
+//! The writer starts no thread and never sleeps. The driver passes in jobs and the time since the
+//! node started, and carries out the outputs. Invariant: batches become durable in the order of
+//! their jobs.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::options::{AppendError, Obstacle};
 use crate::segments::SegmentPlan;
 use crate::wal::Wal;
 
-/// After this time without a job, the writer appends a closing frame.
+/// After this long without a job, the writer appends a closing frame, which proves to recovery that
+/// the last batch was durable.
 const IDLE_AFTER: Duration = Duration::from_millis(200);
 
 /// How long the writer waits before it retries on a full disk.
@@ -32,12 +33,13 @@ pub enum LogJob {
 /// An event that the replica must know of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogEvent {
-    /// The batch is durable. `is_space_low` is true while the ballast is released.
+    /// The batch is durable. `is_space_low` is true while the ballast, the space reserved for a
+    /// full disk, is released.
     Appended { is_space_low: bool },
-    /// The batch waits, if there is one. Until it is durable, or the files are back, the log
-    /// accepts no other.
+    /// The log cannot be written for now. A pending batch is kept and retried, and the log accepts
+    /// no other batch until that one is durable, or until removed log files are back.
     AppendWaits(Obstacle),
-    /// The ballast was reserved again, or the disk has no room for it.
+    /// The reserved space (the ballast) was restored, or the disk has no room for it.
     Space { is_low: bool },
 }
 
@@ -60,43 +62,44 @@ pub enum LogOutput {
 pub struct LogWriter<D: Disk> {
     wal: Wal<D>,
     is_space_low: bool,
-    /// True if the replica knows that the files of the log were removed.
+    /// True if the replica has been told that the log files were removed.
     is_removed: bool,
-    /// The segment that another thread prefills now.
+    /// The segment that another thread is filling with zeroes at the moment.
     prefill: Option<SegmentPlan>,
     waiting: Option<WaitingBatch>,
     /// A busy log does not try to prefill a segment or reserve the ballast before this time.
     retry_at: Duration,
-    /// No work is left until the next job.
+    /// True if the writer has no background work to do until the next job arrives.
     is_idle: bool,
 }
 
 /// A batch that could not be written yet.
 #[derive(Debug)]
 enum WaitingBatch {
-    /// It waits for the segment that another thread prefills: a second one would need more space.
+    /// The batch waits for the segment that another thread is preparing, because creating a second
+    /// one would need more disk space.
     ForSegment(Batch),
-    /// The log has an [`Obstacle`].
+    /// The batch waits until the disk can be written again; see [`Obstacle`].
     ForDisk(Batch),
 }
 
 impl<D: Disk> LogWriter<D> {
     pub fn new(wal: Wal<D>) -> LogWriter<D> {
         let is_space_low = wal.is_space_low();
-        let retry_at = Duration::ZERO;
         LogWriter {
             wal,
             is_space_low,
             is_removed: false,
             prefill: None,
             waiting: None,
-            retry_at,
+            retry_at: Duration::ZERO,
             is_idle: false,
         }
     }
 
-    /// How long to wait for the next job before calling [`LogWriter::time_out`]; none if there is
-    /// nothing left to do. Calls from time to time notice that somebody removed the files.
+    /// Returns how long to wait for the next job before calling [`LogWriter::time_out`], or `None`
+    /// if there is nothing left to do. The driver can still call `time_out` now and then, so that
+    /// the writer notices if the log files were removed.
     pub fn wait_max(&self) -> Option<Duration> {
         match &self.waiting {
             Some(WaitingBatch::ForSegment(_)) => None,
@@ -132,10 +135,10 @@ impl<D: Disk> LogWriter<D> {
         }
     }
 
-    /// To be called when no job arrived within [`LogWriter::wait_max`].
+    /// Does the background work. Call this when no job arrived within [`LogWriter::wait_max`].
     ///
     /// # Errors
-    /// As [`LogWriter::run`].
+    /// If the log cannot continue. The process must stop.
     pub fn time_out(
         &mut self,
         now: Duration,
@@ -145,27 +148,38 @@ impl<D: Disk> LogWriter<D> {
             return self.retry_append(now, emit);
         }
         self.is_idle = true;
+
         let is_removed = !self.wal.is_in_place();
-        if std::mem::replace(&mut self.is_removed, is_removed) != is_removed {
-            let is_low = self.wal.is_space_low();
-            let space = LogEvent::Space { is_low };
-            let removed = LogEvent::AppendWaits(Obstacle::Removed);
-            emit(LogOutput::Event(if is_removed { removed } else { space }));
+        if is_removed != self.is_removed {
+            self.is_removed = is_removed;
+            let event = if is_removed {
+                LogEvent::AppendWaits(Obstacle::Removed)
+            } else {
+                LogEvent::Space {
+                    is_low: self.wal.is_space_low(),
+                }
+            };
+            emit(LogOutput::Event(event));
         }
         if is_removed {
             return Ok(());
         }
-        self.wal
-            .close_frame()
-            .or_else(|error| error.obstacle().map(drop).ok_or(error))?;
+
+        // The closing frame is optional, so a temporary obstacle such as a full disk is ignored.
+        let closed = self.wal.close_frame();
+        if let Err(error) = closed
+            && error.obstacle().is_none()
+        {
+            return Err(error);
+        }
         self.prefill_next(emit);
         self.restore_ballast(emit)
     }
 
-    /// To be called with the result of [`LogOutput::Prefill`].
+    /// Accepts the result of running the plan from [`LogOutput::Prefill`].
     ///
     /// # Errors
-    /// As [`LogWriter::run`].
+    /// If the log cannot continue. The process must stop.
     pub fn prefilled(
         &mut self,
         filled: Result<(), DiskError>,
@@ -175,7 +189,8 @@ impl<D: Disk> LogWriter<D> {
         let Some(plan) = self.prefill.take() else {
             return Ok(());
         };
-        if let Err(error) = filled.and_then(|()| self.wal.adopt_segment(plan)) {
+        let adopted = filled.and_then(|()| self.wal.adopt_segment(plan));
+        if let Err(error) = adopted {
             // The log will create the segment itself when it needs one.
             self.retry_at = now + RETRY_AFTER;
             report("prepare the next log file", error, emit)?;
@@ -207,9 +222,9 @@ impl<D: Disk> LogWriter<D> {
         }
     }
 
-    /// Appends a batch, or keeps it until the disk has room; `has_waited` if it was kept before.
-    /// Afterwards prefills the next segment and restores the ballast if necessary, because a busy
-    /// log never times out.
+    /// Appends a batch, or keeps it until the disk can be written. `has_waited` is true for a batch
+    /// that was kept before, whose obstacle has already been reported. A successful append also
+    /// triggers the background work, because `time_out` is never called on a busy log.
     fn append(
         &mut self,
         batch: Batch,
@@ -263,7 +278,8 @@ impl<D: Disk> LogWriter<D> {
     }
 }
 
-/// Reports an error after which the task can be retried, and returns one that is fatal.
+/// Reports the failure of a background task, which will be retried. A fatal error is returned
+/// instead.
 fn report(
     task: &'static str,
     error: DiskError,

@@ -1,4 +1,4 @@
-//! The options of the log, and the errors of opening it and of an append.
+//! The options of the log, and the errors from opening it and appending to it.
 
 use crate::ballast::BALLAST_BYTES;
 use crate::disk::DiskError;
@@ -6,7 +6,7 @@ use crate::disk::DiskError;
 /// The size of the first segment: small, so that a new server accepts writes quickly.
 pub const SEGMENT_BYTES_FIRST: u64 = 1 << 20;
 
-/// The maximum size of a segment. Each segment is twice as long as the one before, up to this.
+/// The maximum size of a segment. Each segment is twice as long as the one before, up to this size.
 /// Recovery holds one segment in memory, and even a small disk must have room for two.
 pub const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 
@@ -19,7 +19,7 @@ pub struct WalOptions {
     pub salt: u64,
     pub segment_bytes_first: u64,
     pub segment_bytes_max: u64,
-    /// The size of the ballast file; 0 for none.
+    /// The size of the ballast file, which reserves space for a full disk. 0 disables the ballast.
     pub ballast_bytes: u64,
 }
 
@@ -50,11 +50,11 @@ pub enum AppendError {
     /// The disk is full. The log is unchanged and usable.
     #[error("no space left on the disk for the log")]
     Full,
-    /// Somebody removed or replaced the file of the log. The log is unchanged and usable once it is
-    /// back.
+    /// Another process removed or replaced the log file. The log is unchanged, and is usable again
+    /// once the file is back.
     #[error("the files of the log were removed")]
     Removed,
-    /// The log is unchanged and usable once the disk is writable.
+    /// The disk is read-only. The log is unchanged, and is usable again once the disk is writable.
     #[error("the disk is read-only")]
     ReadOnly,
     /// The batch breaks a rule of the log. The log is unchanged and usable.
@@ -66,7 +66,7 @@ pub enum AppendError {
 }
 
 impl AppendError {
-    /// Why the batch has to wait; none if it cannot be appended later either.
+    /// Returns the temporary cause of this error, or `None` if retrying the batch cannot help.
     pub fn obstacle(&self) -> Option<Obstacle> {
         match self {
             AppendError::Full => Some(Obstacle::Full),

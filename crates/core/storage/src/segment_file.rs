@@ -2,7 +2,7 @@
 //!
 //! A segment gets its final name after its header is durable. So an invalid header always means
 //! damage. Frames begin one page after the header, so that a torn write of a frame cannot damage
-//! it.
+//! the header.
 
 use bytes::{Buf, BufMut};
 
@@ -15,12 +15,13 @@ pub(crate) const FRAMES_OFFSET: u64 = 4096;
 /// The prefix of incomplete files. Recovery removes those that a crashed process left.
 pub(crate) const TEMPORARY_PREFIX: &str = "tmp-";
 
-/// The temporary names of segments that the log creates itself, and that another thread prefills.
-/// They differ because both can happen at the same time.
+/// The temporary name of a segment that the log creates itself, in the middle of an append.
 pub(crate) const TEMPORARY_INLINE: &str = "tmp-wal-inline";
+/// The temporary name of a segment that another thread prepares. It differs from
+/// [`TEMPORARY_INLINE`] because both kinds of segment can be in progress at the same time.
 pub(crate) const TEMPORARY_PREFILL: &str = "tmp-wal-prefill";
 
-/// The minimum distance between two marks of a segment, in bytes.
+/// The minimum distance between two entries of `Segment::marks`, in bytes.
 const MARK_BYTES: u64 = 64 << 10;
 
 const MAGIC: [u8; 8] = *b"TribWal\0";
@@ -38,9 +39,11 @@ pub(crate) struct Segment {
     pub capacity_bytes: u64,
     /// The end of the last valid frame.
     pub end_offset: u64,
-    /// The highest index of its entries, without those that a later batch replaced; 0 if none.
+    /// The highest entry index in the segment, or 0 if it has no entries. Entries that a later
+    /// batch has replaced do not count.
     pub index_max: u64,
-    /// (highest index so far, offset of a frame's end), every [`MARK_BYTES`] or so.
+    /// Checkpoints about [`MARK_BYTES`] apart. Each is the highest entry index so far, and the
+    /// offset at which a frame ends.
     marks: Vec<(u64, u64)>,
 }
 
@@ -79,20 +82,21 @@ impl Segment {
         }
     }
 
-    /// Records a frame that ends at `end_offset`. `last_index` is its last entry, or 0.
+    /// Records a frame that ends at `end_offset`. `last_index` is the index of the frame's last
+    /// entry, or 0 if it has no entries.
     pub(crate) fn add_frame(&mut self, end_offset: u64, last_index: u64) {
         self.end_offset = end_offset;
         self.index_max = self.index_max.max(last_index);
-        let marked = self
+        let last_mark_offset = self
             .marks
             .last()
             .map_or(FRAMES_OFFSET, |(_, offset)| *offset);
-        if end_offset - marked >= MARK_BYTES {
+        if end_offset - last_mark_offset >= MARK_BYTES {
             self.marks.push((self.index_max, end_offset));
         }
     }
 
-    /// A later batch replaces the entries from `from_index` on.
+    /// Records that a later batch has replaced the entries from `from_index` onwards.
     pub(crate) fn supersede(&mut self, from_index: u64) {
         let index_max = from_index.saturating_sub(1);
         self.index_max = self.index_max.min(index_max);
@@ -107,7 +111,7 @@ pub(crate) fn name(number: u64) -> String {
     format!("{NAME_PREFIX}{number:016x}")
 }
 
-/// The number in the file name of a segment; none for other files.
+/// Parses the segment number from a file name. Returns `None` if the file is not a segment.
 pub(crate) fn number_of(name: &str) -> Option<u64> {
     let digits = name.strip_prefix(NAME_PREFIX)?;
     let number = u64::from_str_radix(digits, 16).ok()?;
@@ -127,8 +131,9 @@ pub fn newest_log_file(disk: &dyn Disk) -> Result<Option<String>, DiskError> {
         .map(name))
 }
 
-/// Derives the salt of a segment from the salt of the log. It must differ between segments and be
-/// unknown to clients. It need not be secret from a reader of the disk, so a simple hash is enough.
+/// Derives the salt of a segment from the salt of the log. The result must differ between segments
+/// and be unknown to clients. It need not be secret from someone who can read the disk, so a simple
+/// hash is enough.
 pub(crate) fn salt_of(log_salt: u64, number: u64) -> u64 {
     let mut mixed = log_salt ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -194,6 +199,8 @@ fn checked_header(bytes: &[u8]) -> Option<(u8, Segment)> {
         return None;
     }
     let ([version, ..], mut rest) = covered.strip_prefix(&MAGIC)?.split_first_chunk::<8>()?;
-    let mut next = || rest.try_get_u64_le().ok();
-    Some((*version, Segment::new(next()?, next()?, next()?)))
+    let number = rest.try_get_u64_le().ok()?;
+    let salt = rest.try_get_u64_le().ok()?;
+    let capacity_bytes = rest.try_get_u64_le().ok()?;
+    Some((*version, Segment::new(number, salt, capacity_bytes)))
 }

@@ -12,7 +12,7 @@ use crate::frame::{BODY_BYTES_MAX, FRAME_HEADER_BYTES};
 use crate::options::{SEGMENT_BYTES_MAX, WalOptions};
 use crate::segment_file::{self, FRAMES_OFFSET, Segment, TEMPORARY_INLINE, TEMPORARY_PREFILL};
 
-/// Segment files are whole pages.
+/// The size of every segment file is a multiple of this page size.
 const PAGE_BYTES: u64 = 4096;
 
 /// The segments of one log.
@@ -34,14 +34,14 @@ impl SegmentPlan {
     /// Writes the zeroes and the header, and makes them durable. This may take long.
     ///
     /// # Errors
-    /// If the disk fails. Drop the plan then.
+    /// If the disk fails. The caller should then drop the plan.
     pub fn run(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         segment_file::prefill(disk, &self.segment, TEMPORARY_PREFILL)
     }
 }
 
 impl Segments {
-    /// The segments that recovery found.
+    /// Takes over the segments that recovery has found.
     pub(crate) fn new(older: VecDeque<Segment>, active: Segment) -> Segments {
         Segments {
             older,
@@ -72,22 +72,22 @@ impl Segments {
         self.active.add_frame(end_offset, last_index);
     }
 
-    /// A new batch begins at `from_index` and replaces all older entries from there on.
+    /// Records that a new batch starts at `from_index`, and replaces all entries from there on.
     pub(crate) fn supersede(&mut self, from_index: u64) {
-        self.older
-            .iter_mut()
-            .for_each(|segment| segment.supersede(from_index));
+        for segment in &mut self.older {
+            segment.supersede(from_index);
+        }
         self.active.supersede(from_index);
     }
 
-    /// True if the active segment has room for so many more bytes.
+    /// True if another `bytes` bytes fit into the active segment.
     pub(crate) fn has_room(&self, bytes: u64) -> bool {
         self.active.end_offset.saturating_add(bytes) <= self.active.capacity_bytes
     }
 
-    /// Makes sure that the active segment has room for `bytes` more. If it has not, the prepared
-    /// segment or a new one becomes active. On a full disk this tries smaller and smaller segments.
-    /// While space is low it uses the smallest at once, to leave room for a snapshot.
+    /// Makes sure that another `bytes` bytes fit into the active segment, by activating the
+    /// prepared segment or a new one if necessary. On a full disk this tries smaller and smaller
+    /// segments. While space is low it starts with the smallest, to leave room for a snapshot.
     pub(crate) fn make_room(
         &mut self,
         disk: &mut dyn Disk,
@@ -101,40 +101,48 @@ impl Segments {
         let needed_bytes = whole_pages(FRAMES_OFFSET.saturating_add(bytes));
         // An empty segment that is too small is replaced under the same number: a segment without
         // frames would look like the end of the log.
-        let replaces = self.active.is_empty();
-        let ready = self
-            .prepared
-            .take_if(|p| !replaces && p.capacity_bytes >= needed_bytes);
-        let next = match ready {
-            Some(prepared) => prepared,
-            None => self.make_next(disk, options, needed_bytes, is_space_low)?,
+        let replaces_active = self.active.is_empty();
+        let prepared = if replaces_active {
+            None
+        } else {
+            self.prepared
+                .take_if(|prepared| prepared.capacity_bytes >= needed_bytes)
         };
-        let before = std::mem::replace(&mut self.active, next);
-        if !replaces {
-            self.older.push_back(before);
+        let next = match prepared {
+            Some(prepared) => prepared,
+            None => self.create_next(disk, options, needed_bytes, is_space_low)?,
+        };
+        let previous = std::mem::replace(&mut self.active, next);
+        if !replaces_active {
+            self.older.push_back(previous);
             self.prepared = None;
         }
         Ok(())
     }
 
-    fn make_next(
+    /// Creates the segment that follows the active one, or that replaces it if it is empty.
+    fn create_next(
         &self,
         disk: &mut dyn Disk,
         options: &WalOptions,
         needed_bytes: u64,
         is_space_low: bool,
     ) -> Result<Segment, DiskError> {
-        let number = self.active.number + u64::from(!self.active.is_empty());
+        let number = if self.active.is_empty() {
+            self.active.number
+        } else {
+            self.active.number + 1
+        };
         let smallest = needed_bytes.max(options.segment_bytes_first);
         let mut size = if is_space_low {
             smallest
         } else {
             self.next_size(options).max(needed_bytes)
         };
-        let made = loop {
-            let made = Segment::new(number, segment_file::salt_of(options.salt, number), size);
-            match segment_file::prefill(disk, &made, TEMPORARY_INLINE) {
-                Ok(()) => break made,
+        let segment = loop {
+            let segment = Segment::new(number, segment_file::salt_of(options.salt, number), size);
+            match segment_file::prefill(disk, &segment, TEMPORARY_INLINE) {
+                Ok(()) => break segment,
                 Err(DiskError::Full) if size > needed_bytes => {
                     let half = whole_pages(size / 2).max(smallest);
                     size = if half < size { half } else { needed_bytes };
@@ -142,18 +150,19 @@ impl Segments {
                 Err(error) => return Err(error),
             }
         };
-        segment_file::adopt(disk, &made, TEMPORARY_INLINE)?;
-        Ok(made)
+        segment_file::adopt(disk, &segment, TEMPORARY_INLINE)?;
+        Ok(segment)
     }
 
     /// Plans the next segment once the active one is half full.
     pub(crate) fn plan(&self, options: &WalOptions) -> Option<SegmentPlan> {
-        let wanted = self.prepared.is_none()
-            && !self.active.is_empty()
-            && self.active.end_offset >= self.active.capacity_bytes / 2;
+        let is_half_full = self.active.end_offset >= self.active.capacity_bytes / 2;
+        if self.prepared.is_some() || self.active.is_empty() || !is_half_full {
+            return None;
+        }
         let number = self.active.number + 1;
         let salt = segment_file::salt_of(options.salt, number);
-        wanted.then(|| SegmentPlan {
+        Some(SegmentPlan {
             segment: Segment::new(number, salt, self.next_size(options)),
         })
     }
@@ -165,8 +174,8 @@ impl Segments {
         disk: &mut dyn Disk,
         plan: SegmentPlan,
     ) -> Result<bool, DiskError> {
-        let follows = !self.active.is_empty() && plan.segment.number == self.active.number + 1;
-        if self.prepared.is_some() || !follows {
+        let is_next = !self.active.is_empty() && plan.segment.number == self.active.number + 1;
+        if self.prepared.is_some() || !is_next {
             crate::disk::remove_if_there(disk, TEMPORARY_PREFILL)?;
             return Ok(false);
         }
@@ -175,10 +184,11 @@ impl Segments {
         Ok(true)
     }
 
-    /// The last index that [`Segments::drop_through`] removes; 0 if it removes none.
+    /// Returns the highest entry index that [`Segments::drop_through`] would remove with the same
+    /// arguments, or 0 if it would remove nothing.
     pub(crate) fn last_dropped(&self, through_index: u64, before_number: u64) -> u64 {
-        let going = self.droppable(through_index, before_number);
-        going.map(|segment| segment.index_max).max().unwrap_or(0)
+        let dropped = self.droppable(through_index, before_number);
+        dropped.map(|segment| segment.index_max).max().unwrap_or(0)
     }
 
     /// Removes the oldest segments whose entries all have an index up to `through_index` and whose
@@ -202,9 +212,10 @@ impl Segments {
         Ok(count)
     }
 
-    fn droppable(&self, through_index: u64, before: u64) -> impl Iterator<Item = &Segment> {
-        let goes = move |old: &&Segment| old.number < before && old.index_max <= through_index;
-        self.older.iter().take_while(goes)
+    fn droppable(&self, through_index: u64, before_number: u64) -> impl Iterator<Item = &Segment> {
+        self.older.iter().take_while(move |segment| {
+            segment.number < before_number && segment.index_max <= through_index
+        })
     }
 
     fn next_size(&self, options: &WalOptions) -> u64 {
@@ -222,7 +233,8 @@ pub(crate) fn segment_bytes(frame_bytes: u64) -> u64 {
     whole_pages(FRAMES_OFFSET + frame_bytes + FRAME_HEADER_BYTES as u64)
 }
 
-/// The maximum length of a segment file: that of the longest batch, or the limit in the options.
+/// Returns the maximum length of a valid segment file: the configured or default segment size, or
+/// the size that the longest possible batch needs, whichever is largest.
 pub(crate) fn segment_file_bytes_max(options: &WalOptions) -> usize {
     let longest_batch = segment_bytes((FRAME_HEADER_BYTES + BODY_BYTES_MAX) as u64);
     to_usize(

@@ -1,5 +1,5 @@
-//! A cluster's claim to Consul's agents. Each server keeps it on disk and shows it in a tag from
-//! the moment it starts, so it does not depend on who offers itself right now.
+//! A cluster's claim to serve the Consul agents in its pool. Each server stores the claim on disk
+//! and announces it in a tag from its start, so the claim does not depend on who serves right now.
 //!
 //! Invariant: a claim only grows stronger, until Consul's servers have taken the agents back.
 
@@ -13,20 +13,23 @@ use uuid::Uuid;
 use crate::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL};
 use crate::consul_members::{Duty, Rivals};
 
-/// The greater claim wins. Of two at the same stage, that is the older one.
+/// How strong a cluster's claim to serve Consul's agents is. The greater value wins. Between two
+/// claims of the same variant, the older one is greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Claim {
     #[default]
     None,
-    /// The cluster is withdrawn, and waits for a move.
+    /// The cluster is withdrawn, and waits for a migration from Consul.
     Reserved,
-    /// It has offered itself or been ordered to, since this wall time in milliseconds.
+    /// The cluster has offered to serve Consul's agents, or has been ordered to, since this wall
+    /// time in milliseconds.
     Ready(Reverse<u64>),
-    /// It has offered itself to one of Consul's client agents, since this time.
+    /// The cluster has offered to serve while a Consul client agent was in the pool, since this
+    /// wall time in milliseconds.
     Held(Reverse<u64>),
 }
 
-/// What a server with a current state does.
+/// How a server with an up-to-date state currently treats Consul's agents.
 #[derive(Clone, Copy, Debug)]
 pub struct Conduct {
     pub duty: Duty,
@@ -35,7 +38,8 @@ pub struct Conduct {
 }
 
 impl Claim {
-    /// `self` is the strongest claim among the servers of a cluster, so new servers inherit it.
+    /// Returns the claim that follows from a server's conduct. `self` must be the strongest claim
+    /// among the cluster's servers, so that new servers inherit it.
     #[must_use]
     pub fn next(self, conduct: Conduct, wall_ms: u64) -> Claim {
         let earned = match conduct.duty.mode {
@@ -55,16 +59,17 @@ impl Claim {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClaimTag {
     pub claim: Claim,
-    /// The cluster that had the agents before this server restarted, until the pool lists it again.
-    /// Gossip does not name failed members to a newcomer, so that cluster may only be down.
+    /// The cluster that served Consul's agents before this server restarted, until the pool lists
+    /// it again. Gossip does not tell a newcomer of failed members, so it may merely be down.
     pub awaited: Option<Uuid>,
 }
 
 impl ClaimTag {
-    /// None unless the member is a server with `serve_consul_agents`.
+    /// Reads a member's claim. Returns `None` unless it is a server with `serve_consul_agents`.
     pub fn of(member: &Member) -> Option<ClaimTag> {
         Some(match member.tags.get(SERVES_CONSUL)? {
-            // An earlier version keeps no claim, so its offer must outrank all later ones.
+            // Older versions set the tag to "1" and keep no claim. If such a server offers to
+            // serve, it must outrank every other claim.
             "1" if member.tags.get(ROLE) == Some(ROLE_SERVER) => ClaimTag {
                 claim: Claim::Held(Reverse(0)),
                 awaited: None,
@@ -73,7 +78,7 @@ impl ClaimTag {
         })
     }
 
-    /// Ignores what it does not know, since later versions may say more.
+    /// Parses the value of the tag. Unknown words are ignored, because later versions may add some.
     pub fn parse(text: &str) -> ClaimTag {
         let mut tag = ClaimTag::default();
         for word in text.split_whitespace() {
@@ -98,9 +103,10 @@ impl fmt::Display for ClaimTag {
             Claim::Ready(Reverse(since)) => write!(out, "ready={since}")?,
             Claim::Held(Reverse(since)) => write!(out, "held={since}")?,
         }
-        self.awaited.map_or(Ok(()), |cluster| {
-            write!(out, " awaits={}", cluster.simple())
-        })
+        if let Some(cluster) = self.awaited {
+            write!(out, " awaits={}", cluster.simple())?;
+        }
+        Ok(())
     }
 }
 

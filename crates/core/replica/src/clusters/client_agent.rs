@@ -1,7 +1,7 @@
 //! The cluster of a client agent, and the servers that it uses.
 //!
-//! The agent keeps its cluster, also over restarts. It follows another one only if that has taken
-//! the place of its own.
+//! The agent keeps its cluster, even across restarts. It moves to another cluster only if that one
+//! has replaced its own.
 //! Invariant: an agent uses no server that is known to belong to another cluster.
 
 use std::collections::BTreeSet;
@@ -23,26 +23,29 @@ use crate::leader::node_reconciliation::PoolStatus;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnCluster {
     id: Option<ClusterId>,
-    /// The one whose place the cluster has taken. The agent returns to it when it can.
+    /// The agent's previous cluster, which `id` has replaced. The agent returns to it as soon as
+    /// one of its servers is alive again.
     earlier: Option<ClusterId>,
-    /// The number of its servers, up to three. An agent that has just started
-    /// does not learn of failed ones from the pool.
+    /// The number of servers in the cluster, up to three. It is remembered because an agent that
+    /// has just started does not learn of failed servers from the pool.
     pub size: usize,
-    /// The servers that it uses.
+    /// The addresses of the servers that the agent uses.
     pub servers: BTreeSet<SocketAddr>,
     /// The servers of other clusters, by their names.
     pub foreign: SortedMap<String, ClusterId>,
-    /// Where only servers of other clusters are: the agent must have no connection to them.
+    /// The addresses used only by servers of other clusters. The agent must not be connected to
+    /// any of them.
     pub foreign_addresses: BTreeSet<SocketAddr>,
-    /// True until the agent knows the whole pool. Before, it chooses no cluster: the first server
-    /// that it sees may be a foreign one.
+    /// True until the agent knows the whole pool. Until then it chooses no cluster, because the
+    /// first server that it sees may belong to the wrong one.
     pub is_joining: bool,
-    /// What Consul's living servers in the pool can do.
+    /// Whether the live Consul servers in the pool could elect a leader.
     pub rivals: Rivals,
 }
 
 impl OwnCluster {
-    /// The cluster that the agent has remembered, if any, and the one whose place it has taken.
+    /// Starts from what the agent has stored: its cluster `id`, and the `earlier` cluster which
+    /// that one has replaced.
     pub fn new(id: Option<ClusterId>, earlier: Option<ClusterId>) -> OwnCluster {
         OwnCluster {
             id,
@@ -61,24 +64,26 @@ impl OwnCluster {
         self.earlier
     }
 
-    /// What this agent says of its cluster.
+    /// Returns the cluster tag that this agent announces in the gossip pool.
     pub fn tag(&self) -> ClusterTag {
         self.id.map_or(ClusterTag::Unknown, ClusterTag::Of)
     }
 
-    /// True if the agent may use a server whose data is of this cluster. A nil id is that of a
-    /// server without data.
+    /// True if the agent may use a server whose data belongs to `cluster`. A server without data
+    /// has the nil id.
     pub fn may_use(&self, cluster: Uuid) -> bool {
-        // One that had everything in memory has another cluster after a restart.
+        // Servers that keep everything in memory get a new cluster id when they restart.
         self.id
             .is_none_or(|own_id| own_id.is_temporary || own_id.id == cluster)
     }
 
-    /// Why this agent uses no server although there are some, and how it goes on.
+    /// If the agent has no server because all servers in the pool belong to other clusters, returns
+    /// a message that explains this and tells the operator what to do.
     pub fn why_no_server(&self) -> Option<String> {
-        let own_id = self
-            .id
-            .filter(|_| self.servers.is_empty() && !self.foreign.is_empty())?;
+        let own_id = self.id?;
+        if !self.servers.is_empty() || self.foreign.is_empty() {
+            return None;
+        }
         let foreign: Vec<&str> = self.foreign.keys().map(String::as_str).collect();
         Some(format!(
             "this agent belongs to the cluster {own_id}, and the servers in its pool ({}) to \
@@ -88,49 +93,47 @@ impl OwnCluster {
         ))
     }
 
-    /// The cluster that may have taken the place of this agent's: the only one whose servers
-    /// answer, and not fewer than this agent's had. A server that lost its data may begin a cluster
-    /// before the others are back.
+    /// Returns the cluster that may have replaced this agent's cluster. All live servers must
+    /// belong to it, and there must be at least as many as this agent's cluster had. The size
+    /// matters because a server that lost its data may start a cluster before the others are back.
     fn successor(&self, members: &Members, datacenter: &str) -> Option<ClusterId> {
         let own_id = self.id?;
         let servers = servers(members, datacenter);
-        let answering = || {
-            servers
-                .iter()
-                .filter(|server| server.status == PoolStatus::Alive)
-        };
-        let clusters: SortedSet<Option<ClusterId>> =
-            answering().map(|server| server.tag.cluster()).collect();
-        let only = clusters
-            .first()
-            .copied()
-            .flatten()
-            .filter(|_| clusters.len() == 1)?;
-        let may_return = |server: &&PoolServer| {
-            let may_be_own = server.tag == ClusterTag::Unknown || server.is_of(own_id);
-            may_be_own && server.status != PoolStatus::Left
-        };
-        let size = servers
+        let live_servers = servers
             .iter()
-            .filter(may_return)
-            .count()
-            .max(if has_shrunk(&servers, own_id) {
-                0
-            } else {
-                self.size
-            });
-        let is_as_large = answering().count() >= size;
-        (only.id != own_id.id && is_as_large).then_some(only)
+            .filter(|server| server.status == PoolStatus::Alive);
+        let live_clusters: SortedSet<Option<ClusterId>> = live_servers
+            .clone()
+            .map(|server| server.tag.cluster())
+            .collect();
+        if live_clusters.len() != 1 {
+            return None;
+        }
+        let candidate = live_clusters.first().copied().flatten()?;
+        if candidate.id == own_id.id {
+            return None;
+        }
+
+        let mut own_size = servers
+            .iter()
+            .filter(|server| server.tag == ClusterTag::Unknown || server.is_of(own_id))
+            .filter(|server| server.status != PoolStatus::Left)
+            .count();
+        if !has_shrunk(&servers, own_id) {
+            own_size = own_size.max(self.size);
+        }
+        let is_as_large = live_servers.count() >= own_size;
+        is_as_large.then_some(candidate)
     }
 
-    /// Uses another cluster from now on.
+    /// Moves this agent to the cluster `successor`.
     fn replace(&mut self, successor: ClusterId, members: &Members, datacenter: &str) {
-        let may_return = |cluster| {
+        let is_still_in_pool = |cluster| {
             servers(members, datacenter)
                 .iter()
                 .any(|server| server.is_of(cluster))
         };
-        if self.earlier.is_none() || self.id.is_some_and(may_return) {
+        if self.earlier.is_none() || self.id.is_some_and(is_still_in_pool) {
             self.earlier = self.id;
         }
         self.id = Some(successor);
@@ -138,73 +141,65 @@ impl OwnCluster {
         self.update(members, datacenter);
     }
 
-    /// Processes a change of the pool.
+    /// Updates the agent's cluster and its servers after a change in the gossip pool.
     pub fn update(&mut self, members: &Members, datacenter: &str) {
-        let living = members
+        let live_members = members
             .values()
             .filter(|member| status(member) == PoolStatus::Alive);
-        self.rivals = Rivals::among(living.map(Program::of));
+        self.rivals = Rivals::among(live_members.map(Program::of));
         let servers = servers(members, datacenter);
-        self.id = self
-            .earlier
-            .take_if(|earlier| is_answering(&servers, *earlier))
-            .or(self.id);
-        let clusters = || servers.iter().filter_map(|server| server.tag.cluster());
-        self.id = match self.id {
-            // Its servers had everything in memory.
-            Some(own_id)
-                if own_id.is_temporary && !clusters().any(|known| known.id == own_id.id) =>
-            {
-                None
-            }
-            // The servers with older data are not used any more.
-            Some(own_id) => clusters()
-                .filter(|known| known.id == own_id.id)
-                .max()
-                .max(self.id),
-            None => None,
-        };
-        // Servers of earlier versions do not say to which cluster they belong, so the agent does
-        // not choose yet.
-        let has_old = servers
+
+        if let Some(earlier) = self.earlier
+            && is_answering(&servers, earlier)
+        {
+            self.id = Some(earlier);
+            self.earlier = None;
+        }
+        self.id = self.id.and_then(|own_id| latest_identity(&servers, own_id));
+
+        // Servers of older versions do not announce their cluster, so the agent does not choose a
+        // cluster while one of them is alive.
+        let has_old_server = servers
             .iter()
             .any(|server| server.is_old && server.status == PoolStatus::Alive);
-        self.id = self.id.or_else(|| {
-            if has_old || self.is_joining {
-                return None;
-            }
-            let agents = members.values().filter(|member| is_of(member, datacenter));
-            let agents = agents.filter(|member| status(member) != PoolStatus::Left);
-            choose(agents.map(|member| {
-                (
-                    ClusterTag::of(member),
-                    server_address(member).map(|_| status(member)),
-                )
-            }))
-        });
-        if let Some(id) = self
-            .id
-            .filter(|id| !self.is_joining && is_answering(&servers, *id))
-        {
-            let members = servers
-                .iter()
-                .filter(|server| server.status != PoolStatus::Left);
-            let size = members
-                .filter(|server| server.is_of(id))
-                .count()
-                .min(SERVERS_USUAL);
-            self.size = if has_shrunk(&servers, id) {
-                size
-            } else {
-                size.max(self.size)
-            };
+        if self.id.is_none() && !has_old_server && !self.is_joining {
+            self.id = choose_cluster(members, datacenter);
         }
+
+        self.update_size(&servers);
+        self.update_servers(&servers, has_old_server);
+    }
+
+    /// Counts the servers of the agent's cluster, provided that one of them is alive.
+    fn update_size(&mut self, servers: &[PoolServer]) {
+        let Some(id) = self.id else {
+            return;
+        };
+        if self.is_joining || !is_answering(servers, id) {
+            return;
+        }
+        let size = servers
+            .iter()
+            .filter(|server| server.status != PoolStatus::Left && server.is_of(id))
+            .count()
+            .min(SERVERS_USUAL);
+        self.size = if has_shrunk(servers, id) {
+            size
+        } else {
+            size.max(self.size)
+        };
+    }
+
+    /// Divides the servers into those that the agent may use, and those of other clusters.
+    fn update_servers(&mut self, servers: &[PoolServer], has_old_server: bool) {
         let is_own = |server: &&PoolServer| match (self.id, server.tag) {
             (_, ClusterTag::Unknown) => true,
-            (None, tag) => !has_old && (!self.is_joining || tag == ClusterTag::Empty),
+            (None, _) if has_old_server => false,
+            (None, tag) => !self.is_joining || tag == ClusterTag::Empty,
             (Some(own_id), tag) => tag.cluster() == Some(own_id),
         };
         self.servers = best(servers.iter().filter(is_own));
+
         let foreign = || servers.iter().filter(|server| !is_own(server));
         self.foreign = foreign()
             .filter(|server| server.status != PoolStatus::Left)
@@ -219,21 +214,49 @@ impl OwnCluster {
     }
 }
 
-/// The servers of a cluster may all be down for a moment. If `retry_join` leads to servers of
-/// another cluster all this time, that one has taken its place.
+/// Returns the identity of the agent's cluster after its latest recovery, so that servers with
+/// older data are no longer used. Returns `None` if the cluster existed only in memory, and all its
+/// servers are gone.
+fn latest_identity(servers: &[PoolServer], own_id: ClusterId) -> Option<ClusterId> {
+    let latest_announced = servers
+        .iter()
+        .filter_map(|server| server.tag.cluster())
+        .filter(|announced| announced.id == own_id.id)
+        .max();
+    match latest_announced {
+        Some(announced) => Some(announced.max(own_id)),
+        None if own_id.is_temporary => None,
+        None => Some(own_id),
+    }
+}
+
+/// Chooses a cluster for an agent that has none, from the tags of the datacenter's agents.
+fn choose_cluster(members: &Members, datacenter: &str) -> Option<ClusterId> {
+    let agents = members
+        .values()
+        .filter(|member| is_of(member, datacenter) && status(member) != PoolStatus::Left)
+        .map(|member| {
+            let server_status = server_address(member).map(|_| status(member));
+            (ClusterTag::of(member), server_status)
+        });
+    choose(agents)
+}
+
+/// Another cluster counts as a replacement once `retry_join` has led to its servers for this long.
+/// The delay is needed because the servers of the agent's own cluster may all be down for a moment.
 const REPLACED_AFTER: Duration = Duration::from_secs(10);
 
-/// Decides when another cluster has taken the place of a client agent's.
+/// Decides when another cluster has replaced the cluster of a client agent.
 #[derive(Debug, Default)]
 pub struct Replacement {
     /// The agents that `retry_join` has led to since the last server of the cluster answered.
     found: BTreeSet<String>,
-    /// When the agent uses the other cluster.
+    /// When the agent will move to the other cluster, unless its own servers come back first.
     due_at: Option<Duration>,
 }
 
 impl Replacement {
-    /// `retry_join` has led to the agent with this name.
+    /// Records that `retry_join` has led to the agent with this name.
     pub fn joined(&mut self, name: &str) {
         if self.found.len() < FOUND_MAX {
             self.found.insert(name.to_owned());
@@ -245,8 +268,8 @@ impl Replacement {
         self.due_at
     }
 
-    /// Processes a change of the pool, or the time. True if the agent now uses another cluster
-    /// because that one has taken the place of its own.
+    /// Processes a change in the pool, or the passing of time. Returns true if the agent has just
+    /// moved to another cluster, because that one has replaced its own.
     pub fn update(
         &mut self,
         now: Duration,
@@ -256,8 +279,8 @@ impl Replacement {
     ) -> bool {
         own_cluster.update(members, datacenter);
         let servers = servers(members, datacenter);
-        // An answer from before does not count: `retry_join` led to the cluster itself. A new
-        // server may answer before it has a cluster.
+        // Joins do not count while the agent's own cluster is alive, because `retry_join` then
+        // leads to that cluster. One of its new servers may answer before it announces a cluster.
         if own_cluster.id.is_some_and(|id| is_answering(&servers, id)) {
             self.found.clear();
         }
@@ -271,7 +294,8 @@ impl Replacement {
             self.due_at = None;
             return false;
         };
-        let is_due = now >= *self.due_at.get_or_insert(now + REPLACED_AFTER);
+        let due_at = *self.due_at.get_or_insert(now + REPLACED_AFTER);
+        let is_due = now >= due_at;
         if is_due {
             *self = Replacement::default();
             own_cluster.replace(successor, members, datacenter);
@@ -280,7 +304,7 @@ impl Replacement {
     }
 }
 
-/// The most agents to remember that `retry_join` has led to.
+/// The maximum number of agents that are remembered as results of `retry_join`.
 const FOUND_MAX: usize = 64;
 
 /// A server in the pool.
@@ -290,13 +314,16 @@ struct PoolServer {
     status: PoolStatus,
     tag: ClusterTag,
     disk: DiskHealth,
-    /// True if its version does not say to which cluster it belongs.
+    /// True if the server runs a version that is too old to announce its cluster.
     is_old: bool,
 }
 
 impl PoolServer {
     fn of(member: &Member, datacenter: &str) -> Option<PoolServer> {
-        let address = server_address(member).filter(|_| is_of(member, datacenter))?;
+        let address = server_address(member)?;
+        if !is_of(member, datacenter) {
+            return None;
+        }
         let name = member.name.to_string();
         let tag = ClusterTag::of(member);
         let status = status(member);
@@ -312,7 +339,7 @@ impl PoolServer {
         })
     }
 
-    /// True if it belongs to this cluster, also with data from before a recovery.
+    /// True if the server belongs to `cluster`, even if its data is from before a recovery.
     fn is_of(&self, cluster: ClusterId) -> bool {
         self.tag
             .cluster()
@@ -327,7 +354,8 @@ fn servers(members: &Members, datacenter: &str) -> Vec<PoolServer> {
         .collect()
 }
 
-/// True if a server has left this cluster. Then only the pool knows how many there are.
+/// True if a server has left this cluster. The remembered size is then out of date, and only the
+/// pool shows how many servers there are.
 fn has_shrunk(servers: &[PoolServer], cluster: ClusterId) -> bool {
     servers
         .iter()
@@ -341,8 +369,8 @@ fn is_answering(servers: &[PoolServer], cluster: ClusterId) -> bool {
         .any(|server| server.status == PoolStatus::Alive && server.is_of(cluster))
 }
 
-/// The addresses of the best servers that there are: those that answer and have a good disk, or
-/// those that answer, or all that have not left.
+/// Returns the addresses of the best available servers: the live ones with a good disk, or else all
+/// live ones, or else the failed ones.
 fn best<'a>(servers: impl Iterator<Item = &'a PoolServer>) -> BTreeSet<SocketAddr> {
     let rank = |server: &PoolServer| match (server.status, server.disk) {
         (PoolStatus::Alive, DiskHealth::Good) => 0,

@@ -1,7 +1,7 @@
-//! To which cluster an agent belongs, and what it says of that in the gossip pool.
+//! Determines which cluster an agent belongs to, and how it announces that in the gossip pool.
 //!
-//! A pool may have servers of several clusters, for example one that was started by mistake. An
-//! agent without a cluster takes that of most others, and keeps it from then on.
+//! A pool may contain servers of several clusters, for example if one was started by mistake. An
+//! agent without a cluster adopts the one that most other agents belong to, and then keeps it.
 
 mod claim;
 mod client_agent;
@@ -20,35 +20,36 @@ pub use self::other_servers::OtherServers;
 use crate::agents::{server_address, status};
 use crate::leader::node_reconciliation::PoolStatus;
 
-/// The tag with the cluster of an agent.
+/// The gossip tag in which an agent announces its cluster.
 pub const CLUSTER: &str = "cluster";
 
-/// A cluster with so many servers was not begun by mistake.
+/// A cluster with at least this many servers is assumed not to have been started by mistake.
 const SERVERS_USUAL: usize = 3;
 
-/// What an agent says of its cluster.
+/// What an agent announces about its cluster in the [`CLUSTER`] tag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClusterTag {
-    /// Nothing: its program is older, or its cluster has just begun.
+    /// The agent has no tag: it runs an older version, or its cluster has only just started.
     #[default]
     Unknown,
-    /// It belongs to none, and has no data.
+    /// The agent belongs to no cluster, and has no data.
     Empty,
-    /// It belongs to this one, which has just begun, and may end for one that lasts.
+    /// The agent belongs to a new cluster, which may still be abandoned in favour of an established
+    /// one.
     New(ClusterId),
-    /// It belongs to this one, which never ends by itself.
+    /// The agent belongs to an established cluster, which is never abandoned automatically.
     Of(ClusterId),
 }
 
-/// Identifies a cluster. After a recovery from the data of one server, the others have older data,
-/// and belong to another cluster.
+/// Identifies a cluster. A recovery from one server's data changes the identity, so the servers
+/// that still have the older data count as another cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClusterId {
-    /// Its random id.
+    /// The random id that the cluster got when it was started.
     pub id: Uuid,
-    /// The number of its recoveries.
+    /// How many times the cluster has been recovered.
     pub recoveries: u32,
-    /// True if its servers keep everything in memory. It does not exist after their end.
+    /// True if the servers keep everything in memory, so that the cluster is gone once they stop.
     pub is_temporary: bool,
 }
 
@@ -70,7 +71,7 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// The text is not the id of a cluster.
+/// The error for a string that is not a valid cluster id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this is not the id of a cluster")]
 pub struct InvalidClusterId;
@@ -89,10 +90,13 @@ impl FromStr for ClusterId {
             recoveries: 0,
             is_temporary: false,
         };
-        // Later versions may say more.
+        // Unknown words are ignored, because later versions may add some.
         for word in words {
-            found.is_temporary |= word == TEMPORARY;
-            found.recoveries = word.parse().unwrap_or(found.recoveries);
+            if word == TEMPORARY {
+                found.is_temporary = true;
+            } else if let Ok(recoveries) = word.parse() {
+                found.recoveries = recoveries;
+            }
         }
         Ok(found)
     }
@@ -105,12 +109,11 @@ impl ClusterTag {
             Some(EMPTY) => ClusterTag::Empty,
             Some(text) => {
                 let is_new = text.split_whitespace().any(|word| word == NEW);
-                let known = if is_new {
-                    ClusterTag::New
-                } else {
-                    ClusterTag::Of
-                };
-                text.parse().map_or(ClusterTag::Unknown, known)
+                match text.parse() {
+                    Ok(cluster) if is_new => ClusterTag::New(cluster),
+                    Ok(cluster) => ClusterTag::Of(cluster),
+                    Err(InvalidClusterId) => ClusterTag::Unknown,
+                }
             }
             None => ClusterTag::Unknown,
         }
@@ -126,7 +129,7 @@ impl ClusterTag {
         }
     }
 
-    /// The cluster, if the agent has one and says it.
+    /// Returns the agent's cluster, if it announces one.
     pub fn cluster(self) -> Option<ClusterId> {
         match self {
             ClusterTag::New(cluster) | ClusterTag::Of(cluster) => Some(cluster),
@@ -135,81 +138,92 @@ impl ClusterTag {
     }
 }
 
-/// The clusters of two agents in the pool, if they stay apart. A server that is alone in a new
-/// cluster joins the other one if that lasts, and a client agent does so if no server of its own
-/// one answers.
+/// Returns the clusters of the two named agents if they differ, and neither agent will move to the
+/// other's cluster by itself.
 pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
-    let tag = |name: &str| members.get(name).map(ClusterTag::of).unwrap_or_default();
-    let [own_cluster, other] = names.map(|name| tag(name).cluster());
-    let clusters = [own_cluster?, other?];
-    let servers = |cluster: ClusterId| -> Vec<ClusterTag> {
-        let servers = members
-            .values()
-            .filter(|member| server_address(member).is_some());
-        let servers = servers.filter(|member| status(member) == PoolStatus::Alive);
-        let tags = servers.map(ClusterTag::of);
-        tags.filter(|tag| tag.cluster().is_some_and(|tagged| tagged.id == cluster.id))
-            .collect()
-    };
-    let lasts =
-        |tag: &ClusterTag| matches!(tag, ClusterTag::Of(own_cluster) if !own_cluster.is_temporary);
-    // A server that keeps everything in memory never joins others.
-    let ends = |cluster, other| match servers(cluster).as_slice() {
-        [] => true,
-        [ClusterTag::New(only)] => !only.is_temporary && servers(other).iter().any(lasts),
-        _ => false,
-    };
-    let [own_cluster, other] = clusters;
-    (own_cluster.id != other.id && !ends(own_cluster, other) && !ends(other, own_cluster))
-        .then_some(clusters)
+    let [own_name, other_name] = names;
+    let own_cluster = ClusterTag::of(members.get(own_name)?).cluster()?;
+    let other_cluster = ClusterTag::of(members.get(other_name)?).cluster()?;
+    if own_cluster.id == other_cluster.id
+        || will_join(members, own_cluster, other_cluster)
+        || will_join(members, other_cluster, own_cluster)
+    {
+        return None;
+    }
+    Some([own_cluster, other_cluster])
 }
 
-/// The cluster of an agent that has none yet: the one to which most agents in the pool belong. Each
-/// has its tag and, if it is a server, its status.
+/// True if the agents of `cluster` will move to `other` by themselves.
+fn will_join(members: &Members, cluster: ClusterId, other: ClusterId) -> bool {
+    match live_server_tags(members, cluster).as_slice() {
+        // Client agents change their cluster if none of its servers is alive.
+        [] => true,
+        // The only server of a new cluster joins an established one, unless it keeps everything in
+        // memory.
+        [ClusterTag::New(only)] if !only.is_temporary => live_server_tags(members, other)
+            .iter()
+            .any(|tag| matches!(tag, ClusterTag::Of(established) if !established.is_temporary)),
+        _ => false,
+    }
+}
+
+/// Returns the cluster tag of each live server that belongs to `cluster`.
+fn live_server_tags(members: &Members, cluster: ClusterId) -> Vec<ClusterTag> {
+    members
+        .values()
+        .filter(|member| server_address(member).is_some() && status(member) == PoolStatus::Alive)
+        .map(ClusterTag::of)
+        .filter(|tag| tag.cluster().is_some_and(|tagged| tagged.id == cluster.id))
+        .collect()
+}
+
+/// Chooses the cluster for an agent that has none yet: normally the one that most agents belong to.
+/// `pool` yields the tag of each agent, together with its status if the agent is a server.
 pub(crate) fn choose(
     pool: impl Iterator<Item = (ClusterTag, Option<PoolStatus>)>,
 ) -> Option<ClusterId> {
-    let mut agents = SortedMap::<ClusterId, Agents>::new();
-    for (tag, server) in pool {
-        if let Some(cluster) = tag.cluster() {
-            let known = agents.entry(cluster).or_default();
-            known.servers += usize::from(server.is_some());
-            known.is_answering |= server == Some(PoolStatus::Alive);
-            known.lasts |= server.is_some() && matches!(tag, ClusterTag::Of(_));
-            known.count += 1;
+    let mut tallies = SortedMap::<ClusterId, ClusterTally>::new();
+    for (tag, server_status) in pool {
+        let Some(cluster) = tag.cluster() else {
+            continue;
+        };
+        let tally = tallies.entry(cluster).or_default();
+        tally.agents += 1;
+        if let Some(status) = server_status {
+            tally.servers += 1;
+            tally.has_live_server |= status == PoolStatus::Alive;
+            tally.is_established |= matches!(tag, ClusterTag::Of(_));
         }
     }
-    // A new one may end soon. Of two with equally many agents, one that answers. If both do, all
-    // choose the same.
-    let rank = |(cluster, known): &(ClusterId, Agents)| {
-        let ClusterId {
-            id,
-            recoveries,
-            is_temporary,
-        } = *cluster;
-        let lasts = known.lasts || known.servers >= SERVERS_USUAL;
-        (
-            !is_temporary,
-            lasts,
-            known.count,
-            recoveries,
-            known.is_answering,
-            id,
-        )
-    };
-    let clusters = agents.into_iter().filter(|(_, known)| known.servers > 0);
-    clusters.max_by_key(rank).map(|(cluster, _)| cluster)
+
+    let (cluster, _) = tallies
+        .into_iter()
+        .filter(|(_, tally)| tally.servers > 0)
+        .max_by_key(|(cluster, tally)| {
+            // A new cluster may soon be abandoned, so it loses even if it has more agents. The id
+            // breaks the last tie, so that all agents choose the same cluster.
+            let will_last = tally.is_established || tally.servers >= SERVERS_USUAL;
+            (
+                !cluster.is_temporary,
+                will_last,
+                tally.agents,
+                cluster.recoveries,
+                tally.has_live_server,
+                cluster.id,
+            )
+        })?;
+    Some(cluster)
 }
 
-/// The agents of a cluster.
+/// What the gossip pool shows of one cluster.
 #[derive(Default)]
-struct Agents {
+struct ClusterTally {
     servers: usize,
-    /// True if it has data of users, or is no longer new.
-    lasts: bool,
-    /// True if a server answers.
-    is_answering: bool,
-    count: usize,
+    /// True if a server reports that the cluster has user data, or is no longer new.
+    is_established: bool,
+    has_live_server: bool,
+    /// The number of agents, including the servers.
+    agents: usize,
 }
 
 #[cfg(test)]

@@ -12,18 +12,19 @@ use tribune_state::system::Mode;
 use uuid::Uuid;
 
 use super::{Claim, ClaimTag, ClusterTag};
-use crate::agents::{MET_SERVERS, is_of, status};
+use crate::agents::{MET_SERVERS, cluster_id_of, is_of, status};
 use crate::consul_members::Program;
 use crate::leader::node_reconciliation::PoolStatus;
 
 /// What a server knows of the servers outside its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OtherServers {
-    /// Another Tribune cluster, to which this one leaves Consul's agents.
+    /// Another Tribune cluster that serves Consul's agents instead of this one.
     pub winner: Option<Uuid>,
-    /// The names of its servers, or its id if the pool lists none.
+    /// The names of the `winner`'s servers, or its cluster id if the pool lists none of them.
     pub preferred: BTreeSet<String>,
-    /// The cluster that this server's tag awaits, unless the pool lists it.
+    /// The cluster that served Consul's agents before this server restarted, as long as the pool
+    /// does not list it again.
     pub awaited: Option<Uuid>,
     /// The strongest claim among the servers of this server's own cluster.
     pub own_claim: Claim,
@@ -33,18 +34,18 @@ pub struct OtherServers {
     pub were_met: bool,
 }
 
-/// The servers of one cluster that have not left. A failed one counts, since it will be back.
+/// A cluster that claims Consul's agents, with those of its servers that have not left. Failed
+/// servers count, because they are expected to come back.
 #[derive(Debug, Default)]
 struct Contender {
     claim: Claim,
-    lasts: bool,
+    is_established: bool,
     servers: BTreeSet<String>,
 }
 
 impl OtherServers {
     pub fn of(members: &Members, datacenter: &str, own_name: &str) -> OtherServers {
-        let cluster = |member: &Member| ClusterTag::of(member).cluster().map(|cluster| cluster.id);
-        let own_cluster = members.get(own_name).and_then(cluster);
+        let own_cluster = members.get(own_name).and_then(cluster_id_of);
         let own_tag = members
             .get(own_name)
             .and_then(ClaimTag::of)
@@ -53,37 +54,39 @@ impl OtherServers {
             awaited: own_tag.awaited,
             ..OtherServers::default()
         };
+
         let mut contenders = SortedMap::<Uuid, Contender>::new();
         for member in members.values().filter(|member| is_of(member, datacenter)) {
             found.lists_consul_server |= Program::of(member).is_consul_server();
-            let claimant = ClaimTag::of(member).and_then(|tag| Some((cluster(member)?, tag.claim)));
-            found
-                .awaited
-                .take_if(|awaited| claimant.is_some_and(|(id, _)| id == *awaited));
+            let claimant =
+                ClaimTag::of(member).and_then(|tag| Some((cluster_id_of(member)?, tag.claim)));
+            if claimant.is_some_and(|(id, _)| found.awaited == Some(id)) {
+                found.awaited = None;
+            }
             if status(member) == PoolStatus::Left {
                 continue;
             }
             if member.tags.get(MET_SERVERS).is_some() {
-                found.were_met |= cluster(member).is_none_or(|id| Some(id) == own_cluster);
+                found.were_met |= cluster_id_of(member).is_none_or(|id| Some(id) == own_cluster);
             }
             if let Some((id, claim)) = claimant {
                 contenders.entry(id).or_default().add(member, claim);
             }
         }
-        let own = own_cluster
+
+        let own_claim = own_cluster
             .and_then(|id| contenders.get(&id))
-            .map(|own| own.claim);
-        found.own_claim = own.unwrap_or(own_tag.claim);
-        let first = contenders
+            .map(|contender| contender.claim);
+        found.own_claim = own_claim.unwrap_or(own_tag.claim);
+        let strongest = contenders
             .into_iter()
-            .max_by_key(|(id, rival)| (rival.claim, rival.lasts, *id));
-        if let (Some((id, first)), Some(own)) = (first, own)
+            .max_by_key(|(id, contender)| (contender.claim, contender.is_established, *id));
+        if let Some((id, strongest)) = strongest
             && Some(id) != own_cluster
-            // Two clusters that have never served have nothing to settle.
-            && (first.claim > own || own > Claim::Reserved)
+            && own_claim.is_some_and(|own_claim| must_yield(own_claim, strongest.claim))
         {
             found.winner = Some(id);
-            found.preferred = first.servers;
+            found.preferred = strongest.servers;
         } else if let Some(id) = found.awaited {
             found.winner = Some(id);
             found.preferred = [id.to_string()].into();
@@ -91,17 +94,25 @@ impl OtherServers {
         found
     }
 
-    /// True while the leader may still put this cluster in standby, so that no server may offer
-    /// itself. A cluster that has served keeps its agents, whatever a new server has met.
+    /// True while the leader may still put this cluster in standby. Until it has decided, no server
+    /// may offer to serve Consul's agents. A cluster that has already served them keeps doing so,
+    /// even if a new server has met another cluster.
     pub fn is_undecided(&self, mode: Option<Mode>) -> bool {
         mode.is_none() && self.were_met && self.own_claim == Claim::None
     }
 }
 
+/// True if a cluster with `own_claim` must leave Consul's agents to the highest-ranking cluster. A
+/// tie between two clusters that have never offered to serve does not need to be settled.
+fn must_yield(own_claim: Claim, strongest_claim: Claim) -> bool {
+    strongest_claim > own_claim || own_claim > Claim::Reserved
+}
+
 impl Contender {
     fn add(&mut self, server: &Member, claim: Claim) {
         self.claim = self.claim.max(claim);
-        self.lasts |= matches!(ClusterTag::of(server), ClusterTag::Of(id) if !id.is_temporary);
+        self.is_established |=
+            matches!(ClusterTag::of(server), ClusterTag::Of(id) if !id.is_temporary);
         self.servers.insert(server.name.to_string());
     }
 }

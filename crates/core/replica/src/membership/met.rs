@@ -11,12 +11,12 @@ use uuid::Uuid;
 use super::GONE_AFTER;
 use crate::message::Hello;
 
-/// The maximum number of servers that are remembered after they introduced themselves. Beyond it,
-/// the one that did so first is forgotten.
+/// The maximum number of servers to remember. Beyond this limit, the server with the oldest
+/// introduction is forgotten.
 const MET_MAX: usize = 256;
 
-/// A server that is ignored for this time is asked for a new introduction. Until then, one of the
-/// two may just be about to learn the id of their new cluster.
+/// A server that has been ignored for this long is asked for a new introduction. The delay exists
+/// because either server may be just about to learn the id of their new cluster.
 const ASK_AFTER: Duration = Duration::from_millis(200);
 
 /// All servers that ever introduced themselves.
@@ -28,10 +28,11 @@ pub(crate) struct MetServers {
 /// A server that has introduced itself.
 #[derive(Debug)]
 struct MetServer {
-    /// The introduction that came last. The server may have sent a later one.
+    /// The introduction that arrived last. The server may have sent a later one.
     hello: Hello,
-    at: Duration,
-    /// When it was first ignored since it was last asked for a new introduction.
+    received_at: Duration,
+    /// When a message of this server was first ignored, since the last request for a new
+    /// introduction.
     ignored_at: Option<Duration>,
 }
 
@@ -44,17 +45,15 @@ impl MetServers {
             id,
             MetServer {
                 hello: hello.clone(),
-                at: now,
+                received_at: now,
                 ignored_at,
             },
         );
         if self.by_id.len() > MET_MAX {
-            let first = self
-                .by_id
-                .iter()
-                .min_by_key(|(_, met)| met.at)
-                .map(|(id, _)| *id);
-            first.and_then(|id| self.by_id.remove(&id));
+            let oldest = self.by_id.iter().min_by_key(|(_, met)| met.received_at);
+            if let Some((&oldest_id, _)) = oldest {
+                self.by_id.remove(&oldest_id);
+            }
         }
     }
 
@@ -66,31 +65,35 @@ impl MetServers {
             .any(|met| met.hello.server.name.folded() == name)
     }
 
-    /// The highest level that a server supports, by its last introduction.
+    /// Returns the highest format level that a server supports, according to its last introduction.
     pub fn level_of(&self, id: u64) -> Option<Level> {
         self.by_id.get(&id).map(|met| met.hello.server.level)
     }
 
-    /// The cluster in the last introduction of a server; nil if it named none.
+    /// Returns the cluster id from a server's last introduction, which is nil if it had no cluster.
     pub fn named_cluster(&self, id: u64) -> Option<Uuid> {
         self.by_id.get(&id).map(|met| met.hello.cluster_id)
     }
 
-    /// The cluster that these servers name as its members. If they differ, a recent introduction
-    /// counts most, and then one from a server that has a leader.
+    /// Returns the cluster of which these servers report to be members. If they disagree, a recent
+    /// introduction wins, and then one from a server that has a leader.
     pub fn cluster_named_by(&self, ids: impl Iterator<Item = u64>, now: Duration) -> Option<Uuid> {
-        let servers = ids.filter_map(|id| self.by_id.get(&id));
-        let named = servers.filter(|met| met.hello.is_member && !met.hello.cluster_id.is_nil());
-        let best =
-            named.max_by_key(|met| (now < met.at + GONE_AFTER, met.hello.has_leader, met.at));
-        best.map(|met| met.hello.cluster_id)
+        let best = ids
+            .filter_map(|id| self.by_id.get(&id))
+            .filter(|met| met.hello.is_member && !met.hello.cluster_id.is_nil())
+            .max_by_key(|met| {
+                let is_recent = now < met.received_at + GONE_AFTER;
+                (is_recent, met.hello.has_leader, met.received_at)
+            })?;
+        Some(best.hello.cluster_id)
     }
 
     /// Records that a server is ignored. Returns its last introduction if it is time to ask for a
     /// new one.
     pub fn ignore(&mut self, id: u64, now: Duration) -> Option<&Hello> {
         let met = self.by_id.get_mut(&id)?;
-        if now < *met.ignored_at.get_or_insert(now) + ASK_AFTER {
+        let ignored_at = *met.ignored_at.get_or_insert(now);
+        if now < ignored_at + ASK_AFTER {
             return None;
         }
         met.ignored_at = None;

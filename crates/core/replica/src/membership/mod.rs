@@ -25,34 +25,35 @@ use crate::foreign_servers::Refusal;
 use crate::message::{Hello, ServerMessage};
 use crate::processes::Processes;
 
-/// A server that was not heard for this time counts as gone.
+/// A server counts as gone if no message from it has arrived for this long.
 pub(crate) const GONE_AFTER: Duration = Duration::from_secs(3);
 
 /// The maximum number of servers that are known without being members.
 const OTHERS_MAX: usize = 64;
 
-/// If a server is still heard this time after one that shares its name, both run. What an ended
-/// process has sent arrives earlier.
+/// If a server is still heard this long after another one with its name introduced itself, both are
+/// running. The last messages of a process that has exited arrive sooner.
 const BOTH_RUN_AFTER: Duration = Duration::from_secs(1);
 
 /// The servers that this one knows.
 #[derive(Debug, Default)]
 pub(crate) struct Membership {
-    /// The introduction of this server; none in tests with fixed members.
-    own: Option<Hello>,
+    /// The introduction of this server, or `None` in tests with fixed members.
+    own_hello: Option<Hello>,
     /// The last introduction of each server that is not a member.
     others: SortedMap<u64, Introduction>,
     pub refused: RefusedServers,
     pub met: MetServers,
-    /// The process that speaks for each server.
+    /// The process that is accepted as the sender for each Raft id.
     pub processes: Processes,
     /// Why the cluster does not accept this server, as far as it was reported.
     pub refused_by: Option<Refusal>,
-    /// When it last said so.
+    /// When the cluster last reported that it refuses this server.
     pub refused_at: Duration,
     pub published: DriverState,
-    /// When this server last introduced itself, and when it last compared its registration.
+    /// When this server last introduced itself.
     pub introduced_at: Duration,
+    /// When this server last checked that its registration in the catalog is up to date.
     pub registered_at: Option<Duration>,
     /// True if this server is about to stop.
     pub is_leaving: bool,
@@ -63,48 +64,54 @@ pub(crate) struct Membership {
 #[derive(Debug)]
 struct Introduction {
     hello: Hello,
-    /// When it came, and when the first one of the same process did.
-    at: Duration,
-    since: Duration,
+    received_at: Duration,
+    /// When the first introduction from the same process arrived.
+    first_received_at: Duration,
 }
 
 impl Membership {
     pub fn new(own_hello: Option<Hello>) -> Membership {
         Membership {
-            own: own_hello,
+            own_hello,
             ..Membership::default()
         }
     }
 
-    /// To be called for each message of another server. False if it must be ignored. With fixed
-    /// members, servers do not introduce themselves.
+    /// Records a message from another server. Returns false if the message must be ignored. With
+    /// fixed members, servers do not introduce themselves, so every message is accepted.
     pub fn hear(&mut self, message: &ServerMessage, now: Duration) -> bool {
-        self.processes.hear(message.from, message.process, now) || self.own.is_none()
+        let is_accepted = self.processes.hear(message.from, message.process, now);
+        is_accepted || self.own_hello.is_none()
     }
 
-    /// True if the last introduction of a server says that it is not of this cluster.
+    /// True if the last introduction of a server shows that it does not belong to this cluster.
     pub fn is_foreign(&self, id: u64, view: &View, members: &Members) -> bool {
-        // A leader may have added this server before it knew that it belongs to another cluster.
-        let own_cluster = self
-            .own
-            .as_ref()
-            .map_or(Uuid::nil(), |hello| hello.cluster_id);
-        let theirs = self.known_cluster(id).unwrap_or(own_cluster);
-        (!own_cluster.is_nil() && own_cluster != theirs) || self.is_outsider(id, view, members)
+        // Members are checked too, because a leader may have added a server before learning that it
+        // belongs to another cluster.
+        if let Some(own_cluster) = self.own_cluster()
+            && let Some(their_cluster) = self.known_cluster(id)
+            && own_cluster != their_cluster
+        {
+            return true;
+        }
+        self.is_outsider(id, view, members)
     }
 
-    /// To be called for each message of a foreign server. Returns the introductions to send to it
-    /// now. A server without data names a cluster from gossip, which may be gone, and a member that
-    /// has a leader does not repeat its introduction. So either side may be wrong about the other.
-    /// The server gets the introduction of this one, and its own back, which asks for a new one.
+    /// Records that a message from a foreign server is ignored. Returns the introductions to send
+    /// to that server now: this server's, and its own, which asks it for a new one.
+    ///
+    /// The exchange is needed because either side may be wrong about the other. A server without
+    /// data takes its cluster id from gossip, and that cluster may be gone. A member that has a
+    /// leader does not repeat its introduction.
     pub fn ignore(&mut self, id: u64, now: Duration) -> Option<[Hello; 2]> {
-        let own_hello = self.own.as_ref()?;
-        Some([own_hello.clone(), self.met.ignore(id, now)?.clone()])
+        let own_hello = self.own_hello.as_ref()?;
+        let their_hello = self.met.ignore(id, now)?;
+        Some([own_hello.clone(), their_hello.clone()])
     }
 
-    /// True for a server that is no member and names no cluster, while this one has one. If it has
-    /// a log, that is of a cluster which never formed. Raft could not tell the two logs apart,
-    /// because both begin in the first term.
+    /// True if this server has a cluster, and the server `id` is not a member and announces no
+    /// cluster. Any log on that server is from a cluster that never formed. Raft could not tell the
+    /// two logs apart, because both start in the first term.
     fn is_outsider(&self, id: u64, view: &View, members: &Members) -> bool {
         !members.contains(id)
             && !view.system().cluster_id.is_nil()
@@ -114,37 +121,44 @@ impl Membership {
                 .is_some_and(|cluster| cluster.is_nil())
     }
 
-    /// A server that has formed a cluster of the size that this one expects, and has its leader.
+    /// Returns the introduction of a server whose cluster has already formed with the size that
+    /// this server expects, and has a leader.
     pub fn formed_elsewhere(&self) -> Option<&Hello> {
-        let expected = self.own.as_ref()?.bootstrap_expect;
+        let expected = self.own_hello.as_ref()?.bootstrap_expect;
         self.introduced().find(|other| {
             let is_formed = other.is_member && other.has_leader && !other.cluster_id.is_nil();
             is_formed && other.bootstrap_expect == expected
         })
     }
 
+    /// Returns the cluster that this server announces in its introduction, if it announces one.
+    fn own_cluster(&self) -> Option<Uuid> {
+        self.own_hello
+            .as_ref()
+            .map(|hello| hello.cluster_id)
+            .filter(|id| !id.is_nil())
+    }
+
+    /// Returns the cluster that another server announced in its last introduction, if any.
     fn known_cluster(&self, id: u64) -> Option<Uuid> {
         self.met
             .named_cluster(id)
             .filter(|cluster| !cluster.is_nil())
     }
 
-    /// The cluster that this server names while its state has no id: that of its leader, or else
-    /// the one that it has named before. That may be a wrong guess from gossip, which keeps it from
-    /// hearing the next leader. So without a leader that it hears, it names only what that leader
-    /// or the voters confirm. Unlike a learner, they cannot have joined another cluster.
+    /// Returns the cluster id that this server announces while its state has none: that of its
+    /// leader, or else the one that it announced before.
+    ///
+    /// The earlier id may be a wrong guess from gossip, which would make this server ignore the
+    /// next leader. So while the leader is silent, only an id that the leader or a voter confirms
+    /// is announced. Learners do not count, because they may have joined another cluster.
     pub fn cluster_to_name(&self, leader: u64, members: &Members, now: Duration) -> Option<Uuid> {
-        let named = self
-            .own
-            .as_ref()
-            .map(|hello| hello.cluster_id)
-            .filter(|id| !id.is_nil());
-        let named = self.known_cluster(leader).or(named)?;
+        let cluster = self.known_cluster(leader).or(self.own_cluster())?;
         if self.is_alive(leader, now) {
-            return Some(named);
+            return Some(cluster);
         }
-        self.met
-            .cluster_named_by(members.voters.iter().copied().chain([leader]), now)
+        let voters_and_leader = members.voters.iter().copied().chain([leader]);
+        self.met.cluster_named_by(voters_and_leader, now)
     }
 
     /// True if a member runs alongside a new server that shares its name, address or id. Otherwise
@@ -153,8 +167,8 @@ impl Membership {
         let since = self
             .others
             .get(&new)
-            .map_or(Duration::ZERO, |other| other.since);
-        // This server itself is not heard.
+            .map_or(Duration::ZERO, |other| other.first_received_at);
+        // A member that was never heard counts as running, because it may be this server itself.
         self.heard_at(member)
             .is_none_or(|at| at >= since + BOTH_RUN_AFTER)
     }
@@ -172,29 +186,29 @@ impl Membership {
     /// Records the introduction of a server that belongs here.
     pub fn accept(&mut self, hello: Hello, now: Duration) {
         let id = hello.server.raft_id;
-        let is_own = self
-            .own
+        let is_self = self
+            .own_hello
             .as_ref()
-            .is_none_or(|hello| hello.server.raft_id == id);
-        if !is_own && (self.others.len() < OTHERS_MAX || self.others.contains_key(&id)) {
-            let earlier = self
-                .others
-                .get(&id)
-                .filter(|peer| peer.hello.process == hello.process);
-            let since = earlier.map_or(now, |earlier| earlier.since);
-            self.others.insert(
-                id,
-                Introduction {
-                    hello,
-                    at: now,
-                    since,
-                },
-            );
+            .is_none_or(|own_hello| own_hello.server.raft_id == id);
+        let has_room = self.others.len() < OTHERS_MAX || self.others.contains_key(&id);
+        if is_self || !has_room {
+            return;
         }
+        let first_received_at = match self.others.get(&id) {
+            Some(earlier) if earlier.hello.process == hello.process => earlier.first_received_at,
+            _ => now,
+        };
+        let introduction = Introduction {
+            hello,
+            received_at: now,
+            first_received_at,
+        };
+        self.others.insert(id, introduction);
     }
 
-    /// Forgets servers that are gone, and updates the introduction of this server. Returns it if it
-    /// has changed. `wanted` is the cluster that a server without data wants to join.
+    /// Forgets servers that are gone, and updates this server's introduction. Returns the
+    /// introduction if it has changed. `wanted` is the cluster that this server wants to join while
+    /// it has no data.
     pub fn tick(
         &mut self,
         now: Duration,
@@ -203,22 +217,9 @@ impl Membership {
         has_leader: bool,
         wanted: WantedCluster,
     ) -> Option<&Hello> {
-        // Until the state has the new address of a member, only its introduction does.
-        let is_moving = |id: &u64, hello: &Hello| {
-            let known = view.server(*id).filter(|_| members.contains(*id));
-            known.is_some_and(|known| {
-                *known != hello.server && known.boot_count <= hello.server.boot_count
-            })
-        };
-        self.others
-            .retain(|id, peer| now < peer.at + GONE_AFTER || is_moving(id, &peer.hello));
-        self.refused.expire(now);
-        // A leader repeats this. Without one, the other server may have been this one before.
-        let is_repeated = matches!(self.refused_by, Some(Refusal::InUse { .. }));
-        if is_repeated && now >= self.refused_at + GONE_AFTER * 2 {
-            self.refused_by = None;
-        }
-        let own_hello = self.own.as_mut()?;
+        self.expire(now, view, members);
+
+        let own_hello = self.own_hello.as_mut()?;
         let mut candidates = vec![own_hello.server.raft_id];
         for (id, Introduction { hello, .. }) in &self.others {
             if !hello.is_member && hello.bootstrap_expect == own_hello.bootstrap_expect {
@@ -232,7 +233,8 @@ impl Membership {
             system.cluster_id
         };
         let is_member = !members.is_empty();
-        // This compares the same five fields that are assigned below.
+
+        // Every field that is assigned below must be compared here.
         let is_unchanged = own_hello.cluster_id == cluster_id
             && own_hello.recoveries == system.recoveries
             && own_hello.has_leader == has_leader
@@ -244,25 +246,47 @@ impl Membership {
         if is_unchanged && self.published.is_introduced {
             return None;
         }
+
         self.published.is_introduced = !wanted.is_joining;
         own_hello.cluster_id = cluster_id;
         own_hello.recoveries = system.recoveries.clone();
         own_hello.has_leader = has_leader;
         own_hello.is_member = is_member;
         own_hello.candidates = candidates.into_iter().collect_set();
-        (!wanted.is_joining).then_some(own_hello)
+        if wanted.is_joining {
+            return None;
+        }
+        Some(own_hello)
+    }
+
+    /// Forgets the introductions and refusals that have not been repeated recently.
+    fn expire(&mut self, now: Duration, view: &View, members: &Members) {
+        // The introduction of a member that has moved is kept, because it is the only source of the
+        // new address until the state contains that.
+        self.others.retain(|id, peer| {
+            now < peer.received_at + GONE_AFTER
+                || is_newer_than_state(*id, &peer.hello, view, members)
+        });
+        self.refused.expire(now);
+
+        // A leader repeats an `InUse` refusal as long as the conflict lasts. If the repeats stop,
+        // the other server may just have been an earlier process of this server.
+        let is_in_use = matches!(self.refused_by, Some(Refusal::InUse { .. }));
+        if is_in_use && now >= self.refused_at + GONE_AFTER * 2 {
+            self.refused_by = None;
+        }
     }
 
     /// The introduction of this server.
     pub fn hello(&self) -> Option<&Hello> {
-        self.own.as_ref()
+        self.own_hello.as_ref()
     }
 
-    /// True if this server must start the cluster alone: all that were expected are here, each
-    /// knows the same servers, and this one has the smallest id. Only a server without an obstacle
-    /// may do so.
+    /// True if this server is the one to start the cluster: all expected servers are present, each
+    /// knows the same servers, and this one has the smallest Raft id. The caller must also check
+    /// that [`crate::bootstrap`] finds no obstacle.
     pub fn starts_cluster(&self) -> bool {
-        let Some(own_hello) = &self.own else {
+        let Some(own_hello) = &self.own_hello else {
             return false;
         };
         let expected = usize::try_from(own_hello.bootstrap_expect).unwrap_or(usize::MAX);
@@ -282,7 +306,10 @@ impl Membership {
 
     /// True once the cluster has as many voters as expected, or had them before.
     pub fn is_formed(&self, view: &View, members: &Members) -> bool {
-        let expected = self.own.as_ref().map_or(0, |hello| hello.bootstrap_expect);
+        let expected = self
+            .own_hello
+            .as_ref()
+            .map_or(0, |hello| hello.bootstrap_expect);
         !view.system().cluster_id.is_nil() || members.voters.len() >= expected as usize
     }
 
@@ -291,7 +318,7 @@ impl Membership {
         self.others.keys().copied()
     }
 
-    /// Their introductions.
+    /// Returns the introductions that other servers have sent recently.
     pub fn introduced(&self) -> impl Iterator<Item = &Hello> + Clone {
         self.others.values().map(|peer| &peer.hello)
     }
@@ -302,15 +329,16 @@ impl Membership {
             .filter(|hello| !members.contains(hello.server.raft_id))
     }
 
-    /// The servers to keep connections to, if they have changed: the members, and those that want
-    /// to be. Also the former address of this server, where a copy of its data may be in use.
+    /// Returns the servers to stay connected to, if they have changed: the members, and the servers
+    /// that want to join. This server's former address is included, because a copy of its data
+    /// directory may be running there.
     pub fn connections(
         &mut self,
         now: Duration,
         view: &View,
         members: &Members,
     ) -> Option<Vec<(u64, String)>> {
-        let own_row = &self.own.as_ref()?.server;
+        let own_row = &self.own_hello.as_ref()?.server;
         let mut wanted = self.addresses(now, view, members);
         wanted.retain(|id, address| *id != own_row.raft_id || *address != own_row.address);
         if self.published.is_connected_to(&wanted) {
@@ -337,7 +365,7 @@ impl Membership {
                 addresses.insert(row.raft_id, row.address.as_str());
             }
         }
-        // A server that was removed must learn that.
+        // A removed server that still runs gets a connection, so that it can learn of its removal.
         for left in view.left_servers() {
             if self.is_alive(left.server.raft_id, now) {
                 addresses.insert(left.server.raft_id, left.server.address.as_str());
@@ -345,23 +373,41 @@ impl Membership {
         }
         for hello in self.introduced() {
             let id = hello.server.raft_id;
-            if !(addresses.contains_key(&id) && self.tries_former_address(id, now)) {
+            let keeps_former_address =
+                addresses.contains_key(&id) && self.tries_former_address(id, now);
+            if !keeps_former_address {
                 addresses.insert(id, hello.server.address.as_str());
             }
         }
         addresses
     }
 
-    /// Followers do not hear each other, so one takes a copy of another's data for a move. The copy
-    /// then stops. Without a leader, the two addresses of a silent member therefore take turns.
+    /// True if it is time to try a silent member's address from the state, instead of the address
+    /// from its introduction. The two addresses alternate while there is no leader.
+    ///
+    /// Followers do not hear from each other, so a follower can mistake a process with a copy of a
+    /// member's data for a move of that member. The copy then stops, and its address is dead.
     fn tries_former_address(&self, id: u64, now: Duration) -> bool {
         let silence = self
             .heard_at(id)
             .map(|at| now.saturating_sub(at))
             .unwrap_or_default();
-        self.own.as_ref().is_some_and(|own| !own.has_leader)
-            && silence.as_millis() / GONE_AFTER.as_millis() % 2 == 1
+        let has_no_leader = self
+            .own_hello
+            .as_ref()
+            .is_some_and(|hello| !hello.has_leader);
+        let silent_periods = silence.as_millis() / GONE_AFTER.as_millis();
+        has_no_leader && silent_periods % 2 == 1
     }
+}
+
+/// True if `hello` comes from a member, and describes it differently than its row in the state,
+/// without being from an earlier start.
+fn is_newer_than_state(id: u64, hello: &Hello, view: &View, members: &Members) -> bool {
+    let Some(row) = view.server(id) else {
+        return false;
+    };
+    members.contains(id) && *row != hello.server && row.boot_count <= hello.server.boot_count
 }
 
 #[cfg(test)]

@@ -12,24 +12,25 @@ use crate::consensus::members::Members;
 use crate::effect::MemberNames;
 use crate::no_leader::NoLeaderCause;
 
-/// The operator learns why there is no leader if that does not change for this time. An election is
-/// over earlier.
+/// The reason for having no leader is reported to the operator once it has stayed the same for this
+/// long. A normal election finishes sooner, and is not reported.
 const REPORT_NO_LEADER_AFTER: Duration = Duration::from_secs(5);
 
-/// What the driver knows.
+/// The facts about membership that the replica last passed to its driver.
 #[derive(Debug, Default)]
 pub(crate) struct DriverState {
-    /// The servers that it keeps connections to.
+    /// The Raft ids and addresses of the servers that the driver keeps connections to.
     pub(super) connected: Vec<(u64, String)>,
     names: MemberNames,
-    /// True once it has the introduction of this server.
+    /// True once the driver has received this server's introduction.
     pub(super) is_introduced: bool,
     /// The cluster of this server.
     cluster: Option<ClusterTag>,
     /// Why there is no leader.
     no_leader: Option<NoLeaderCause>,
-    /// Since when that has not changed, and whether the operator knows it.
+    /// When `no_leader` last changed.
     no_leader_since: Duration,
+    /// True once the current value of `no_leader` has been reported to the operator.
     is_no_leader_reported: bool,
 }
 
@@ -43,14 +44,17 @@ impl DriverState {
         connected.eq(servers.iter().map(|(id, address)| (*id, *address)))
     }
 
-    /// The cluster of this server, if the driver does not know it yet.
+    /// Records this server's cluster tag, and returns it if the driver does not know it yet.
     pub fn changed_cluster(&mut self, tag: ClusterTag) -> Option<ClusterTag> {
-        let is_changed = self.cluster.replace(tag) != Some(tag);
-        is_changed.then_some(tag)
+        if self.cluster == Some(tag) {
+            return None;
+        }
+        self.cluster = Some(tag);
+        Some(tag)
     }
 
-    /// Why there is no leader, if that has changed. The second value is true once the operator
-    /// should know it.
+    /// Records why there is no leader. Returns two flags: whether the cause has changed, and
+    /// whether it must be reported to the operator now, which happens once for each cause.
     pub fn changed_no_leader(
         &mut self,
         now: Duration,
@@ -63,12 +67,15 @@ impl DriverState {
             self.is_no_leader_reported = false;
         }
         let is_due = cause.is_some() && now >= self.no_leader_since + REPORT_NO_LEADER_AFTER;
-        let is_new = is_due && !std::mem::replace(&mut self.is_no_leader_reported, is_due);
-        (is_changed, is_new)
+        let must_report = is_due && !self.is_no_leader_reported;
+        if must_report {
+            self.is_no_leader_reported = true;
+        }
+        (is_changed, must_report)
     }
 
-    /// The names of the members, if they have changed. A server that is alone has no others to
-    /// report.
+    /// Returns the names of the members if they have changed. Nothing is returned for a cluster
+    /// that consists of a single server.
     pub fn changed_names(&mut self, view: &View, members: &Members) -> Option<MemberNames> {
         if members.is_changing() {
             return None;
@@ -79,20 +86,24 @@ impl DriverState {
         {
             return None;
         }
-        let names = |ids: &[u64]| {
-            let rows = view.servers().filter(|row| ids.contains(&row.raft_id));
-            let mut names: Vec<_> = rows.map(|row| row.name.to_string()).collect();
-            names.order();
-            names
-        };
         let names = MemberNames {
-            voters: names(&members.voters),
-            learners: names(&members.learners),
+            voters: sorted_names(view, &members.voters),
+            learners: sorted_names(view, &members.learners),
         };
         let is_changed = self.names != names && members.only().is_none();
         self.names.clone_from(&names);
         is_changed.then_some(names)
     }
+}
+
+fn sorted_names(view: &View, ids: &[u64]) -> Vec<String> {
+    let mut names: Vec<String> = view
+        .servers()
+        .filter(|row| ids.contains(&row.raft_id))
+        .map(|row| row.name.to_string())
+        .collect();
+    names.order();
+    names
 }
 
 /// True if these servers have these names, in any order. No two servers share a name.

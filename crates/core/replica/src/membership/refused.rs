@@ -1,5 +1,5 @@
-//! The servers that this one has refused. The operator hears of each refusal once, and the refused
-//! server repeatedly, because messages get lost.
+//! The servers that this one has refused. Each refusal is reported to the operator once, but is
+//! sent to the refused server repeatedly, because messages can get lost.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::{GONE_AFTER, OTHERS_MAX};
 use crate::foreign_servers::Refusal;
 use crate::message::{Hello, MessageBody};
 
-/// A refused server is reported again if it was silent for this time.
+/// A refusal is reported to the operator again if the refused server was silent for this long.
 const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 /// The servers that were refused a short time ago.
@@ -22,59 +22,66 @@ pub(crate) struct RefusedServers {
 #[derive(Debug)]
 struct RefusedServer {
     process: u64,
-    /// When it was last refused.
-    at: Duration,
-    why: Refusal,
+    last_refused_at: Duration,
+    refusal: Refusal,
 }
 
 impl RefusedServers {
-    /// Records that a server was refused. True if the operator does not know it yet.
-    pub fn record(&mut self, hello: &Hello, why: &Refusal, now: Duration) -> bool {
+    /// Records that a server was refused. Returns true if this refusal is new, and should be
+    /// reported to the operator.
+    pub fn record(&mut self, hello: &Hello, refusal: &Refusal, now: Duration) -> bool {
         let id = hello.server.raft_id;
         let process = hello.process;
         let known = self.by_id.get(&id);
-        let is_new = known.is_none_or(|known| known.process != process || known.why != *why);
+        let is_new =
+            known.is_none_or(|known| known.process != process || known.refusal != *refusal);
         if self.by_id.len() < OTHERS_MAX || known.is_some() {
             self.by_id.insert(
                 id,
                 RefusedServer {
                     process,
-                    at: now,
-                    why: why.clone(),
+                    last_refused_at: now,
+                    refusal: refusal.clone(),
                 },
             );
         }
         is_new
     }
 
-    /// The messages to servers that cannot know why they were refused. Any of them may be lost, so
-    /// they are repeated for some time.
+    /// Returns the refusal messages for servers that cannot work out the reason by themselves. A
+    /// message may be lost, so each is repeated for some time.
     pub fn refusals(&self, now: Duration) -> Vec<(u64, MessageBody)> {
         if self.by_id.is_empty() {
             return Vec::new();
         }
-        let is_due = |refused: &RefusedServer| {
-            now < refused.at + GONE_AFTER
-                && matches!(
-                    refused.why,
-                    Refusal::OldData
-                        | Refusal::InUse { .. }
-                        | Refusal::Removed
-                        | Refusal::OldVersion
-                        | Refusal::Unformed
-                )
-        };
-        let refused = self.by_id.iter().filter(|(_, refused)| is_due(refused));
-        let body = |refused: &RefusedServer| MessageBody::Refuse {
-            process: refused.process,
-            why: refused.why.clone(),
-        };
-        refused.map(|(id, refused)| (*id, body(refused))).collect()
+        let mut messages = Vec::new();
+        for (id, refused) in &self.by_id {
+            if now < refused.last_refused_at + GONE_AFTER && must_be_sent(&refused.refusal) {
+                let body = MessageBody::Refuse {
+                    process: refused.process,
+                    why: refused.refusal.clone(),
+                };
+                messages.push((*id, body));
+            }
+        }
+        messages
     }
 
-    /// Forgets the servers that have been silent for long.
+    /// Forgets the servers that have been silent for a long time.
     pub fn expire(&mut self, now: Duration) {
         self.by_id
-            .retain(|_, refused| now < refused.at + REPORT_AGAIN_AFTER);
+            .retain(|_, refused| now < refused.last_refused_at + REPORT_AGAIN_AFTER);
     }
+}
+
+/// True for a refusal whose reason the refused server cannot see by comparing the introductions.
+fn must_be_sent(refusal: &Refusal) -> bool {
+    matches!(
+        refusal,
+        Refusal::OldData
+            | Refusal::InUse { .. }
+            | Refusal::Removed
+            | Refusal::OldVersion
+            | Refusal::Unformed
+    )
 }

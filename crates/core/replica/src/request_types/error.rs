@@ -26,8 +26,8 @@ pub enum ClusterError {
          or drop old values with `tribune kv purge`"
     )]
     DiskFull,
-    /// The disk is full and the ballast is used up, or it is read-only, or the files of the log
-    /// were removed. Nothing was written.
+    /// The log cannot be written at all: the disk is full and the space reserved for deletes is
+    /// used up, or the disk is read-only, or the log files were removed. Nothing was written.
     #[error(
         "the data directory cannot be written: its disk is full, even for deletes, or read-only, \
          or the directory was removed (see the server's log). Only reads work"
@@ -36,7 +36,7 @@ pub enum ClusterError {
     /// The entry exceeds the limit. Nothing was written.
     #[error("entry of {have} bytes is larger than the limit of {limit} bytes")]
     TooLarge {
-        /// Its size in bytes.
+        /// The size of the entry in bytes.
         have: usize,
         /// The limit in bytes.
         limit: usize,
@@ -44,7 +44,7 @@ pub enum ClusterError {
     /// The server is stopping. It is unknown whether a write was committed.
     #[error("server is stopping")]
     Stopping,
-    /// The answer exceeds the limit for an agent that needs it from another one.
+    /// The answer is too large to be sent from the server that has it to this agent.
     #[error(
         "the answer is too long for this agent, which can get 64 MiB from a server, or 2 MiB from \
          the leader if it is a server itself: ask the leader, or ask for less"
@@ -53,18 +53,19 @@ pub enum ClusterError {
     /// The server has another version, which does not know this request.
     #[error("the server does not know this request: run the same version on servers and agents")]
     UnknownRequest,
-    /// More requests per second than the configuration allows. Nothing was written. Client agents
-    /// of earlier versions do not know this error, so they get [`ClusterError::Overloaded`].
+    /// The configured rate limit was exceeded. Nothing was written. Older client agents do not know
+    /// this error, so they get [`ClusterError::Overloaded`].
     #[error("rate limit exceeded: try again later, or ask another server")]
     RateLimited,
-    /// As [`ClusterError::DiskSpent`], but the write is in the log, and may be applied later. Other
-    /// agents get [`ClusterError::LeadershipLost`], since earlier versions do not know this error.
+    /// The disk cannot be written, but the write is already in the Raft log and may be applied
+    /// later. Other agents get [`ClusterError::LeadershipLost`], because older versions do not know
+    /// this error.
     #[error(
         "the write is not stored, and may still be applied: the data directory cannot be written \
          (see the server's log)"
     )]
     Unsaved,
-    /// Access control refuses it. Client agents of earlier versions get
+    /// The caller's token does not allow the request. Client agents of older versions get
     /// [`ClusterError::UnknownRequest`].
     #[error(transparent)]
     Denied(#[from] tribune_state::acl::Denial),

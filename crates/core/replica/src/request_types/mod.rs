@@ -19,15 +19,15 @@ pub use self::signal::{
     Election, ElectionCause, HandOver, MemberStatus, Signal, SignalOutcome, TokenReports,
 };
 
-/// Identifies a request. The driver chooses the id, and the answer has the same.
+/// Identifies a request. The driver chooses the id, and the replica's answer carries the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// The work of a request to the leader.
+/// What a request asks the leader to do.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "nearly all are of the large variant"
+    reason = "nearly all values are of the large variant"
 )]
 pub enum LeaderWork {
     Write(Command, Write),
@@ -35,19 +35,22 @@ pub enum LeaderWork {
     Signal(Signal),
 }
 
-/// What a write has besides its command, from the HTTP handler to admission.
+/// The options that accompany a write's command, from the HTTP handler to the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "SentWrite", into = "SentWrite")]
 pub struct Write {
-    /// The datacenter; none is that of this server.
+    /// The target datacenter. `None` means the datacenter of this server.
     pub datacenter: Option<String>,
     /// The interface that received the command.
     pub source: Source,
-    /// Admission checks its permissions. The entry has only its accessor.
+    /// The caller, whose permissions the leader checks. The log entry stores only the accessor id
+    /// of the caller's token.
     pub caller: Caller,
-    /// The address of the client, for the limits of the server that gets it. It is not sent.
+    /// The client's address, for the rate limits of the server that receives the write. The address
+    /// is not forwarded to other servers.
     pub client: Option<IpAddr>,
-    /// For the history of keys. Servers of earlier versions cannot read a write with this.
+    /// A note for the history of the written keys. Servers of older versions cannot decode a write
+    /// that has a note.
     pub note: Option<Box<WriteNote>>,
 }
 
@@ -59,19 +62,22 @@ pub struct WriteNote {
 }
 
 impl Write {
-    /// The write of an entry, to be proposed again.
+    /// Rebuilds the options of a write from the stamp of its log entry, so that it can be proposed
+    /// again.
     pub(crate) fn of_stamp(stamp: Stamp, caller: Caller) -> Write {
         let (source, address) = match stamp.source {
             Source::Client(address) => (Source::Http, Some(address)),
             source => (source, None),
         };
         let has_note = address.is_some() || !stamp.reason.is_empty();
-        let note = has_note.then(|| {
-            Box::new(WriteNote {
+        let note = if has_note {
+            Some(Box::new(WriteNote {
                 address,
                 reason: stamp.reason,
-            })
-        });
+            }))
+        } else {
+            None
+        };
         Write {
             caller,
             note,
@@ -79,7 +85,7 @@ impl Write {
         }
     }
 
-    /// A write of a server itself.
+    /// Returns the options for a write that a server makes on its own behalf.
     pub fn of_server() -> Write {
         Write {
             caller: Caller::Server,
@@ -97,7 +103,8 @@ impl From<Source> for Write {
     }
 }
 
-/// Without a token, a write has the bytes of its source, which earlier versions can read.
+/// The wire format of a [`Write`]. A write without a token is encoded exactly like its `Source`, so
+/// that older versions can decode it.
 #[derive(Serialize, DeserializePositional)]
 enum SentWrite {
     Server,
@@ -143,20 +150,19 @@ impl From<SentWrite> for Write {
 /// The options of a read.
 #[derive(Clone, Debug, Default)]
 pub struct Read {
-    /// The datacenter; none is that of this server.
+    /// The target datacenter. `None` means the datacenter of this server.
     pub datacenter: Option<String>,
-    /// The server that answers works out its permissions.
+    /// The caller, whose permissions are resolved by the server that answers.
     pub caller: Caller,
-    /// The consistency mode.
     pub consistency: Consistency,
-    /// True if a client agent may answer from its own copy, although the read is not stale.
+    /// True if a client agent may answer from its local copy, even if `consistency` is not `Stale`.
     pub is_cached: bool,
     /// Makes this a blocking query.
     pub wait: Option<Wait>,
-    /// The component that reads. The agent's own reads keep services correct, so no limit of the
-    /// configuration holds for them.
+    /// The component that makes the read. The agent's own reads are exempt from the configured
+    /// limits, because they are needed to keep services correct.
     pub source: Source,
-    /// As for a write.
+    /// The client's address, for the rate limits of the server that receives the read.
     pub client: Option<IpAddr>,
 }
 
@@ -178,8 +184,8 @@ impl Read {
     }
 }
 
-/// The index and the time limit of a blocking query. The server adds up to a sixteenth to the time,
-/// at random.
+/// The index and the time limit of a blocking query. The server adds a random jitter of up to one
+/// sixteenth to the time limit.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
     /// The query waits until the index of its answer is above this one.

@@ -14,26 +14,30 @@ use super::{Consistency, LeaderWork, Read, Signal};
 pub enum Priority {
     /// A read of many rows.
     List,
-    /// Another read that needs the leader.
+    /// A read that needs the leader, and returns few rows.
     Read,
     /// A new blocking query. Refusing it makes its client ask again.
     Watch,
     Write,
-    /// A request that keeps services and locks correct: the renewal or end of a session, the state
-    /// of an agent's checks and what it reads for them, a deregistration. No queue refuses it. Each
-    /// client waits for its answer, so the limits on connections bound their number.
+    /// A request that keeps services and locks correct: renewing or destroying a session, an
+    /// agent's check updates and the reads behind them, or a deregistration. No queue refuses these
+    /// requests. Each client waits for its answer, so the connection limits bound their number.
     Essential,
 }
 
 impl Priority {
     pub fn of_read(query: &Query, read: &Read) -> Priority {
-        match read.wait.filter(|wait| wait.index.0 > 0) {
-            _ if read.source == Source::Agent => Priority::Essential,
-            Some(_) => Priority::Watch,
-            None if query.reads_many() => Priority::List,
-            // Usually it uses the state of this server, and no queue.
-            None if read.consistency == Consistency::Stale => Priority::Essential,
-            None => Priority::Read,
+        if read.source == Source::Agent {
+            Priority::Essential
+        } else if read.wait.is_some_and(|wait| wait.index.0 > 0) {
+            Priority::Watch
+        } else if query.reads_many() {
+            Priority::List
+        } else if read.consistency == Consistency::Stale {
+            // A stale read is normally answered from this server's state, and needs no queue.
+            Priority::Essential
+        } else {
+            Priority::Read
         }
     }
 
@@ -41,7 +45,7 @@ impl Priority {
         let is_essential = match command {
             Command::Session(command) => matches!(command, SessionCommand::Destroy(_)),
             Command::Catalog(command) => source == Source::Agent || only_deregisters(command),
-            // The members of the cluster, and their settings.
+            // System commands change the members of the cluster and its settings.
             Command::System(_) => true,
             _ => false,
         };
@@ -78,7 +82,8 @@ impl Priority {
         }
     }
 
-    /// True if a queue with this limit accepts the request, and then contains `bytes`.
+    /// True if a queue with the limit `bytes_max` accepts a request of this priority. `bytes` is
+    /// the size that the queue would have with the request.
     pub fn has_room(self, bytes: usize, bytes_max: usize) -> bool {
         let quarters = match self {
             Priority::List => 1,

@@ -1,6 +1,8 @@
 //! Requests for the agent of another node. No server can open a connection to an agent, so the
-//! leader holds a request until that agent fetches it. The caller's token ends at the server that
-//! checks it: the other agent never sees it.
+//! leader holds a request until that agent fetches it. The caller's token goes no further than the
+//! server that checks it, so the other agent never sees it.
+//!
+//! The enums in this file are sent between agents: append new variants, and never reorder them.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -8,14 +10,14 @@ use tribune_state::acl::{Access, Need, Resource};
 use tribune_state::ids::ServiceId;
 use tribune_state::{NodeName, ServiceName};
 
-/// Variants of the enums in this file are appended, never reordered.
+/// One step in relaying a request through the leader to the agent of another node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Relay {
-    /// Keep this request, or return its answer. The caller repeats it until there is one.
+    /// Stores this request, or returns its answer. The caller asks again until there is an answer.
     Ask(RelayedRequest),
-    /// Return the requests for this node that have no answer.
+    /// Returns the unanswered requests for this node.
     Fetch(NodeName),
-    /// Keep the answer to the request with this id.
+    /// Stores a node's answer to the request with this id.
     Answer {
         node: NodeName,
         id: uuid::Uuid,
@@ -25,14 +27,16 @@ pub enum Relay {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct RelayedRequest {
-    /// Random.
+    /// A random id that links the answer to this request.
     pub id: uuid::Uuid,
     pub node: NodeName,
-    /// None for the node itself. The agent refuses an id that belongs to another service.
+    /// The service instance that the request is about, or `None` for the node itself. The agent
+    /// refuses the request if the instance id belongs to a different service.
     pub instance: Option<(ServiceName, ServiceId)>,
     pub work: NodeWork,
 }
 
+/// What the agent of the other node is asked to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum NodeWork {
     Maintain {
@@ -43,9 +47,9 @@ pub enum NodeWork {
         enable: bool,
     },
     Deregister,
-    /// Return the runs of the checks.
+    /// Returns the recent results of the health checks.
     Runs,
-    /// Return the state of the load balancers.
+    /// Returns the state of the agent's load balancers.
     LoadBalancers,
 }
 
@@ -56,7 +60,8 @@ pub struct RelayedAnswer {
     pub body: String,
 }
 
-/// The longest body of an answer: the load balancers for thousands of instances.
+/// The maximum size of an answer's body. It is large enough for the state of load balancers with
+/// thousands of instances.
 pub const RELAYED_BYTES_MAX: usize = 1 << 20;
 
 impl Relay {
@@ -69,7 +74,8 @@ impl Relay {
 }
 
 impl RelayedRequest {
-    /// The right that the agent's own route needs.
+    /// Returns the permission that the request needs, which is the same as for calling the target
+    /// agent's own HTTP endpoint.
     pub fn need(&self) -> Need<'_> {
         let access = if self.work.is_write() {
             Access::Write

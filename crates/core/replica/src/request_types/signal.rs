@@ -15,62 +15,65 @@ use tribune_state::{Key, NodeName, SessionId};
 
 use super::relay::{Relay, RelayedAnswer, RelayedRequest};
 
-/// A change of the data that only the leader holds, or a question about it.
+/// A request that changes or reads data which only the leader holds in memory.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum Signal {
     SessionRenew(SessionId),
-    /// Update the network coordinate of a node.
+    /// Updates the network coordinate of a node.
     Coordinate(Box<CoordinateRow>),
-    /// Report the members of the cluster.
+    /// Returns the members of the cluster.
     Members {
-        /// True if this server may answer, as far as it knows, without the leader.
+        /// True if this server may answer from its own knowledge, without asking the leader.
         is_stale: bool,
     },
-    /// Let another server lead.
+    /// Asks the leader to hand its leadership over to another server.
     TransferLeadership {
-        /// The term whose leader is to end.
+        /// The term of the leader that is to step down.
         term: u64,
-        /// The Raft id of the next leader, if it matters.
+        /// The Raft id of the next leader, or `None` to let the current leader choose.
         to: Option<u64>,
     },
-    /// Keep the permissions that an agent has counted.
+    /// Stores an agent's counts of the permissions that tokens have used.
     ReportUsage(Box<UsageReport>),
-    /// Return what all agents have counted for this accessor.
+    /// Returns the permission usage that all agents have counted for the token with this accessor.
     Usage(String),
-    /// A step of a request for the agent of another node.
+    /// One step in relaying a request to the agent of another node.
     Relay(Box<Relay>),
-    /// Report how the leader came to lead.
+    /// Returns how and when the current leader was elected.
     Election,
-    /// Keep what a node has applied. `NotFound` asks for the report again soon.
+    /// Stores which version of some keys a node has applied. The outcome `NotFound` asks the node
+    /// to send the report again soon.
     Report(Box<NodeReport>),
-    /// Return the reports about a prefix of the nodes after this one.
+    /// Returns one page of the nodes' reports about a key prefix, starting after the node `after`.
     Reports {
         prefix: Key,
         after: NodeName,
     },
-    /// Return the reports with an error.
+    /// Returns the nodes' reports that contain an error.
     Failures,
-    /// Keep the fingerprints of the tokens that an agent has, for a restore.
+    /// Stores the fingerprints of the tokens that an agent uses, so that a restore can check them.
     ReportTokens(NodeName, Vec<u64>),
-    /// Return them for all agents.
+    /// Returns the token fingerprints that all agents have reported.
     Tokens,
-    /// The calls that a proxy of this service has got since its last report, by source.
+    /// Stores the calls that a proxy of this service has received since its last report, by source.
     ReportTraffic(String, Vec<(String, Calls)>),
-    /// Asks who calls whom.
+    /// Returns which services call which other services.
     Traffic,
-    /// Count the reports of tokens as earlier ones, until their agents repeat them. The server that
-    /// gets this asks all agents to do so.
+    /// Marks the agents' token reports as out of date until each agent sends a new one. The server
+    /// that receives this signal asks all agents to do so.
     AskForTokens,
-    /// Return the reported tokens, and the agents that have not reported since they were asked.
+    /// Returns the reported tokens, and the agents that have not reported since `AskForTokens`.
     TokenReports,
-    /// As `ReportTraffic`, with latencies, and with the calls that have failed in the proxy.
+    /// Stores a proxy's calls like `ReportTraffic`, but also their latencies and the calls that
+    /// failed in the proxy.
     ReportCalls(Box<CallReport>),
-    /// As `Traffic`, with latencies, the history, and which pairs fail.
+    /// Returns the calls between services like `Traffic`, but also their latencies, their history,
+    /// and which pairs of services are failing.
     Calls(PairSelection),
 }
 
 impl Signal {
-    /// The level that the cluster needs for it.
+    /// Returns the format level that the cluster must have reached before it accepts this signal.
     pub(crate) fn level(&self) -> Level {
         match self {
             Signal::SessionRenew(_)
@@ -87,10 +90,11 @@ impl Signal {
         }
     }
 
-    /// The right that it needs. That for a session depends on its node.
+    /// Returns the permission that this signal needs, if any. `node_of_session` is only used for a
+    /// session renewal, whose permission depends on the session's node.
     pub fn need<'a>(&'a self, node_of_session: &'a NodeName) -> Option<Need<'a>> {
         Some(match self {
-            // Its answer is filtered.
+            // These signals need no permission, because their answers are filtered instead.
             Signal::Failures | Signal::Traffic => return None,
             Signal::Calls(PairSelection::All | PairSelection::Failing) => return None,
             Signal::Calls(PairSelection::Service(service)) => Resource::Service.read(service),
@@ -114,23 +118,23 @@ impl Signal {
 /// The outcome of a signal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum SignalOutcome {
-    /// The leader carried it out.
+    /// The leader has carried out the signal.
     Done,
     /// The session does not exist, or no server can take over.
     NotFound,
     /// The members of the cluster.
     Members(Vec<MemberStatus>),
-    /// The counts of each agent.
+    /// The permission usage that each agent has counted for a token.
     Usage(Vec<UsageReport>),
-    /// The answer of another agent; none while it has not answered.
+    /// The answer of another agent to a relayed request, or `None` if it has not answered yet.
     Relayed(Option<RelayedAnswer>),
     /// The requests for an agent, oldest first.
     Fetched(Vec<RelayedRequest>),
     Election(Election),
-    /// With the node after which there are more.
+    /// One page of the nodes' reports and, if there are more, the node after which to continue.
     Reports(Vec<HeldReport>, Option<NodeName>),
     Tokens(Vec<u64>),
-    /// Each destination and source, with the calls of the last minute.
+    /// The calls of the last minute, for each pair of a destination and a source service.
     Traffic(Vec<(String, String, Calls)>),
     TokenReports(TokenReports),
     Calls(Box<PairList>),
@@ -141,17 +145,18 @@ pub enum SignalOutcome {
 pub struct TokenReports {
     /// The fingerprints in the last report of each agent.
     pub tokens: Vec<u64>,
-    /// The agents that have not reported since they were asked, each with true if it has before.
+    /// The agents that have not reported since they were asked. The flag is true if the agent has
+    /// reported at some earlier time.
     pub missing: Vec<(NodeName, bool)>,
 }
 
-/// How the leader came to lead.
+/// How and when the current leader was elected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Election {
     pub leader: NodeName,
-    /// Empty if this server has known none since its start.
+    /// The previous leader, or empty if this server has known no other leader since it started.
     pub previous: NodeName,
-    /// The time since then, in milliseconds.
+    /// The time since the election, in milliseconds.
     pub age_ms: u64,
     pub cause: ElectionCause,
 }
@@ -161,24 +166,24 @@ pub enum ElectionCause {
     /// This server has known no leader since its start.
     #[default]
     Start,
-    /// The leader before was not heard for an election timeout.
+    /// The previous leader was silent for an election timeout.
     Silence,
-    /// The leader before asked for it. One of an earlier version gives no reason.
+    /// The previous leader handed over its leadership. Older versions do not give a reason.
     HandOver(Option<HandOver>),
 }
 
-/// Why another server is to lead.
+/// Why a leader hands its leadership over to another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum HandOver {
-    /// An operator asked for it.
+    /// An operator asked for the handover.
     Requested,
-    /// This server stops or leaves the cluster.
+    /// The leader is stopping or leaving the cluster.
     Leaves,
-    /// Its disk has been writing one batch for long.
+    /// The leader's disk has been writing one batch for a long time.
     StalledDisk,
-    /// Its disk has no space left.
+    /// The leader's disk has no space left.
     FullDisk,
-    /// Its disk is read-only, or its data directory was removed.
+    /// The leader's disk is read-only, or its data directory was removed.
     UnwritableDisk,
 }
 
@@ -186,17 +191,17 @@ pub enum HandOver {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct MemberStatus {
     pub server: ServerRow,
-    /// False while it has no vote, because it has just joined.
+    /// False while the server has no vote, because it has just joined.
     pub is_voter: bool,
-    /// True if it leads.
     pub is_leader: bool,
-    /// The last index that it has acknowledged. Without the leader's answer: that of this server.
+    /// The last log index that the member has acknowledged. If a follower answers instead of the
+    /// leader, this is the follower's own last index.
     pub last: u64,
-    /// True if it answered the leader a short time ago.
+    /// True if the member has answered the leader recently.
     pub is_alive: bool,
-    /// The time since it last answered the leader, in milliseconds.
+    /// The time since the member last answered the leader, in milliseconds.
     pub silence_ms: u64,
-    /// How long it has been healthy, in milliseconds; none if it is not, or if a server other than
-    /// the leader reports it.
+    /// How long the member has been healthy, in milliseconds. `None` if it is not healthy, or if a
+    /// server other than the leader answers.
     pub stable_ms: Option<u64>,
 }

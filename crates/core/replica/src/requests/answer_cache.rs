@@ -25,21 +25,23 @@ pub const ANSWERS_BYTES_MAX: usize = 32 << 20;
 /// The maximum number of answers in the cache.
 pub const ANSWERS_MAX: usize = 8192;
 
-/// The minimum size of a cached list of keys, in bytes. To encode a smaller one takes no longer
-/// than to find it in the cache.
+/// The minimum size of a cached list of keys, in bytes. Encoding a smaller list takes no longer
+/// than finding it in the cache.
 const LIST_BYTES_MIN: usize = 4 << 10;
 
-/// The maximum size of a cached list of keys, in bytes. A larger one would replace all other
+/// The maximum size of a cached list of keys, in bytes. A larger list would evict too many other
 /// answers.
 const LIST_BYTES_MAX: usize = 4 << 20;
-/// The memory for the prefixes of lists: enough for as many as the cache holds.
+
+/// The memory for remembering which key prefixes were listed. It is enough for as many lists as the
+/// cache can hold.
 const PREFIXES_BYTES_MAX: usize = 1 << 20;
 
 /// An answer whose bytes count towards the size of the cache until it is dropped.
 #[derive(Debug)]
 pub struct CountedAnswer {
     answer: Answer,
-    /// The counter of the cache; none if the answer is not cached.
+    /// The cache's size counter, or `None` if the answer is not cached.
     cache: Option<Arc<CacheSize>>,
     bytes: AtomicUsize,
 }
@@ -49,7 +51,7 @@ pub struct CountedAnswer {
 pub struct CacheSize(AtomicUsize);
 
 impl CacheSize {
-    /// The sum.
+    /// Returns the total size of the answers, in bytes.
     pub fn bytes(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
@@ -69,7 +71,6 @@ impl CountedAnswer {
         counted
     }
 
-    /// The answer itself.
     pub fn answer(&self) -> &Answer {
         &self.answer
     }
@@ -83,7 +84,7 @@ impl CountedAnswer {
     }
 }
 
-/// An answer that is not cached.
+/// Wraps an answer that is not cached, and therefore does not count towards the size of any cache.
 impl From<Answer> for CountedAnswer {
     fn from(answer: Answer) -> CountedAnswer {
         CountedAnswer::new(answer, None, 0)
@@ -106,13 +107,14 @@ impl Drop for CountedAnswer {
     }
 }
 
-/// The cache. `S` is the form in which the driver shares an answer. Answers grow while requests
-/// encode them, so their bytes are counted apart from their number.
+/// The cache of answers. `S` is the type in which the driver shares an answer between requests.
+/// Answers grow as requests encode them, so their total size is tracked separately from their
+/// count.
 #[derive(Debug)]
 pub struct AnswerCache<S> {
     pub(super) answers: Cache<(Query, RightsId), Arc<S>, ANSWERS_MAX>,
     size: Arc<CacheSize>,
-    /// The index of each list of keys at its last read.
+    /// For each listed key prefix, the index that the list had when it was last read.
     lists: Cache<Key, Index, PREFIXES_BYTES_MAX>,
 }
 
@@ -138,7 +140,8 @@ impl<S: From<CountedAnswer> + AsRef<CountedAnswer>> AnswerCache<S> {
             .find(key, |cached| is_current(cached).then(|| cached.clone()))
     }
 
-    /// A list that changes between any two reads would only take memory here.
+    /// Records a read of the list with this prefix. Returns true if the list is unchanged since the
+    /// previous read. A list that changes between any two reads is not worth caching.
     fn is_repeated(&mut self, prefix: &Key, index: Index) -> bool {
         let last = self.lists.find(prefix, |last| Some(*last));
         self.lists
@@ -154,7 +157,7 @@ impl<S: From<CountedAnswer> + AsRef<CountedAnswer>> AnswerCache<S> {
     }
 }
 
-/// The answer of a state to a query, from the cache if possible.
+/// Returns the answer to a query in the state `view`, from the cache if possible.
 pub(super) fn answer<S: ServerAccess>(
     server: &S,
     view: &View,
@@ -163,27 +166,32 @@ pub(super) fn answer<S: ServerAccess>(
 ) -> Arc<S::Shared> {
     let mut computed = None;
     let index = match query {
-        // To find the rows of a list is cheap, so that happens each time. The cached answer saves
-        // encoding them, if they are the same rows.
+        // Finding the rows of a list is cheap, so it is done for every read. If the rows turn out
+        // to be the same, the cached answer saves encoding them again.
         Query::Kv(KvQuery::List(prefix)) => {
             let answer = view.answer(query, rights);
-            let is_cacheable = (LIST_BYTES_MIN..=LIST_BYTES_MAX)
-                .contains(&rows_bytes(&answer.body))
-                && server.with_answers(|cache| cache.is_repeated(prefix, answer.index));
+            let has_cacheable_size =
+                (LIST_BYTES_MIN..=LIST_BYTES_MAX).contains(&rows_bytes(&answer.body));
+            let is_cacheable = if has_cacheable_size {
+                server.with_answers(|cache| cache.is_repeated(prefix, answer.index))
+            } else {
+                false
+            };
             let index = is_cacheable.then_some(answer.index);
             computed = Some(answer);
             index
         }
-        // Distances between nodes change without a new index.
+        // An answer sorted by distance is not cached, because distances change without a new index.
         Query::Catalog(query) if query.near.is_some() => None,
         query => view.indexes(query).map(|indexes| indexes.answer),
     };
     let Some(index) = index else {
         let answer = computed.unwrap_or_else(|| view.answer(query, rights));
-        // A group of blocking queries may keep this query. Its compiled filter is not needed there.
+        // A group of blocking queries may keep this query, so free its compiled filter.
         query.unload();
         return Arc::new(S::Shared::from(answer.into()));
     };
+
     let key = (query.clone(), rights.id());
     let (found, size) = server.with_answers(|cache| (cache.find(&key, index), cache.size.clone()));
     let is_same = |cached: &Arc<S::Shared>| {
@@ -193,11 +201,12 @@ pub(super) fn answer<S: ServerAccess>(
             .is_none_or(|computed| has_same_rows(body, &computed.body))
     };
     if let Some(cached) = found.filter(is_same) {
-        // The cache may now contain a clone of this query, which needs no compiled filter.
+        // The cache may now hold a clone of this query, so free the compiled filter.
         query.unload();
         return cached;
     }
-    // Compute the answer without access to the cache, since this may take long.
+
+    // The cache is not locked while the answer is computed, since that can take a long time.
     let answer = computed.unwrap_or_else(|| view.answer(query, rights));
     query.unload();
     let own_bytes = size_of::<S::Shared>() + query_bytes(&key);
@@ -209,9 +218,9 @@ pub(super) fn answer<S: ServerAccess>(
 
 /// The size of a query in bytes. Its names and filters may be as long as the URL of a request.
 pub(super) fn query_bytes(query: &(Query, impl Hash)) -> usize {
-    /// Counts the hashed bytes.
-    struct Bytes(usize);
-    impl Hasher for Bytes {
+    /// A hasher that only counts the bytes it is given, which includes all strings of the query.
+    struct ByteCounter(usize);
+    impl Hasher for ByteCounter {
         fn write(&mut self, bytes: &[u8]) {
             self.0 += bytes.len();
         }
@@ -219,9 +228,9 @@ pub(super) fn query_bytes(query: &(Query, impl Hash)) -> usize {
             0
         }
     }
-    let mut texts = Bytes(0);
-    query.hash(&mut texts);
-    size_of_val(query) + texts.0
+    let mut counter = ByteCounter(0);
+    query.hash(&mut counter);
+    size_of_val(query) + counter.0
 }
 
 fn has_same_rows(one: &Body, other: &Body) -> bool {
@@ -237,13 +246,13 @@ fn has_same_rows(one: &Body, other: &Body) -> bool {
 
 /// The approximate size of an answer in bytes, without the rows that it shares with the state.
 ///
-/// KV rows count completely: writes replace them often, and then only the answer still holds them.
+/// KV rows count in full, because writes often replace them, and then only the answer holds them.
 pub fn rows_bytes(body: &Body) -> usize {
     let body = match body {
         Body::Catalog(body) => body,
         Body::Kv(KvBody::Rows(rows)) => {
-            let row = |row: &Arc<KvRow>| ROW_BYTES + row.key().len() + row.value().len();
-            return rows.iter().map(row).sum();
+            let row_bytes = |row: &Arc<KvRow>| ROW_BYTES + row.key().len() + row.value().len();
+            return rows.iter().map(row_bytes).sum();
         }
         Body::Feed(batch) => return batch.rows().map(Row::bytes).sum(),
         Body::History(rows) => return tribune_state::codec::encoded_bytes(rows),
@@ -278,8 +287,8 @@ pub fn rows_bytes(body: &Body) -> usize {
     ROW_BYTES * (1 + rows)
 }
 
-/// The size of a row in an answer: a pointer, its part of a list, and spare capacity.
+/// The estimated size of a row in an answer: a pointer, its slot in a list, and spare capacity.
 const ROW_BYTES: usize = 32;
 
-/// The size of a name in a list of services, including its part of the map.
+/// The estimated size of a service name or key prefix in a map, including the map's overhead.
 const NAME_BYTES: usize = 96;

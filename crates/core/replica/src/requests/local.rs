@@ -18,7 +18,7 @@ pub struct LocalServer<W> {
     pub answers: RefCell<AnswerCache<CountedAnswer>>,
     /// The waiting queries.
     pub waiters: RefCell<Waiters<W>>,
-    /// Finds the permissions of callers.
+    /// Resolves a caller's token to its permissions.
     pub acl: Resolver,
     view: RefCell<Arc<View>>,
 }

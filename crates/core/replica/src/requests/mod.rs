@@ -29,8 +29,8 @@ use crate::effect::{RemoteQuery, Role, StateUpdate};
 use crate::message::{ANSWER_BYTES_MAX, MessageBody, QueryRequest, QueryResponse, ServerMessage};
 pub use crate::request_types::{ClusterError, Consistency, Priority, Read, Wait, Write, WriteNote};
 
-/// The data of a server that requests use. `server` implements it with locks for many threads, the
-/// simulator for one.
+/// Gives requests access to a server's data. The `server` crate implements this trait with locks
+/// for many threads, and the simulator implements it for a single thread.
 pub trait ServerAccess {
     /// The form in which requests share an answer.
     type Shared: From<CountedAnswer> + AsRef<CountedAnswer>;
@@ -39,13 +39,13 @@ pub trait ServerAccess {
 
     /// The time since the node started.
     fn now(&self) -> Duration;
-    /// The time in milliseconds since 1970, for tokens that expire.
+    /// The wall time in milliseconds since 1970, used to check whether a token has expired.
     fn wall_ms(&self) -> u64;
 
-    /// Finds the permissions of callers.
+    /// Returns the resolver that maps a caller's token to its permissions.
     fn acl(&self) -> &Resolver;
 
-    /// The current role.
+    /// Returns this server's current role in the Raft group.
     fn role(&self) -> Role;
     /// The maximum time that a request waits for a leader.
     fn leader_wait(&self) -> Duration;
@@ -64,17 +64,17 @@ pub trait ServerAccess {
 pub enum Wakeup<S> {
     /// The new answer.
     Answer(Arc<S>),
-    /// The index of its answer is high enough. The query must compute the answer itself.
+    /// The answer has changed, and the query must compute the new answer itself.
     Change,
-    /// The state of this server becomes old, or the query's permissions have changed. It begins
-    /// again without a wait, since this state may be older than its client knows.
+    /// This server has stopped applying entries, or the query's permissions have changed. The query
+    /// starts again without waiting, since this server's state may be older than the client's.
     Restart,
 }
 
 /// Checks that a request is for this server's datacenter.
 ///
 /// # Errors
-/// If it names another one.
+/// If the request is for another datacenter.
 pub fn check_datacenter(requested: Option<&str>, own_datacenter: &str) -> Result<(), ClusterError> {
     match requested {
         Some(name) if !name.is_empty() && !is_same_datacenter(name, own_datacenter) => {
@@ -84,10 +84,10 @@ pub fn check_datacenter(requested: Option<&str>, own_datacenter: &str) -> Result
     }
 }
 
-/// The permissions of a caller, if they allow a query.
+/// Checks that a caller may run a query, and returns the caller's permissions.
 ///
 /// # Errors
-/// If they do not.
+/// If the caller's token is not valid, or does not allow the query.
 pub fn authorize<S: ServerAccess>(
     server: &S,
     view: &View,
@@ -95,10 +95,11 @@ pub fn authorize<S: ServerAccess>(
     query: &Query,
 ) -> Result<Rights, Denial> {
     let rights = server.acl().rights(view, caller, || server.wall_ms())?;
-    acl::may_ask(&server.acl().settings, &rights, query).map(|()| rights)
+    acl::may_ask(&server.acl().settings, &rights, query)?;
+    Ok(rights)
 }
 
-/// Answers the query of another server. This may take long.
+/// Answers a query that another server has forwarded. This can take a long time.
 pub fn answer_query<S: ServerAccess>(server: &S, query: RemoteQuery) -> ServerMessage {
     let RemoteQuery {
         own: own_id,
@@ -115,10 +116,11 @@ pub fn answer_query<S: ServerAccess>(server: &S, query: RemoteQuery) -> ServerMe
     } = request;
     let answer = decode_query(&query).ok().and_then(|(query, caller)| {
         let view = server.view();
-        // The other server refuses it by its own state.
+        // A denied query gets no answer. The other server then denies it based on its own state.
         let rights = authorize(server, &view, &caller, &query).ok()?;
         let shared = answer_cache::answer(server, &view, &query, &rights);
-        // A cached answer has the position of an earlier state, which had the same rows.
+        // A cached answer carries the log position of an earlier state with the same rows, so the
+        // position is replaced with the current one.
         let answer = Answer {
             at: view.at(),
             ..shared.as_ref().as_ref().answer().clone()
@@ -142,15 +144,15 @@ pub fn answer_query<S: ServerAccess>(server: &S, query: RemoteQuery) -> ServerMe
 /// Makes a state visible to readers. If this returns true, call [`announce`] soon, on a thread of
 /// its own.
 pub fn publish<S: ServerAccess>(server: &S, published: StateUpdate) -> bool {
-    // To drop the last reference to a state frees its memory, which may take long. Keep the
-    // previous state so that this does not happen while the waiting queries are locked.
+    // Dropping the last reference to a state frees its memory, which can take a long time. Keep the
+    // previous state alive so that this does not happen while the waiting queries are locked.
     let _previous = server.view();
     server.set_view(published.view.clone());
     server.with_waiters(|waiters| waiters.published(published))
 }
 
-/// To be called after a change of the role. Wakes all blocking queries if the state of this server
-/// becomes old from now on.
+/// Must be called after the role has changed. If this server has just become unable to apply
+/// entries, restarts all blocking queries, because they would no longer see any change.
 pub fn role_changed<S: ServerAccess>(
     server: &S,
     before: &Role,
@@ -163,25 +165,21 @@ pub fn role_changed<S: ServerAccess>(
     }
 }
 
-/// Wakes the blocking queries whose answer has a high enough index after all changes since the last
-/// call. A query with a filter computes its answer itself: a slow filter must not delay the other
-/// queries, which depend on this thread. Returns the newest state.
+/// Wakes the blocking queries whose answers have changed since the last call. Returns the newest
+/// state, if there were any changes to announce.
+///
+/// A query with a filter computes its answer itself, because a slow filter must not delay the other
+/// queries that depend on this thread.
 pub fn announce<S: ServerAccess>(
     server: &S,
     mut wake: impl FnMut(S::Waker, Wakeup<S::Shared>),
 ) -> Option<View> {
     let StateUpdate { view, events } = server.with_waiters(Waiters::take_unannounced)?;
-    let changes_rights = |event: &Event| {
-        matches!(
-            event,
-            Event::Acl {
-                changes_rights: true
-            } | Event::Reset
-        )
-    };
+
     if server.acl().settings.is_enabled && events.iter().any(changes_rights) {
         let groups = server.with_waiters(|waiters| waiters.affected(&[Event::Reset]));
-        // A group may have its permissions from a newer state than that of the events.
+        // Check against the newest state, because a group's permissions may come from a newer state
+        // than the one that produced the events.
         let newest = server.view();
         let has_changed = |rights| !server.acl().still_hold(&newest, rights, server.wall_ms());
         for group in groups.iter().filter(|group| has_changed(&group.rights)) {
@@ -190,13 +188,11 @@ pub fn announce<S: ServerAccess>(
             }
         }
     }
+
     for group in server.with_waiters(|waiters| waiters.affected(&events)) {
-        let change = view
-            .indexes(&group.query)
-            .filter(|_| group.query.has_filter());
-        let (index, answer) = match change {
-            Some(indexes) => (indexes.change, None),
-            None => {
+        let (index, answer) = match view.indexes(&group.query) {
+            Some(indexes) if group.query.has_filter() => (indexes.change, None),
+            _ => {
                 let shared = answer_cache::answer(server, &view, &group.query, &group.rights);
                 (shared.as_ref().as_ref().answer().index, Some(shared))
             }
@@ -207,4 +203,14 @@ pub fn announce<S: ServerAccess>(
     }
     server.with_waiters(Waiters::announced);
     Some(view)
+}
+
+/// True for an event that may have changed the permissions of some token.
+fn changes_rights(event: &Event) -> bool {
+    matches!(
+        event,
+        Event::Acl {
+            changes_rights: true
+        } | Event::Reset
+    )
 }

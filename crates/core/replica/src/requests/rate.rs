@@ -1,11 +1,11 @@
 //! Limits on the rate of requests. Clients send in bursts, so each limit is a token bucket: it
 //! refills at a steady rate up to a maximum, and each request takes one token.
 //!
-//! One client must not use up a limit for all. So each token and each address has an equal share
-//! of it, and a request within both of its shares may borrow when the bucket is empty.
+//! One client must not be able to use up a limit for everyone. So each ACL token and each address
+//! gets an equal share, and a request within both of its shares may borrow from an empty bucket.
 //!
-//! [`Priority`](super::Priority) decides what a loaded server refuses; these limits hold also
-//! without load.
+//! [`Priority`](super::Priority) decides what an overloaded server refuses. The limits in this file
+//! apply regardless of load.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -18,9 +18,9 @@ pub enum LimitMode {
     /// Requests are not counted.
     #[default]
     Disabled,
-    /// They are counted and carried out.
+    /// Requests above the limit are counted, but still carried out.
     Permissive,
-    /// They are refused.
+    /// Requests above the limit are refused.
     Enforcing,
 }
 
@@ -28,51 +28,54 @@ pub enum LimitMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RateVerdict {
     Within,
-    /// Above the limit, but carried out.
+    /// The request is above the limit, but is still carried out.
     Exceeded,
     Refused,
 }
 
-/// Allows so many requests per second. After a quiet time a few may come at once.
+/// A token bucket that allows `per_s` requests per second. After a quiet period, up to `burst`
+/// requests may arrive at once.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RateLimit {
     per_s: f64,
     burst: f64,
-    /// The requests that may come at once now.
-    free: f64,
-    /// The time of the last request.
-    at: Duration,
+    /// The number of requests that the bucket allows right now. Negative after borrowing.
+    available: f64,
+    refilled_at: Duration,
 }
 
 impl RateLimit {
-    /// `burst` requests may come at once, at least one. A negative rate is not a limit.
+    /// Creates a full bucket that allows `burst` requests at once, but at least one. Returns `None`
+    /// for a negative rate, which means "unlimited".
     pub fn new(per_s: f64, burst: f64) -> Option<RateLimit> {
         let burst = burst.max(1.0);
         (per_s >= 0.0).then_some(RateLimit {
             per_s,
             burst,
-            free: burst,
-            at: Duration::ZERO,
+            available: burst,
+            refilled_at: Duration::ZERO,
         })
     }
 
-    /// Counts a request. False if it is above the limit; then it does not use up any of it.
+    /// Counts a request, and returns true if it is within the limit. A request above the limit
+    /// takes nothing from the bucket.
     pub fn allows(&mut self, now: Duration) -> bool {
         self.refill(now);
         self.take(0.0)
     }
 
     fn refill(&mut self, now: Duration) {
-        let passed = now.saturating_sub(self.at);
-        self.at = self.at.max(now);
-        self.free = (self.free + passed.as_secs_f64() * self.per_s).min(self.burst);
+        let passed = now.saturating_sub(self.refilled_at);
+        self.refilled_at = self.refilled_at.max(now);
+        self.available = (self.available + passed.as_secs_f64() * self.per_s).min(self.burst);
     }
 
-    /// Counts a request, unless that takes more than `debt_max` from the future.
+    /// Takes one request from the bucket. Returns false, and takes nothing, if that would overdraw
+    /// the bucket by more than `debt_max`.
     fn take(&mut self, debt_max: f64) -> bool {
-        let is_within = self.free + debt_max >= 1.0;
+        let is_within = self.available + debt_max >= 1.0;
         if is_within {
-            self.free -= 1.0;
+            self.available -= 1.0;
         }
         is_within
     }
@@ -81,17 +84,17 @@ impl RateLimit {
 /// Who sends a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestSender {
-    /// The accessor of its token; none without a token, or with an unknown one.
+    /// The accessor id of the sender's ACL token. `None` if the token is missing or unknown.
     pub accessor: Option<String>,
     pub address: Option<IpAddr>,
 }
 
-/// A token or an address has no share after this time without a request.
+/// An ACL token or an address loses its share of a limit after this long without a request.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(2);
-/// The most tokens, and the most addresses, with a share.
+/// The maximum number of ACL tokens, and separately of addresses, that have a share of a limit.
 const SHARES_MAX: usize = 1 << 14;
 
-/// Equal parts of a limit.
+/// Divides a limit into equal shares, one for each active holder (an ACL token or an address).
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Shares<K> {
     by_holder: SortedMap<K, RateLimit>,
@@ -99,18 +102,26 @@ struct Shares<K> {
 }
 
 impl<K: Ord> Shares<K> {
-    /// The share of a holder now; none if there are too many.
+    /// Returns a holder's refilled share of the limit `whole`, or `None` if there are too many
+    /// holders.
     fn of(&mut self, holder: K, whole: &RateLimit, now: Duration) -> Option<&mut RateLimit> {
         if now >= self.cleaned_at + IDLE_TIME_MAX {
             self.cleaned_at = now;
             self.by_holder
-                .retain(|_, share| now < share.at + IDLE_TIME_MAX);
+                .retain(|_, share| now < share.refilled_at + IDLE_TIME_MAX);
         }
-        let count = self.by_holder.len() + usize::from(!self.by_holder.contains_key(&holder));
+
+        let is_new_holder = !self.by_holder.contains_key(&holder);
+        let count = self.by_holder.len() + usize::from(is_new_holder);
+        if count > SHARES_MAX {
+            return None;
+        }
         let per_s = whole.per_s / f64::from(u16::try_from(count).ok()?);
-        let new = RateLimit::new(per_s, per_s / 2.0).filter(|_| count <= SHARES_MAX)?;
-        let burst = new.burst;
-        let share = self.by_holder.entry(holder).or_insert(new);
+        let new_share = RateLimit::new(per_s, per_s / 2.0)?;
+        let burst = new_share.burst;
+
+        // An existing share is resized, because the number of holders may have changed.
+        let share = self.by_holder.entry(holder).or_insert(new_share);
         share.per_s = per_s;
         share.burst = burst;
         share.refill(now);
@@ -118,45 +129,70 @@ impl<K: Ord> Shares<K> {
     }
 }
 
-/// A limit with its shares.
+/// A rate limit that is divided fairly between ACL tokens and between addresses.
 #[derive(Clone, Debug, PartialEq)]
 struct FairLimit {
     whole: RateLimit,
-    /// A request without a known token counts for its address here too.
+    /// The shares by ACL token. A request without a known token is keyed by its address instead.
     tokens: Shares<(Option<String>, Option<IpAddr>)>,
     addresses: Shares<Option<IpAddr>>,
 }
 
 impl FairLimit {
-    fn allows(
-        &mut self,
-        RequestSender { accessor, address }: RequestSender,
-        now: Duration,
-    ) -> bool {
+    /// Returns `None` for a negative rate, which means "unlimited".
+    fn new(per_s: f64) -> Option<FairLimit> {
+        Some(FairLimit {
+            whole: RateLimit::new(per_s, per_s)?,
+            tokens: Shares::default(),
+            addresses: Shares::default(),
+        })
+    }
+
+    fn allows(&mut self, sender: RequestSender, now: Duration) -> bool {
+        let RequestSender { accessor, address } = sender;
         let FairLimit {
             whole,
             tokens,
             addresses,
         } = self;
-        let stand_in = address.filter(|_| accessor.is_none());
-        let shares = [
-            tokens.of((accessor, stand_in), whole, now),
-            addresses.of(address, whole, now),
-        ];
-        // A sender that is alone has nobody to borrow from.
-        let is_part = |share: &RateLimit| share.per_s < whole.per_s;
-        let has_room = |share: &RateLimit| share.free >= 1.0 || !is_part(share);
-        let may_borrow = shares.iter().flatten().any(|share| is_part(share))
-            && shares
-                .iter()
-                .all(|share| share.as_deref().is_some_and(has_room));
+        let token_key = match accessor {
+            Some(accessor) => (Some(accessor), None),
+            None => (None, address),
+        };
+        let token_share = tokens.of(token_key, whole, now);
+        let address_share = addresses.of(address, whole, now);
+
+        let debt_max = match (&token_share, &address_share) {
+            (Some(token), Some(address)) if may_borrow(whole, token, address) => whole.burst / 2.0,
+            _ => 0.0,
+        };
         whole.refill(now);
-        let is_within = whole.take(if may_borrow { whole.burst / 2.0 } else { 0.0 });
-        for share in shares.into_iter().flatten().filter(|_| is_within) {
+        let is_within = whole.take(debt_max);
+        if !is_within {
+            return false;
+        }
+        if let Some(share) = token_share {
             share.take(0.0);
         }
-        is_within
+        if let Some(share) = address_share {
+            share.take(0.0);
+        }
+        true
     }
+}
+
+/// True if a sender may overdraw the limit `whole`, because it has stayed within its own shares.
+fn may_borrow(whole: &RateLimit, token_share: &RateLimit, address_share: &RateLimit) -> bool {
+    let shares_with_other_tokens = token_share.per_s < whole.per_s;
+    let shares_with_other_addresses = address_share.per_s < whole.per_s;
+    if shares_with_other_tokens && token_share.available < 1.0 {
+        return false;
+    }
+    if shares_with_other_addresses && address_share.available < 1.0 {
+        return false;
+    }
+    // A sender that has the whole limit to itself has nobody to borrow from.
+    shares_with_other_tokens || shares_with_other_addresses
 }
 
 /// The limits on the requests that a server receives from its clients and from client agents.
@@ -168,24 +204,17 @@ pub struct RequestLimits {
 }
 
 impl RequestLimits {
-    /// Limits in requests per second, negative for none. One second's requests may come at once.
+    /// Creates limits in requests per second; a negative rate means "unlimited". Each limit allows
+    /// a burst of one second's worth of requests.
     pub fn new(mode: LimitMode, reads_per_s: f64, writes_per_s: f64) -> RequestLimits {
-        let limit = |per_s| {
-            let (tokens, addresses) = Default::default();
-            Some(FairLimit {
-                whole: RateLimit::new(per_s, per_s)?,
-                tokens,
-                addresses,
-            })
-        };
         RequestLimits {
             mode,
-            reads: limit(reads_per_s),
-            writes: limit(writes_per_s),
+            reads: FairLimit::new(reads_per_s),
+            writes: FairLimit::new(writes_per_s),
         }
     }
 
-    /// Whether there is anything to count.
+    /// True if requests are counted, and at least one of the two limits is set.
     pub fn is_enabled(&self) -> bool {
         self.mode != LimitMode::Disabled && (self.reads.is_some() || self.writes.is_some())
     }

@@ -17,25 +17,25 @@ use super::waiters::Ticket;
 use super::{ClusterError, Consistency, Read, ServerAccess, Wait, Wakeup, answer_cache, authorize};
 use crate::effect::{ConfirmedRead, Role};
 
-/// A blocking query waits longer by up to this fraction of its time, at random. So queries that
-/// began at the same time do not all end at the same time. Source:
+/// A blocking query waits longer by a random jitter of up to this fraction of its time, so that
+/// queries which started together do not all time out together. Source:
 /// <https://developer.hashicorp.com/consul/api-docs/features/blocking>.
 const JITTER_FRACTION: u32 = 16;
 
-/// On a server whose state becomes old, a blocking query waits only for this time. Then the leader
-/// has the answer.
+/// The maximum time that a blocking query waits on a server that cannot apply entries because of
+/// its disk. After that time, the server gets the answer from the leader.
 const STUCK_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// A read in progress. The driver calls the method that the last [`ReadStep`] names.
+/// A read in progress. Each [`ReadStep`] tells the driver which method to call next.
 #[derive(Debug)]
 pub struct ReadRequest {
     query: Query,
     read: Read,
     /// The caller's permissions, in the last state that was checked.
     rights: Rights,
-    /// True once the leader was asked.
+    /// True once the leader has been asked to confirm this read, or when it cannot be asked.
     is_confirmed: bool,
-    /// The last entry of the newest state that was checked.
+    /// The log position of the newest state that this read has checked.
     seen_at: LogIndex,
     ticket: Option<Ticket>,
 }
@@ -45,7 +45,7 @@ pub struct ReadRequest {
 pub enum ReadStep<S> {
     /// Return this result.
     Done(Result<Arc<S>, ClusterError>),
-    /// Wait until [`Role::caught_up`], and until this time at most. Then call
+    /// Wait until [`Role::caught_up`] is true, but no longer than until this time. Then call
     /// [`ReadRequest::caught_up`].
     AwaitCaughtUp(Duration),
     /// Send [`crate::Input::Read`] with this query to the replica, then call
@@ -72,39 +72,32 @@ impl ReadRequest {
 
     /// Returns the first step.
     pub fn begin<S: ServerAccess>(&mut self, server: &S) -> ReadStep<S::Shared> {
-        // The role changes only after the state that belongs to it was published.
+        // Read the role first: it changes only after its state was published, so `view` is at least
+        // as new as `role`.
         let role = server.role();
         let view = server.view();
         // With a slow disk, the other servers can show entries that this one has not applied yet.
         let is_current = holds_lease(&role, server.now()) && view.at().0 >= role.committed;
-        // A leader of an earlier version cannot read this query, and there is no such row yet.
-        let is_too_new = match self.query {
-            Query::Prepared(_) => view.system().level < LEVEL_QUERIES,
-            Query::Copies(_) => view.system().level < LEVEL_COPIES,
-            Query::Trust
-            | Query::Entries(_)
-            | Query::Catalog(CatalogQuery {
-                what: Catalog::Ingress(_),
-                ..
-            }) => view.system().level < LEVEL_MESH && view.connect().active().is_some(),
-            _ => false,
-        };
-        if is_too_new && role.caught_up {
+        // An older leader could not decode this query. No matching rows can exist yet, so this
+        // server answers by itself.
+        if needs_higher_level(&self.query, &view) && role.caught_up {
             self.is_confirmed = true;
             return self.check(server, &view);
         }
+
         match self.read.consistency {
             Consistency::Default if is_current => self.check(server, &view),
             Consistency::Stale if role.caught_up && role.leader_has_newer(&view) => {
                 self.confirm(server, &view)
             }
-            // Agents ask to which cluster this server belongs before they use it. That never
-            // changes.
+            // Agents ask which cluster this server belongs to before they use it. The cluster id
+            // never changes, so `Query::System` need not wait for this server to catch up.
             Consistency::Stale if role.caught_up || self.query == Query::System => {
                 self.check(server, &view)
             }
             Consistency::Stale => ReadStep::AwaitCaughtUp(server.now() + server.leader_wait()),
-            // Also a leader needs the answer of another one if it hands over because of its disk.
+            // The query is included even on the leader. If it hands over because of a bad disk, the
+            // next leader has to answer.
             _ => self.confirm(server, &view),
         }
     }
@@ -116,8 +109,8 @@ impl ReadRequest {
         ReadStep::Confirm(encode_query(&self.query, &caller))
     }
 
-    /// Continues after [`ReadStep::AwaitCaughtUp`]. If the time is over, the read uses the current
-    /// state.
+    /// Continues after [`ReadStep::AwaitCaughtUp`]. The read uses the current state, even if the
+    /// wait has timed out.
     pub fn caught_up<S: ServerAccess>(&mut self, server: &S) -> ReadStep<S::Shared> {
         self.check(server, &server.view())
     }
@@ -138,8 +131,8 @@ impl ReadRequest {
             Err(error) => return ReadStep::Done(Err(error)),
         };
         match answer {
-            // The query waits here for changes, although this server is far behind. It will see
-            // them later, and misses none.
+            // The leader has no change for this blocking query yet, so it waits on this server.
+            // This server is far behind, so the query sees changes late, but it misses none.
             Some(answer) if self.wait().is_some_and(|wait| answer.index <= wait.index) => {
                 match authorize(server, &server.view(), &self.read.caller, &self.query) {
                     Ok(rights) => self.rights = rights,
@@ -156,23 +149,25 @@ impl ReadRequest {
                     authorize(server, &server.view(), &self.read.caller, &self.query).err();
                 ReadStep::Done(Err(denial.map_or(ClusterError::AnswerTooLong, Into::into)))
             }
-            // The state of this server will soon have the answer.
+            // The leader sent no answer. Confirm again without the query, which waits until this
+            // server's own state is new enough to answer.
             None => ReadStep::Confirm(Bytes::new()),
         }
     }
 
     fn check<S: ServerAccess>(&mut self, server: &S, view: &View) -> ReadStep<S::Shared> {
         self.seen_at = view.at();
-        let follows = |role: Role| role.leader != 0 && !role.is_leader;
+        let is_follower = |role: Role| role.leader != 0 && !role.is_leader;
         self.rights = match authorize(server, view, &self.read.caller, &self.query) {
             Ok(rights) => rights,
-            // The token may be newer than this state.
+            // A follower may not have applied the entry that creates the token yet, so it checks
+            // with the leader before it denies the read.
             Err(Denial::UnknownToken | Denial::NotBootstrapped)
-                if !self.is_confirmed && follows(server.role()) =>
+                if !self.is_confirmed && is_follower(server.role()) =>
             {
                 return self.confirm(server, view);
             }
-            Err(why) => return ReadStep::Done(Err(why.into())),
+            Err(denial) => return ReadStep::Done(Err(denial.into())),
         };
         match self.wait() {
             None => ReadStep::Done(Ok(self.answer(server, view))),
@@ -183,8 +178,8 @@ impl ReadRequest {
         }
     }
 
-    /// The last entry of the state that the answer belongs to. If the waker brought the answer,
-    /// that may belong to a newer state.
+    /// Returns the log position of the newest state that this read has checked. An answer that came
+    /// with a wakeup may belong to a newer state.
     pub fn seen_at(&self) -> LogIndex {
         self.seen_at
     }
@@ -200,8 +195,8 @@ impl ReadRequest {
         answer_cache::answer(server, view, &self.query, &self.rights)
     }
 
-    /// The answer, if its index is above that of the query. Does not compute the answer if the
-    /// state knows its index without that.
+    /// Returns the answer if its index is above the one that the query waits for. The answer is not
+    /// computed if the state can tell without it that nothing has changed.
     fn answer_past<S: ServerAccess>(
         &self,
         server: &S,
@@ -240,33 +235,33 @@ impl ReadRequest {
             return ReadStep::Done(Err(ClusterError::TooManyWait));
         }
         self.ticket = ticket;
+
         let wall_ms = server.wall_ms();
         if !server.acl().still_hold(&view, &self.rights, wall_ms) {
             return self.woken(server, Some(Wakeup::Restart));
         }
-        if view.at() > std::mem::replace(&mut self.seen_at, view.at())
-            && let Some(answer) = self.answer_past(server, &view, wait)
-        {
+        let has_newer_state = view.at() > self.seen_at;
+        self.seen_at = view.at();
+        if has_newer_state && let Some(answer) = self.answer_past(server, &view, wait) {
             self.leave(server);
             return ReadStep::Done(Ok(answer));
         }
+
         self.query.unload();
         let wait_max = if server.role().is_stuck() {
             STUCK_WAIT_MAX
         } else {
             Duration::MAX
         };
-        let token_ms = self
-            .rights
-            .expires_ms()
-            .unwrap_or(u64::MAX)
-            .saturating_sub(wall_ms);
-        let time = wait_time(wait.max.min(wait_max), random).min(Duration::from_millis(token_ms));
+        // The wait ends early if the caller's token expires first.
+        let token_expires_ms = self.rights.expires_ms().unwrap_or(u64::MAX);
+        let token_lifetime = Duration::from_millis(token_expires_ms.saturating_sub(wall_ms));
+        let time = wait_time(wait.max.min(wait_max), random).min(token_lifetime);
         ReadStep::Wait(server.now() + time)
     }
 
-    /// Continues after [`ReadStep::Wait`]. Without a message the time is over, and the query gets
-    /// the current answer, from the leader if this server is stuck.
+    /// Continues after [`ReadStep::Wait`]. `woken` is `None` if the wait has timed out. The query
+    /// then gets the current answer, from the leader if this server cannot apply entries.
     pub fn woken<S: ServerAccess>(
         &mut self,
         server: &S,
@@ -294,13 +289,31 @@ impl ReadRequest {
     }
 }
 
-/// The state of this server, for stale reads that must not wait. None if others have a newer one: a
-/// [`ReadRequest`] gets the answer from them.
+/// Returns this server's state, for stale reads that must not wait. Returns `None` if that state
+/// may be too old; use a [`ReadRequest`] then, which can wait or ask the leader.
 pub fn current_view<S: ServerAccess>(server: &S) -> Option<Arc<View>> {
     let role = server.role();
     let view = server.view();
     let has_just_started = !role.caught_up && server.now() < server.leader_wait();
-    (!has_just_started && !role.leader_has_newer(&view)).then_some(view)
+    if has_just_started || role.leader_has_newer(&view) {
+        return None;
+    }
+    Some(view)
+}
+
+/// True if the query was introduced with a format level that the cluster has not reached yet.
+fn needs_higher_level(query: &Query, view: &View) -> bool {
+    match query {
+        Query::Prepared(_) => view.system().level < LEVEL_QUERIES,
+        Query::Copies(_) => view.system().level < LEVEL_COPIES,
+        Query::Trust
+        | Query::Entries(_)
+        | Query::Catalog(CatalogQuery {
+            what: Catalog::Ingress(_),
+            ..
+        }) => view.system().level < LEVEL_MESH && view.connect().active().is_some(),
+        _ => false,
+    }
 }
 
 fn holds_lease(role: &Role, now: Duration) -> bool {
@@ -310,6 +323,6 @@ fn holds_lease(role: &Role, now: Duration) -> bool {
 /// The time that a blocking query waits if its client asks for `wait`. `random` determines the
 /// additional time.
 pub fn wait_time(wait: Duration, random: u64) -> Duration {
-    let most_us = u64::try_from((wait / JITTER_FRACTION).as_micros()).unwrap_or(u64::MAX);
-    wait + Duration::from_micros(random.checked_rem(most_us).unwrap_or(0))
+    let jitter_us_max = u64::try_from((wait / JITTER_FRACTION).as_micros()).unwrap_or(u64::MAX);
+    wait + Duration::from_micros(random.checked_rem(jitter_us_max).unwrap_or(0))
 }

@@ -3,7 +3,7 @@
 //! answer may differ. Published changes gather here until they are announced.
 //!
 //! Identical queries of one token form a group and share one answer.
-//! A waiting query keeps no state in memory. `W` wakes a query.
+//! A waiting query does not keep a view of the state alive. The type `W` is a query's waker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,19 +17,21 @@ use crate::requests::answer_cache::query_bytes;
 #[derive(Debug)]
 pub struct Waiters<W> {
     groups: BTreeMap<u64, Group<W>>,
-    /// With the accessor: tokens with equal permissions lose them one by one.
+    /// Finds the group for a query. The key includes the token's accessor id, because two tokens
+    /// with equal permissions can lose them at different times.
     by_query: BTreeMap<((Query, Rights), String), u64>,
     by_topic: BTreeMap<Topic, BTreeSet<u64>>,
-    /// The number of groups that wait for a prefix of each length. Only these lengths are looked
-    /// up.
+    /// The number of groups that wait for a key prefix of each length. When a key changes, only its
+    /// prefixes of these lengths are looked up.
     prefix_lengths: BTreeMap<usize, usize>,
-    next: u64,
+    /// The last number that was assigned to a group or to a waiting query.
+    last_number: u64,
     waiting: usize,
     /// The size of the queries of all groups.
     query_bytes: usize,
     /// The published changes that were not announced yet.
     unannounced: Option<StateUpdate>,
-    /// True while changes are announced, which may give groups other topics.
+    /// True while changes are being announced, during which the topics of a group may change.
     is_announcing: bool,
 }
 
@@ -40,7 +42,8 @@ pub const WAITING_MAX: usize = 65_536;
 /// The maximum size of the queries of all groups, including their names and filters.
 pub const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// The replica waits while published events are checked, so longer lists are announced unchecked.
+/// The maximum number of events for which `published` checks whether any query is interested. The
+/// replica waits during that check, so a longer list is announced without it.
 const CHECKED_EVENTS_MAX: usize = 256;
 
 #[derive(Debug)]
@@ -49,7 +52,7 @@ struct Group<W> {
     query: Query,
     rights: Rights,
     topics: Vec<Topic>,
-    /// The last entry of the state that the topics belong to.
+    /// The log position of the state from which `topics` was computed.
     topics_at: LogIndex,
     waiting: BTreeMap<u64, (Index, W)>,
 }
@@ -60,7 +63,7 @@ struct Group<W> {
 pub struct AffectedGroup {
     group: u64,
     pub query: Query,
-    /// The rows that its clients may see.
+    /// The permissions of the group's clients, which decide the rows that they may see.
     pub rights: Rights,
 }
 
@@ -78,7 +81,7 @@ impl<W> Default for Waiters<W> {
             by_query: BTreeMap::new(),
             by_topic: BTreeMap::new(),
             prefix_lengths: BTreeMap::new(),
-            next: 0,
+            last_number: 0,
             waiting: 0,
             query_bytes: 0,
             unannounced: None,
@@ -98,8 +101,10 @@ impl<W> Waiters<W> {
         self.query_bytes
     }
 
-    /// Adds a query that waits until the index of its answer is above `index`; none if too many
-    /// wait. `view` must be the newest state, read while the waiters were locked: then every later
+    /// Adds a query that waits until the index of its answer is above `index`. Returns `None` if
+    /// too many queries are waiting.
+    ///
+    /// `view` must be the newest state, read while the waiters are locked, so that every later
     /// change wakes the query. The caller must check that state before it waits.
     pub fn register(
         &mut self,
@@ -115,8 +120,8 @@ impl<W> Waiters<W> {
             Some(group) => *group,
             None => self.add_group(view, key)?,
         };
-        self.next += 1;
-        let number = self.next;
+        self.last_number += 1;
+        let number = self.last_number;
         self.groups
             .get_mut(&group)?
             .waiting
@@ -128,7 +133,7 @@ impl<W> Waiters<W> {
         })
     }
 
-    /// Removes a waiting query; none if it was already woken.
+    /// Removes a waiting query and returns its waker. Returns `None` if it was already woken.
     pub fn leave(&mut self, ticket: Ticket) -> Option<W> {
         let group = self.groups.get_mut(&ticket.group)?;
         let (_, waiter) = group.waiting.remove(&ticket.waiter)?;
@@ -161,11 +166,12 @@ impl<W> Waiters<W> {
         waiting.into_values().map(|(_, waiter)| waiter).collect()
     }
 
-    /// Records a published state. True if this is the first since [`Waiters::take_unannounced`]:
-    /// the caller must then arrange the next call of it.
+    /// Records a published state. Returns true if it is the first one to be announced since the
+    /// last call of [`Waiters::take_unannounced`]. The caller must then schedule another such call.
     pub fn published(&mut self, published: StateUpdate) -> bool {
         if published.events.is_empty() || self.waiting == 0 || self.ignores(&published.events) {
-            // Queries that register later use this state or a newer one.
+            // No waiting query is affected, and queries that register later use this state or a
+            // newer one.
             return false;
         }
         let Some(unannounced) = &mut self.unannounced else {
@@ -186,7 +192,7 @@ impl<W> Waiters<W> {
         self.unannounced.take()
     }
 
-    /// To be called once those changes are announced.
+    /// Must be called once the changes from [`Waiters::take_unannounced`] have been announced.
     pub fn announced(&mut self) {
         self.is_announcing = false;
     }
@@ -208,25 +214,23 @@ impl<W> Waiters<W> {
 
     /// The groups whose answers the events may have changed.
     pub fn affected(&mut self, events: &[Event]) -> Vec<AffectedGroup> {
-        let mut touched = Vec::new();
+        let mut affected = Vec::new();
         for number in self.affected_numbers(events) {
             if let Some(Group { query, rights, .. }) = self.groups.get(&number) {
-                let query = query.clone();
-                let rights = rights.clone();
-                touched.push(AffectedGroup {
+                affected.push(AffectedGroup {
                     group: number,
-                    query,
-                    rights,
+                    query: query.clone(),
+                    rights: rights.clone(),
                 });
             }
         }
-        touched
+        affected
     }
 
-    /// Removes the queries of a group that wait for an index below this one. The others continue to
-    /// wait, for the topics of this state.
-    pub fn take_due(&mut self, view: &View, touched: &AffectedGroup, index: Index) -> Vec<W> {
-        let Some(group) = self.groups.get_mut(&touched.group) else {
+    /// Removes the group's queries that wait for an index below `index`, and returns their wakers.
+    /// The other queries keep waiting, with their topics recomputed from `view`.
+    pub fn take_due(&mut self, view: &View, affected: &AffectedGroup, index: Index) -> Vec<W> {
+        let Some(group) = self.groups.get_mut(&affected.group) else {
             return Vec::new();
         };
         let due: Vec<W> = group
@@ -236,7 +240,7 @@ impl<W> Waiters<W> {
             .collect();
         self.waiting -= due.len();
         if group.waiting.is_empty() {
-            self.drop_group(touched.group);
+            self.drop_group(affected.group);
             return due;
         }
         // If a query registered with a newer state, keep the topics of that state.
@@ -247,8 +251,8 @@ impl<W> Waiters<W> {
         let topics = view.topics(&group.query);
         if topics != group.topics {
             let old = std::mem::replace(&mut group.topics, topics.clone());
-            self.remove_topics(touched.group, &old);
-            self.add_topics(touched.group, &topics);
+            self.remove_topics(affected.group, &old);
+            self.add_topics(affected.group, &topics);
         }
         due
     }
@@ -264,7 +268,11 @@ impl<W> Waiters<W> {
 
     /// Visits the groups of each topic that the events touch.
     fn visit_groups(&self, events: &[Event], mut visit: impl FnMut(&BTreeSet<u64>)) {
-        let mut touch = |topic: Topic| self.by_topic.get(&topic).into_iter().for_each(&mut visit);
+        let mut touch = |topic: Topic| {
+            if let Some(groups) = self.by_topic.get(&topic) {
+                visit(groups);
+            }
+        };
         for event in events {
             watch::touched(event, &mut touch);
             if let Event::Kv { key, .. } = event {
@@ -281,8 +289,8 @@ impl<W> Waiters<W> {
             return None;
         }
         self.query_bytes += bytes;
-        self.next += 1;
-        let number = self.next;
+        self.last_number += 1;
+        let number = self.last_number;
         let topics = view.topics(&key.0);
         self.add_topics(number, &topics);
         self.by_query.insert(with_accessor(key.clone()), number);

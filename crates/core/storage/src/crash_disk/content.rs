@@ -6,7 +6,7 @@
 pub(super) struct Content {
     /// The start of the file. All later bytes are zero.
     start: Vec<u8>,
-    /// The length of the file, which is at least that of `start`.
+    /// The length of the file, which is at least the length of `start`.
     len: usize,
 }
 
@@ -15,7 +15,7 @@ impl Content {
         self.len
     }
 
-    /// Returns fewer bytes than `len` if the file ends earlier.
+    /// Reads `len` bytes at `offset`, or fewer if the file ends earlier.
     pub fn read(&self, offset: usize, len: usize) -> Vec<u8> {
         let end = offset.saturating_add(len).min(self.len);
         let stored = self.start.get(offset..end.min(self.start.len()));
@@ -24,13 +24,13 @@ impl Content {
         bytes
     }
 
-    /// Extends the file if necessary.
+    /// Writes `bytes` at `offset`, and extends the file if necessary.
     pub fn write(&mut self, offset: usize, bytes: &[u8]) {
         let end = offset + bytes.len();
         self.len = self.len.max(end);
         pad_with_zeroes(&mut self.start, end);
-        if let Some(place) = self.start.get_mut(offset..end) {
-            place.copy_from_slice(bytes);
+        if let Some(target) = self.start.get_mut(offset..end) {
+            target.copy_from_slice(bytes);
         }
     }
 
@@ -41,7 +41,8 @@ impl Content {
     }
 }
 
-/// `Vec::resize` writes one byte at a time in a debug build.
+/// Extends `bytes` with zeroes to at least `len_min`. This avoids `Vec::resize`, which writes one
+/// byte at a time in a debug build.
 fn pad_with_zeroes(bytes: &mut Vec<u8>, len_min: usize) {
     bytes.extend_from_slice(&vec![0; len_min.saturating_sub(bytes.len())]);
 }

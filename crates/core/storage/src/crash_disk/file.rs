@@ -4,10 +4,10 @@
 use super::TestRng;
 use super::content::Content;
 
-/// The size of a sector.
+/// The size of a sector, which is the unit in which a torn write is kept or lost.
 pub const SECTOR_BYTES: usize = 512;
 
-/// A file.
+/// A simulated file, which keeps its durable content apart from the content that readers see.
 #[derive(Clone, Debug, Default)]
 pub struct File {
     /// The content that readers see, as from the page cache.
@@ -28,19 +28,19 @@ enum Change {
 /// What a power loss does to unsynced changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PowerLoss {
-    /// All are lost.
+    /// All unsynced changes are lost.
     Lost,
-    /// All are kept.
+    /// All unsynced changes are kept.
     Kept,
-    /// Those before a random point are kept.
+    /// The changes before a random point are kept, and the later ones are lost.
     Prefix,
-    /// Each one is kept or lost.
+    /// Each change is kept or lost at random, independently of the others.
     Reordered,
-    /// Each sector of each one is kept or lost.
+    /// Each sector of each change is kept or lost at random.
     Torn,
 }
 
-/// All variants.
+/// Every kind of power loss, for choosing one at random.
 pub const POWER_LOSSES: [PowerLoss; 5] = [
     PowerLoss::Lost,
     PowerLoss::Kept,
@@ -60,7 +60,7 @@ pub struct PowerLossCounts {
 }
 
 impl File {
-    /// A file of zeroes, which are not durable yet.
+    /// Creates a file of `len` zeroes, which are not durable yet.
     pub fn new(len: usize) -> File {
         let mut file = File::default();
         if len > 0 {
@@ -93,8 +93,8 @@ impl File {
         }
     }
 
-    /// Simulates a failed sync. Some changes become durable. The kernel takes the others for
-    /// written, so that no later sync writes them.
+    /// Simulates a failed sync. Some changes become durable. The kernel marks the others as written
+    /// anyway, so no later sync writes them.
     pub fn sync_failed(&mut self, rng: &mut TestRng) {
         for change in std::mem::take(&mut self.unsynced) {
             change.apply_torn(&mut self.durable, rng);
@@ -109,16 +109,16 @@ impl File {
                 continue;
             };
             let step = bytes.len().min(SECTOR_BYTES).div_ceil(2).max(1);
-            let halves = (offset..).step_by(step).zip(bytes.chunks(step));
-            self.unsynced
-                .extend(halves.map(|(offset, half)| Change::Write {
-                    offset,
+            for (half_offset, half) in (offset..).step_by(step).zip(bytes.chunks(step)) {
+                self.unsynced.push(Change::Write {
+                    offset: half_offset,
                     bytes: half.to_vec(),
-                }));
+                });
+            }
         }
     }
 
-    /// Loses all unsynced changes for good. Readers still see them.
+    /// Makes sure that the unsynced changes never become durable. Readers still see them.
     pub fn lose_changes(&mut self) {
         self.unsynced.clear();
     }
@@ -127,12 +127,12 @@ impl File {
     pub fn power_loss(&mut self, kind: PowerLoss, rng: &mut TestRng) -> PowerLossCounts {
         let mut counts = PowerLossCounts::default();
         let changes = std::mem::take(&mut self.unsynced);
-        let prefix = rng.place(changes.len() + 1);
-        for (n, change) in changes.into_iter().enumerate() {
+        let kept_prefix_len = rng.index_below(changes.len() + 1);
+        for (position, change) in changes.into_iter().enumerate() {
             let keep = match kind {
                 PowerLoss::Lost => false,
                 PowerLoss::Kept => true,
-                PowerLoss::Prefix => n < prefix,
+                PowerLoss::Prefix => position < kept_prefix_len,
                 PowerLoss::Reordered => rng.chance(500),
                 PowerLoss::Torn => {
                     match change.apply_torn(&mut self.durable, rng) {
@@ -156,6 +156,7 @@ impl File {
     }
 }
 
+/// How many sectors of a change were kept.
 enum Sectors {
     All,
     Some,
@@ -170,7 +171,7 @@ impl Change {
         }
     }
 
-    /// Applies a random part of the sectors.
+    /// Applies each sector of the change with a probability of one half.
     fn apply_torn(self, to: &mut Content, rng: &mut TestRng) -> Sectors {
         let Change::Write { offset, bytes } = self else {
             let keep = rng.chance(500);

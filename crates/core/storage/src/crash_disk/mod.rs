@@ -21,7 +21,7 @@ use crate::disk::{Disk, DiskError};
 pub struct CrashDisk(Arc<Mutex<DiskState>>);
 
 impl CrashDisk {
-    /// An empty disk. The generator decides what its faults do.
+    /// Creates an empty disk. `rng` makes all random decisions about its faults.
     pub fn new(rng: TestRng) -> CrashDisk {
         CrashDisk(Arc::new(Mutex::new(DiskState::new(rng))))
     }
@@ -38,7 +38,7 @@ impl CrashDisk {
         self.state().faults.capacity_bytes = capacity_bytes;
     }
 
-    /// Whether the names of the files still lead to them.
+    /// Passing false simulates that another process has removed the files while they were open.
     pub fn set_in_place(&self, is_in_place: bool) {
         self.state().faults.is_removed = !is_in_place;
     }
@@ -47,14 +47,15 @@ impl CrashDisk {
         self.state().used_bytes()
     }
 
-    /// A copy after the process was killed: all writes are visible, but not yet durable.
+    /// Returns a copy of the disk as it would be after the process was killed: all writes are
+    /// visible, but the unsynced ones are still not durable.
     pub fn after_kill(&self) -> CrashDisk {
         let mut state = self.state().clone();
         state.faults = DiskFaults::default();
         CrashDisk(Arc::new(Mutex::new(state)))
     }
 
-    /// A copy after the worst kind of power loss.
+    /// Returns a copy of the disk as it would be after the worst kind of power loss.
     pub fn after_power_loss(&self, rng: &mut TestRng) -> CrashDisk {
         let after = self.after_kill();
         after
@@ -129,7 +130,8 @@ impl TestRng {
         self.0.next_u64() % end.max(1)
     }
 
-    fn place(&mut self, end: usize) -> usize {
+    /// Returns a random index below `end`.
+    fn index_below(&mut self, end: usize) -> usize {
         usize::try_from(self.below(end as u64)).unwrap_or(0)
     }
 

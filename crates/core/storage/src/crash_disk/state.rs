@@ -1,4 +1,4 @@
-//! The directory, the enabled faults, and how often each fault affected a call.
+//! The simulated directory, the faults that are enabled, and how often each fault has occurred.
 
 use std::collections::BTreeSet;
 
@@ -13,23 +13,25 @@ use crate::DiskError;
 #[derive(Clone, Debug)]
 pub struct DiskState {
     files: SortedMap<u64, File>,
-    next: u64,
-    /// The names as processes see them, and the durable names.
+    last_file_id: u64,
+    /// The file id for each name, as running processes see the directory.
     names: SortedMap<String, u64>,
+    /// The file id for each name, as of the last directory sync.
     durable_names: SortedMap<String, u64>,
     unsynced_names: Vec<NameChange>,
     rng: TestRng,
-    /// The enabled faults, set by the world.
+    /// The enabled faults, which the simulator or a test sets.
     pub faults: DiskFaults,
-    /// How often each fault had an effect, in total and while `is_writing_file` was true.
+    /// How often each fault has had an effect in total.
     pub stats: DiskStats,
+    /// How often each fault has had an effect while `is_writing_file` was true.
     pub stats_during: DiskStats,
-    /// True while the server writes a snapshot or the agent saves its registrations. Set by the
-    /// world.
+    /// The simulator sets this while a server writes a snapshot or an agent saves its
+    /// registrations.
     pub is_writing_file: bool,
 }
 
-/// A change of names that is not durable yet.
+/// A change to the directory that is not durable yet.
 #[derive(Clone, Debug)]
 enum NameChange {
     Link { name: String, file: u64 },
@@ -52,21 +54,21 @@ pub struct DiskFaults {
     pub die_after_calls: Option<u32>,
     /// True after the process has died. Every call then fails.
     pub dead: bool,
-    /// True if the names of the files do not lead to them any more.
+    /// True if another process has removed the files while they were open.
     pub is_removed: bool,
     pub planned: Option<Fault>,
 }
 
-/// A fault, and after how many more changing calls it happens.
+/// A planned fault. `calls` counts down with each write or sync, and the fault occurs at zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// From then on every changing call fails.
+    /// The power fails, and every later write or sync fails.
     PowerLoss { calls: u32 },
     /// The next sync fails and loses its writes.
     SyncFailure { calls: u32 },
-    /// So many writes fail because the disk is full, but may write a part of their bytes.
+    /// The next `times` writes fail because the disk is full, but may write some of their bytes.
     FullDisk { calls: u32, times: u32, seed: u64 },
-    /// Every changing call fails, until this fault is taken away.
+    /// Every write or sync fails until this fault is cleared.
     ReadOnly,
     /// The sync of a file does nothing.
     IgnoredSyncs,
@@ -87,7 +89,7 @@ pub struct DiskStats {
 }
 
 impl DiskStats {
-    /// The counts with their names in the report.
+    /// Returns each count with the label that it has in the simulator's report.
     pub fn named(&self) -> [(&'static str, u64); 9] {
         [
             ("disk: read failed", self.read_errors),
@@ -136,7 +138,7 @@ impl DiskState {
     pub fn new(rng: TestRng) -> DiskState {
         DiskState {
             files: SortedMap::new(),
-            next: 0,
+            last_file_id: 0,
             names: SortedMap::new(),
             durable_names: SortedMap::new(),
             unsynced_names: Vec::new(),
@@ -150,13 +152,13 @@ impl DiskState {
 
     /// The sum of all file lengths.
     pub fn used_bytes(&self) -> u64 {
-        let lengths = self.names.values().filter_map(|file| self.files.get(file));
-        lengths.map(|file| file.live.len() as u64).sum()
+        let files = self.names.values().filter_map(|file| self.files.get(file));
+        files.map(|file| file.live.len() as u64).sum()
     }
 
     /// Simulates a power loss and a restart of the machine.
     pub fn power_loss(&mut self) {
-        let kind = POWER_LOSSES[self.rng.place(POWER_LOSSES.len())];
+        let kind = POWER_LOSSES[self.rng.index_below(POWER_LOSSES.len())];
         let mut all = DiskStats {
             names_lost: self.lose_names(kind),
             ..DiskStats::default()
@@ -170,17 +172,19 @@ impl DiskState {
         }
         self.count(|stats| stats.add(&all));
         self.names = self.durable_names.clone();
-        self.sweep();
+        self.remove_unnamed_files();
         self.revive();
     }
 
-    /// The same, but each file has another fate, and half of a sector may be lost.
+    /// Simulates a harsher power loss, in which each file suffers its own kind of loss, and even
+    /// half of a sector may be lost.
     pub(super) fn uneven_power_loss(&mut self, mut rng: TestRng) {
         for file in self.files.values_mut() {
             if rng.chance(250) {
                 file.split_sectors();
             }
-            file.power_loss(POWER_LOSSES[rng.place(POWER_LOSSES.len())], &mut rng);
+            let kind = POWER_LOSSES[rng.index_below(POWER_LOSSES.len())];
+            file.power_loss(kind, &mut rng);
         }
         self.rng = rng;
         self.power_loss();
@@ -192,17 +196,17 @@ impl DiskState {
         self.faults.die_after_calls = None;
     }
 
-    /// Applies a power loss to the names. Some file systems keep changes of names in order, others
-    /// do not. Both cases occur.
+    /// Applies a power loss to the unsynced directory changes, and returns how many were lost. Some
+    /// file systems keep such changes in order and others do not, so both cases are simulated.
     fn lose_names(&mut self, kind: PowerLoss) -> u64 {
         let mut lost = 0;
         let changes = std::mem::take(&mut self.unsynced_names);
-        let prefix = self.rng.place(changes.len() + 1);
-        for (n, change) in changes.into_iter().enumerate() {
+        let kept_prefix_len = self.rng.index_below(changes.len() + 1);
+        for (position, change) in changes.into_iter().enumerate() {
             let keep = match kind {
                 PowerLoss::Lost => false,
                 PowerLoss::Kept => true,
-                PowerLoss::Prefix => n < prefix,
+                PowerLoss::Prefix => position < kept_prefix_len,
                 PowerLoss::Reordered | PowerLoss::Torn => self.rng.chance(500),
             };
             if keep {
@@ -221,8 +225,7 @@ impl DiskState {
         }
     }
 
-    /// Removes files without a name.
-    fn sweep(&mut self) {
+    fn remove_unnamed_files(&mut self) {
         let named: BTreeSet<u64> = self
             .names
             .values()
@@ -232,18 +235,23 @@ impl DiskState {
         self.files.retain(|file, _| named.contains(file));
     }
 
-    /// Counts a call, and fails it if a fault occurs.
+    /// Counts a call towards the planned faults, and returns an error if a fault hits this call.
     fn enter(&mut self, call: Call, what: &'static str, name: &str) -> Result<(), DiskError> {
-        match self.faults.planned.as_mut().filter(|_| call != Call::Read) {
-            None | Some(Fault::IgnoredSyncs) => {}
-            Some(Fault::ReadOnly) => return Err(DiskError::ReadOnly),
-            Some(Fault::PowerLoss { calls: 0 }) => return Err(failed(what, name, "power loss")),
-            Some(
-                Fault::PowerLoss { calls }
-                | Fault::SyncFailure { calls }
-                | Fault::FullDisk { calls, .. },
-            ) => *calls = calls.saturating_sub(1),
+        if call != Call::Read {
+            match &mut self.faults.planned {
+                None | Some(Fault::IgnoredSyncs) => {}
+                Some(Fault::ReadOnly) => return Err(DiskError::ReadOnly),
+                Some(Fault::PowerLoss { calls: 0 }) => {
+                    return Err(failed(what, name, "power loss"));
+                }
+                Some(
+                    Fault::PowerLoss { calls }
+                    | Fault::SyncFailure { calls }
+                    | Fault::FullDisk { calls, .. },
+                ) => *calls = calls.saturating_sub(1),
+            }
         }
+
         if let Some(left) = &mut self.faults.die_after_calls {
             match left.checked_sub(1) {
                 Some(less) => *left = less,
@@ -253,6 +261,7 @@ impl DiskState {
         if self.faults.dead {
             return Err(failed(what, name, "the process is gone"));
         }
+
         let per_million = match call {
             Call::Read => self.faults.read_errors_per_million,
             Call::Write => self.faults.write_errors_per_million,
@@ -275,7 +284,8 @@ impl DiskState {
         Err(failed(what, name, "input/output error"))
     }
 
-    fn claim(&mut self, more_bytes: u64) -> Result<(), DiskError> {
+    /// Returns `DiskError::Full` if the files cannot grow by `more_bytes`.
+    fn check_capacity(&mut self, more_bytes: u64) -> Result<(), DiskError> {
         match self.faults.capacity_bytes {
             Some(capacity) if more_bytes > 0 && self.used_bytes() + more_bytes > capacity => {
                 self.count(|stats| stats.full += 1);
@@ -329,9 +339,9 @@ impl DiskState {
                 name: name.to_owned(),
             });
         }
-        self.claim(len)?;
-        self.next += 1;
-        let file = self.next;
+        self.check_capacity(len)?;
+        self.last_file_id += 1;
+        let file = self.last_file_id;
         self.files.insert(file, File::new(position(len)));
         self.names.insert(name.to_owned(), file);
         self.unsynced_names.push(NameChange::Link {
@@ -344,7 +354,7 @@ impl DiskState {
     pub(super) fn write(&mut self, name: &str, at: u64, bytes: &[u8]) -> Result<(), DiskError> {
         if let Err(error) = self.enter(Call::Write, "write", name) {
             // A failed write may have written any part of the bytes.
-            let part = self.rng.place(bytes.len() + 1);
+            let part = self.rng.index_below(bytes.len() + 1);
             if self.faults.planned.is_none()
                 && self.rng.chance(500)
                 && let Ok(file) = self.file_mut(name)
@@ -356,7 +366,7 @@ impl DiskState {
         }
         let end = at.saturating_add(bytes.len() as u64);
         let growth = end.saturating_sub(self.file(name)?.live.len() as u64);
-        self.claim(growth)?;
+        self.check_capacity(growth)?;
         if let Some(Fault::FullDisk {
             calls: 0,
             times: times @ 1..,
@@ -364,7 +374,7 @@ impl DiskState {
         }) = &mut self.faults.planned
         {
             *times -= 1;
-            let part = TestRng::new(*seed).place(bytes.len() + 1);
+            let part = TestRng::new(*seed).index_below(bytes.len() + 1);
             self.file_mut(name)?.write(position(at), &bytes[..part]);
             return Err(DiskError::Full);
         }
@@ -388,10 +398,9 @@ impl DiskState {
             Some(Fault::IgnoredSyncs) => {}
             Some(Fault::SyncFailure { calls: 0 }) => {
                 self.file_mut(name)?.lose_changes();
-                let text = "the sectors are lost".to_owned();
                 return Err(DiskError::SyncFailed {
                     name: name.to_owned(),
-                    text,
+                    text: "the sectors are lost".to_owned(),
                 });
             }
             _ => self.file_mut(name)?.sync(),
@@ -404,7 +413,7 @@ impl DiskState {
         for change in std::mem::take(&mut self.unsynced_names) {
             change.apply(&mut self.durable_names);
         }
-        self.sweep();
+        self.remove_unnamed_files();
         Ok(())
     }
 
@@ -437,7 +446,7 @@ impl DiskState {
     pub(super) fn truncate(&mut self, name: &str, len: u64) -> Result<(), DiskError> {
         self.enter(Call::Write, "truncate", name)?;
         let growth = len.saturating_sub(self.file(name)?.live.len() as u64);
-        self.claim(growth)?;
+        self.check_capacity(growth)?;
         self.file_mut(name)?.resize(position(len));
         Ok(())
     }
@@ -470,7 +479,7 @@ fn failed(call: &'static str, name: &str, text: &str) -> DiskError {
     }
 }
 
-/// Converts an offset. No file is longer than the memory.
+/// Converts a file offset to `usize`. Simulated files live in memory, so their offsets always fit.
 fn position(offset: u64) -> usize {
     usize::try_from(offset).unwrap_or(usize::MAX)
 }

@@ -3,10 +3,11 @@
 //! An invalid frame is either the torn end of a batch that was never acknowledged, or damage to an
 //! acknowledged batch. The log writes a batch only after the sync of the batch before it. So if a
 //! later header exists, the invalid frame was durable, and recovery returns an error. Otherwise it
-//! cuts the frame off. It changes no file before it has decided.
+//! cuts the frame off. Recovery changes no log file before it has made this decision.
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use tribune_ordering::Order;
 
 use crate::batch::{HardState, LogEntry, SnapshotMeta};
@@ -32,7 +33,7 @@ pub struct RecoveredLog {
     pub report: RecoveryReport,
 }
 
-/// Details of a recovery, for the log of the process.
+/// Details of a recovery, to be logged for the operator.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RecoveryReport {
     pub segments: usize,
@@ -49,7 +50,7 @@ pub struct TornTail {
     pub bytes: u64,
 }
 
-/// Recovers a directory. In an empty one, creates the log.
+/// Recovers the log in a directory, or creates a new log if the directory is empty.
 pub(crate) fn run(
     disk: &mut dyn Disk,
     options: &WalOptions,
@@ -68,8 +69,8 @@ pub(crate) fn run(
     else {
         return create_log(disk, options);
     };
-    // Remove them from the end, and sync after each: a crash must not leave a gap in the numbers,
-    // because the next recovery would take the segments before the gap for stale.
+    // Remove the unused segments from last to first, and sync after each. A crash must not leave a
+    // gap in the numbers, because the next recovery would treat the segments before it as stale.
     for number in stale.into_iter().chain(scan.unused.iter().rev().copied()) {
         disk.remove(&segment_file::name(number))?;
         disk.sync_dir()?;
@@ -79,7 +80,8 @@ pub(crate) fn run(
     Ok((state, recovered))
 }
 
-/// Reads the log of a directory, as `Wal::open` does, but changes nothing. None if there is no log.
+/// Reads the log in a directory like `Wal::open`, but changes nothing. Returns `None` if the
+/// directory has no log.
 ///
 /// # Errors
 /// If the log is damaged, or the disk fails.
@@ -87,7 +89,7 @@ pub fn read_log(disk: &dyn Disk, options: &WalOptions) -> Result<Option<Recovere
     Ok(find(disk, options)?.map(|found| found.recovered))
 }
 
-/// The content of a directory.
+/// What recovery has read from a directory, before it changes any file.
 struct FoundLog {
     /// The numbers of segments that are not a part of the log any more.
     stale: Vec<u64>,
@@ -96,7 +98,7 @@ struct FoundLog {
     recovered: RecoveredLog,
 }
 
-/// Reads a directory; none if it has no segment.
+/// Reads the snapshot and the log from a directory. Returns `None` if it has neither.
 fn find(disk: &dyn Disk, options: &WalOptions) -> Result<Option<FoundLog>, OpenError> {
     let mut report = RecoveryReport::default();
     let names = disk.list()?;
@@ -137,17 +139,13 @@ fn create_log(
     options: &WalOptions,
 ) -> Result<(LogState, RecoveredLog), OpenError> {
     let state = LogState::new(Segments::create(disk, options)?);
-    let hard_state = HardState::default();
-    let report = RecoveryReport::default();
-    Ok((
-        state,
-        RecoveredLog {
-            hard_state,
-            snapshot: None,
-            entries: Vec::new(),
-            report,
-        },
-    ))
+    let recovered = RecoveredLog {
+        hard_state: HardState::default(),
+        snapshot: None,
+        entries: Vec::new(),
+        report: RecoveryReport::default(),
+    };
+    Ok((state, recovered))
 }
 
 /// Opens the newest intact snapshot.
@@ -173,16 +171,15 @@ fn newest_snapshot(
     Ok(None)
 }
 
-/// Splits off the segments before the last gap in the numbers. Such a gap remains if a crash
-/// interrupts a compaction. [`Scan::combine`] checks whether the rest of the log is complete.
+/// Sorts the segment numbers, then removes and returns those before the last gap. A gap remains if
+/// a crash interrupts a compaction. [`Scan::combine`] checks that the rest of the log is complete.
 fn split_stale(numbers: &mut Vec<u64>) -> Vec<u64> {
     numbers.order();
     let gap = numbers
         .windows(2)
         .rposition(|pair| matches!(pair, [a, b] if a + 1 != *b));
-    let kept = gap.map_or(0, |at| at + 1);
-    let rest = numbers.split_off(kept);
-    std::mem::replace(numbers, rest)
+    let stale_count = gap.map_or(0, |position| position + 1);
+    numbers.drain(..stale_count).collect()
 }
 
 /// The content of the log, read segment by segment.
@@ -197,9 +194,10 @@ struct Scan {
     end: Position,
     frames: u64,
     entries: Vec<LogEntry>,
-    /// The snapshot contains the entries up to here. The scan drops their data.
+    /// The snapshot contains the entries up to this index, so the scan drops their data.
     covered_index: u64,
-    /// The index before the first entry, once known.
+    /// The index that precedes the first of `entries`, or `None` until the scan has seen an entry
+    /// or a reset.
     base_index: Option<u64>,
     /// The end of the non-zero bytes after the last frame, in the last segment.
     garbage_end: u64,
@@ -230,89 +228,99 @@ fn scan(
                 return Err(corrupt(&file, 0, "its header is invalid"));
             }
         };
-        // The length was durable before the file got its name: a shorter file has lost its end.
+        // A segment gets its name only after its length is durable, so any other length is damage.
         if bytes.len() as u64 != capacity_bytes {
             return Err(corrupt(&file, bytes.len() as u64, "its length has changed"));
         }
         let segment = Segment::new(*number, salt, capacity_bytes);
-        scan.segment(segment, &file, &bytes)?;
+        scan.read_segment(segment, &file, &bytes)?;
     }
     Ok(scan)
 }
 
 impl Scan {
-    /// Reads one segment. Keeps the first one even if it is empty, since a log has at least one.
-    fn segment(&mut self, mut found: Segment, file: &str, bytes: &[u8]) -> Result<(), OpenError> {
-        let before = self.frames;
-        let follows_end = self.unused.is_empty();
+    /// Reads the frames of one segment. A segment without frames counts as unused, unless it is the
+    /// first one, because a log always has at least one segment.
+    fn read_segment(
+        &mut self,
+        mut segment: Segment,
+        file: &str,
+        bytes: &[u8],
+    ) -> Result<(), OpenError> {
+        let frames_before = self.frames;
+        let is_past_end_of_log = !self.unused.is_empty();
         let mut offset = FRAMES_OFFSET;
-        while let Some((header, entries)) = read_frame(&found, file, bytes, offset)? {
-            if !follows_end {
+        while let Some((header, entries)) = read_frame(&segment, file, bytes, offset)? {
+            if is_past_end_of_log {
                 break;
             }
-            self.check_order(&header.meta, found.number, file, offset)?;
+            self.check_order(&header.meta, segment.number, file, offset)?;
+
             let last_index = entries.last().map_or(0, |entry| entry.index);
-            let first_index = match header.meta.flags & FLAG_RESET {
-                0 => entries.first().map(|entry| entry.index),
-                _ => Some(1),
+            // A reset replaces all earlier entries.
+            let replaced_from = if header.meta.flags & FLAG_RESET != 0 {
+                Some(1)
+            } else {
+                entries.first().map(|entry| entry.index)
             };
-            if let Some(first_index) = first_index {
-                let older = self.segments.iter_mut().chain([&mut found]);
-                older.for_each(|segment| segment.supersede(first_index));
+            if let Some(from_index) = replaced_from {
+                for older in &mut self.segments {
+                    older.supersede(from_index);
+                }
+                segment.supersede(from_index);
             }
             self.apply(&header.meta, entries, file, offset)?;
-            self.last = Some((
-                header.meta,
-                Position {
-                    segment: found.number,
-                    offset,
-                },
-            ));
+
+            let start = Position {
+                segment: segment.number,
+                offset,
+            };
+            self.last = Some((header.meta, start));
             offset += header.frame_bytes() as u64;
-            found.add_frame(offset, last_index);
+            segment.add_frame(offset, last_index);
             self.end = Position {
-                segment: found.number,
+                segment: segment.number,
                 offset,
             };
             self.frames += 1;
         }
-        if let Some(synced) = synced_past(&found, bytes, offset, self.end) {
+
+        if let Some(synced) = synced_past(&segment, bytes, offset, self.end) {
             return Err(self.damaged_batch(synced, file, offset));
         }
-        if self.segments.is_empty() && self.frames == 0 && found.number != 1 {
-            // Compaction keeps at least one batch, because it contains the hard state.
+        if self.segments.is_empty() && self.frames == 0 && segment.number != 1 {
+            // An empty log must start at segment 1. Compaction always keeps the last batch, because
+            // that contains the hard state.
             return Err(corrupt(
                 file,
                 offset,
                 "the first batch of the log is missing",
             ));
         }
-        if self.frames > before || self.segments.is_empty() {
+        if self.frames > frames_before || self.segments.is_empty() {
             self.garbage_end = non_zero_end(bytes, offset);
-            self.segments.push_back(found);
+            self.segments.push_back(segment);
         } else {
-            self.unused.push(found.number);
+            self.unused.push(segment.number);
         }
         Ok(())
     }
 
-    /// The error for an invalid batch that was durable, as a later header proves.
+    /// Returns the error for an invalid batch that a later header proves to have been durable.
+    /// `synced` is the durable end of the log according to that header.
     fn damaged_batch(&self, synced: Position, file: &str, offset: u64) -> OpenError {
         let reason = "a later batch proves that this one was durable";
-        if self.last.is_none() || synced.segment == self.end.segment {
-            let at = if self.last.is_none() {
-                offset
-            } else {
-                self.end.offset
-            };
-            let file = if self.last.is_none() {
-                file
-            } else {
-                &segment_file::name(self.end.segment)
-            };
-            return corrupt(file, at, reason);
+        if self.last.is_none() {
+            corrupt(file, offset, reason)
+        } else if synced.segment == self.end.segment {
+            corrupt(
+                &segment_file::name(self.end.segment),
+                self.end.offset,
+                reason,
+            )
+        } else {
+            corrupt(&segment_file::name(synced.segment), FRAMES_OFFSET, reason)
         }
-        corrupt(&segment_file::name(synced.segment), FRAMES_OFFSET, reason)
     }
 
     /// Checks that a valid frame directly follows the last one. Otherwise batches are missing.
@@ -324,14 +332,14 @@ impl Scan {
         offset: u64,
     ) -> Result<(), OpenError> {
         let Some((last, _)) = &self.last else {
-            // The first frame follows a compacted part of the log, or is the first of all.
-            let first = number == 1 && offset == FRAMES_OFFSET;
-            let begins = !first || (meta.number == 1 && meta.synced == Position::default());
-            return if begins {
-                Ok(())
-            } else {
-                Err(corrupt(file, offset, OUT_OF_PLACE))
-            };
+            // The first frame found can only be checked if it is at the very start of the log.
+            // Otherwise its predecessors were removed by compaction.
+            let is_at_log_start = number == 1 && offset == FRAMES_OFFSET;
+            let is_first_frame = meta.number == 1 && meta.synced == Position::default();
+            if is_at_log_start && !is_first_frame {
+                return Err(corrupt(file, offset, OUT_OF_PLACE));
+            }
+            return Ok(());
         };
         if meta.number == last.number + 1 && meta.synced == self.end {
             return Ok(());
@@ -344,6 +352,7 @@ impl Scan {
         Err(corrupt(&file, offset, OUT_OF_PLACE))
     }
 
+    /// Adds the entries of one frame to those read so far, replacing any that it overwrites.
     fn apply(
         &mut self,
         meta: &FrameMeta,
@@ -358,16 +367,16 @@ impl Scan {
         let Some(first) = entries.first().map(|entry| entry.index) else {
             return Ok(());
         };
-        let Some(before) = first.checked_sub(1) else {
+        let Some(previous_index) = first.checked_sub(1) else {
             return Err(corrupt(file, offset, "it holds an entry of index 0"));
         };
-        let base_index = *self.base_index.get_or_insert(before);
-        if before < base_index {
-            // Compaction has dropped the segment with the first of the overwritten entries.
-            self.base_index = Some(before);
+        let base_index = *self.base_index.get_or_insert(previous_index);
+        if previous_index < base_index {
+            // The frame overwrites entries that start in a segment which compaction has removed.
+            self.base_index = Some(previous_index);
             self.entries.clear();
         }
-        let kept = to_usize(before.saturating_sub(base_index));
+        let kept = to_usize(previous_index.saturating_sub(base_index));
         if kept > self.entries.len() {
             return Err(corrupt(
                 file,
@@ -377,10 +386,9 @@ impl Scan {
         }
         self.entries.truncate(kept);
         let covered = entries.partition_point(|entry| entry.index <= self.covered_index);
-        entries
-            .iter_mut()
-            .take(covered)
-            .for_each(|entry| drop(std::mem::take(&mut entry.data)));
+        for entry in entries.iter_mut().take(covered) {
+            entry.data = Bytes::new();
+        }
         self.entries.extend(entries);
         Ok(())
     }
@@ -393,7 +401,8 @@ impl Scan {
         report: &RecoveryReport,
     ) -> Result<(LogState, Vec<LogEntry>), OpenError> {
         let meta = self.last.map(|(meta, _)| meta).unwrap_or_default();
-        let (snapshot_index, snapshot_term) = snapshot.map_or((0, 0), |s| (s.index, s.term));
+        let snapshot_index = snapshot.map_or(0, |snapshot| snapshot.index);
+        let snapshot_term = snapshot.map_or(0, |snapshot| snapshot.term);
         let log_start_index = self.base_index.unwrap_or(0).max(meta.floor_index);
         if snapshot_index < log_start_index {
             let damaged = report.damaged_snapshots.clone();
@@ -403,22 +412,23 @@ impl Scan {
                 damaged,
             });
         }
+
         let base_index = self.base_index.unwrap_or(snapshot_index);
         let log_last_index = base_index.saturating_add(self.entries.len() as u64);
         let covered = to_usize(snapshot_index - base_index);
         let at_snapshot = covered.checked_sub(1).and_then(|at| self.entries.get(at));
-        // True for a snapshot from the leader that was saved just before a crash: the log is too
-        // short for it, or has another entry at its index.
-        let foreign = snapshot_index > log_last_index
+        // The server may have crashed after saving a snapshot from the leader, but before resetting
+        // its log. The log is then too short for the snapshot, or has another term at its index.
+        let needs_reset = snapshot_index > log_last_index
             || at_snapshot.is_some_and(|entry| entry.term != snapshot_term);
         let mut entries = std::mem::take(&mut self.entries);
-        let entries = if foreign {
+        let entries = if needs_reset {
             Vec::new()
         } else {
             entries.split_off(covered)
         };
         let last_index = snapshot_index.saturating_add(entries.len() as u64);
-        let hard_state = raise(meta.hard_state, snapshot_index, snapshot_term);
+        let hard_state = raise_to_snapshot(meta.hard_state, snapshot_index, snapshot_term);
         if hard_state.commit > last_index {
             return Err(OpenError::EntriesMissing {
                 last_index,
@@ -426,6 +436,7 @@ impl Scan {
                 damaged: report.damaged_snapshots.clone(),
             });
         }
+
         let mut segments = std::mem::take(&mut self.segments);
         let Some(active) = segments.pop_back() else {
             return Err(corrupt("", 0, "there is no log file"));
@@ -435,7 +446,7 @@ impl Scan {
             frames: meta.number,
             synced: self.end,
             hard_state,
-            floor_index: if foreign {
+            floor_index: if needs_reset {
                 snapshot_index
             } else {
                 meta.floor_index
@@ -443,7 +454,7 @@ impl Scan {
             compacted_index: snapshot_index,
             last_index,
             closed: self.last.is_none() || meta.flags & FLAG_CLOSING != 0,
-            reset_due: foreign,
+            reset_due: needs_reset,
         };
         Ok((state, entries))
     }
@@ -452,8 +463,9 @@ impl Scan {
 const OUT_OF_PLACE: &str = "the batch that belongs here is missing";
 
 /// Raises the commit index and the term to the snapshot's values: a crash may have lost the batch
-/// that recorded them. A server that has not recorded a term has not voted in it.
-fn raise(hard_state: HardState, index: u64, term: u64) -> HardState {
+/// that recorded them. If the term is raised, the vote is cleared, because a server cannot have
+/// voted in a term that it never recorded.
+fn raise_to_snapshot(hard_state: HardState, index: u64, term: u64) -> HardState {
     let commit = hard_state.commit.max(index);
     if hard_state.term < term {
         HardState {
@@ -502,7 +514,7 @@ fn repair(
     Ok(())
 }
 
-/// Reads the frame at `offset`; none if it is missing or damaged.
+/// Reads the frame at `offset`. Returns `None` if the frame is missing or damaged.
 fn read_frame(
     segment: &Segment,
     file: &str,
@@ -525,18 +537,20 @@ fn read_frame(
     }
 }
 
-/// Searches the rest of the segment for a header that was written when more than the valid part of
-/// the log was durable. Such a header is proof even if its own body is damaged.
+/// Searches the segment from the offset `from` for a header that reports a durable position past
+/// `end`, the end of the valid frames. Such a header proves that acknowledged data is damaged, even
+/// if its own body is damaged too.
 fn synced_past(segment: &Segment, bytes: &[u8], from: u64, end: Position) -> Option<Position> {
     let stop = to_usize(non_zero_end(bytes, from));
-    (to_usize(from)..stop)
-        .step_by(FRAME_ALIGN_BYTES)
-        .find_map(
-            |at| match frame::decode_header(bytes.get(at..)?, segment.location(at as u64)) {
-                HeaderRead::Valid(header) if header.meta.synced > end => Some(header.meta.synced),
-                _ => None,
-            },
-        )
+    for offset in (to_usize(from)..stop).step_by(FRAME_ALIGN_BYTES) {
+        let read = frame::decode_header(bytes.get(offset..)?, segment.location(offset as u64));
+        if let HeaderRead::Valid(header) = read
+            && header.meta.synced > end
+        {
+            return Some(header.meta.synced);
+        }
+    }
+    None
 }
 
 /// The end of the non-zero bytes at or after `offset`.

@@ -1,6 +1,6 @@
-//! Copies a snapshot file of the leader while the log goes on. The file is large and the copy can
-//! break off at any point, but recovery must never find half a snapshot. So the parts go into a
-//! temporary file, which gets its final name last.
+//! Downloads a snapshot file from the leader while the log keeps appending. The file is large and
+//! the download can fail at any point, but recovery must never find half a snapshot. So the parts
+//! go into a temporary file, which gets its final name last.
 //!
 //! The caller moves the parts between the servers. Invariant: until the whole file is verified and
 //! durable, only the temporary file changes.
@@ -10,11 +10,11 @@ use super::{
 };
 use crate::disk::{Disk, DiskError, remove_if_there};
 
-/// It differs from the temporary name of a snapshot that this server writes itself, because both
-/// can happen at the same time.
+/// The temporary file of a download. Its name differs from the one used for this server's own
+/// snapshots, because both can be in progress at the same time.
 const TEMPORARY_NAME: &str = "tmp-snap-download";
 
-/// A snapshot that this server copies. Run only one at a time, and end it with
+/// A snapshot that this server is downloading. Run only one at a time, and end it with
 /// [`SnapshotDownload::finish`] or [`SnapshotDownload::cancel`].
 #[derive(Debug)]
 pub struct SnapshotDownload {
@@ -25,18 +25,16 @@ pub struct SnapshotDownload {
 }
 
 impl SnapshotDownload {
-    /// Begins the copy of a file of `file_bytes`. Writes nothing yet.
+    /// Starts the download of a file that is `file_bytes` long. This writes nothing yet.
     ///
     /// # Errors
     /// If the file is longer than [`DOWNLOAD_BYTES_MAX`].
     pub fn new(index: u64, term: u64, file_bytes: u64) -> Result<SnapshotDownload, SnapshotError> {
         if file_bytes > DOWNLOAD_BYTES_MAX {
-            let what = "file";
-            let bytes_max = DOWNLOAD_BYTES_MAX;
             return Err(SnapshotError::TooLong {
-                what,
+                what: "file",
                 bytes: file_bytes,
-                bytes_max,
+                bytes_max: DOWNLOAD_BYTES_MAX,
             });
         }
         Ok(SnapshotDownload {
@@ -55,9 +53,9 @@ impl SnapshotDownload {
     /// Writes the next part.
     ///
     /// # Errors
-    /// [`SnapshotError::WrongPart`] if it is empty, does not begin at [`SnapshotDownload::offset`],
-    /// or is too long. Also if the disk fails. The offset is unchanged then, so that the caller can
-    /// repeat the part.
+    /// [`SnapshotError::WrongPart`] if the part is empty, too long, or does not start at
+    /// [`SnapshotDownload::offset`]. Another error if the disk fails. After an error the offset is
+    /// unchanged, so that the caller can retry the part.
     pub fn put(
         &mut self,
         disk: &mut dyn Disk,
@@ -83,8 +81,8 @@ impl SnapshotDownload {
     }
 
     /// Syncs and verifies the file, and gives it its final name. Then removes old snapshots as
-    /// [`super::write`] does. The reader is at the first chunk. Next, append a batch that resets
-    /// the log to the snapshot. After a crash before that, recovery resets it.
+    /// [`super::write`] does. The returned reader is at the first chunk. The caller must next
+    /// append a batch that resets the log to the snapshot; after a crash, recovery does that.
     ///
     /// # Errors
     /// If the file is incomplete, damaged or another snapshot, or the disk fails. The temporary
@@ -104,7 +102,7 @@ impl SnapshotDownload {
         open(disk, &file)
     }
 
-    /// Gives the copy up and removes its file.
+    /// Abandons the download, and removes its temporary file.
     ///
     /// # Errors
     /// If the disk fails. The next download or start removes the file then.

@@ -1,7 +1,7 @@
 //! Snapshot files: a header, chunks with a checksum each, and an end with a checksum of everything.
 //!
 //! The functions accept any handle of the directory, so that another thread can write a snapshot
-//! while the log goes on. They do not interpret the chunks.
+//! while the log keeps appending. They do not interpret the chunks.
 //! Invariant: a file with its final name was complete and durable when it got that name.
 
 mod download;
@@ -22,25 +22,27 @@ pub const EXTRA_BYTES_MAX: usize = 1 << 20;
 /// How many snapshots to keep: the newest, and another in case the newest is damaged.
 pub const SNAPSHOTS_KEPT: usize = 2;
 
-/// The maximum length of a file that a server copies from the leader: more than any state that fits
-/// into the memory of a server.
+/// The maximum length of a snapshot file that a server downloads from the leader. It is larger than
+/// any state that fits into a server's memory.
 pub const DOWNLOAD_BYTES_MAX: u64 = 64 << 30;
 
 const MAGIC: [u8; 8] = *b"TribSnap";
 const SNAPSHOT_VERSION: u8 = 1;
 const NAME_PREFIX: &str = "snap-";
 const TEMPORARY_NAME: &str = "tmp-snap";
-/// Magic, version and padding, index, term, length of `extra`.
+/// The size of the header's fixed part: magic, version, padding, index, term and length of `extra`.
 const HEAD_FIXED_BYTES: usize = 36;
 const KIND_CHUNK: u8 = 1;
 const KIND_END: u8 = 2;
-/// Kind, length, checksum.
+/// The size of a chunk's header: its kind, its length and its checksum.
 const CHUNK_HEAD_BYTES: usize = 9;
-/// Kind, number of chunks, their bytes, checksum of all, checksum of this.
+/// The size of the end marker: its kind, the number of chunks, their total size, the checksum of
+/// all chunks, and its own checksum.
 const END_BYTES: usize = 25;
 /// The writer collects this many bytes before each write, to reduce the number of calls.
 const WRITE_BYTES: usize = 64 << 10;
-/// It syncs after so many. One sync of a whole state would keep the log's syncs waiting.
+/// The writer syncs each time it has written this many bytes. A single sync of the whole snapshot
+/// would delay the syncs of the log.
 const UNSYNCED_BYTES: u64 = 8 << 20;
 
 /// Why a snapshot could not be written or read.
@@ -65,7 +67,7 @@ pub enum SnapshotError {
     /// The server has removed the snapshot, usually because it has written newer ones.
     #[error("there is no snapshot at index {index} and term {term} any more")]
     NotFound { index: u64, term: u64 },
-    /// The part does not follow those before it. Ask for the part at `expected`.
+    /// A downloaded part does not continue the earlier parts. Request the part at `expected`.
     #[error("a part of {bytes} bytes at offset {offset} does not fit, expected offset {expected}")]
     WrongPart {
         offset: u64,
@@ -97,7 +99,7 @@ pub struct SnapshotName {
 /// The snapshots of a directory, newest first.
 ///
 /// # Errors
-/// Of the disk.
+/// If the directory cannot be listed.
 pub fn list(disk: &dyn Disk) -> Result<Vec<SnapshotName>, DiskError> {
     let mut found: Vec<SnapshotName> = disk
         .list()?
@@ -134,8 +136,8 @@ pub fn write(
 }
 
 /// Gives a complete and durable file its final name. Then removes all but the newest
-/// [`SNAPSHOTS_KEPT`]. So if a new snapshot of the leader is damaged before the log is reset to it,
-/// recovery can still use the log and the snapshot before.
+/// [`SNAPSHOTS_KEPT`]. The previous snapshot is kept so that recovery can still use it with the
+/// log, if a new snapshot from the leader is damaged before the log is reset to it.
 fn publish(disk: &mut dyn Disk, temporary: &str, file: &str) -> Result<(), DiskError> {
     disk.rename(temporary, file)?;
     disk.sync_dir()?;
@@ -156,7 +158,8 @@ pub struct SnapshotPart {
 /// Reads up to `bytes_max` bytes of a snapshot file; fewer only at its end.
 ///
 /// # Errors
-/// [`SnapshotError::NotFound`] if the snapshot no longer exists. Also if the disk fails.
+/// [`SnapshotError::NotFound`] if the snapshot no longer exists, or another error if the disk
+/// fails.
 pub fn read_part(
     disk: &dyn Disk,
     index: u64,
@@ -177,32 +180,34 @@ pub fn read_part(
     })
 }
 
-/// Removes the snapshots that end before `index`, but only if the newest one is intact and does
-/// not.
+/// Removes the snapshots that end before `index`, provided that the newest snapshot is intact and
+/// ends at or after `index`.
 ///
 /// # Errors
 /// If the disk fails or the newest snapshot is damaged. In the latter case no snapshot is removed.
 pub(crate) fn remove_before(disk: &mut dyn Disk, index: u64) -> Result<(), DiskError> {
     let found = list(disk)?;
-    let is_kept = found.first().is_some_and(|newest| newest.index >= index);
-    let old: Vec<&SnapshotName> = found.iter().filter(|found| found.index < index).collect();
-    let Some(newest) = found.first().filter(|_| is_kept && !old.is_empty()) else {
+    let Some(newest) = found.first() else {
         return Ok(());
     };
+    let obsolete: Vec<&SnapshotName> = found
+        .iter()
+        .filter(|snapshot| snapshot.index < index)
+        .collect();
+    if newest.index < index || obsolete.is_empty() {
+        return Ok(());
+    }
+
     verify(disk, &newest.file).map_err(|error| match error {
         SnapshotError::Disk(error) => error,
-        damage => {
-            let name = newest.file.clone();
-            let text = damage.to_string();
-            DiskError::Io {
-                call: "check",
-                name,
-                text,
-            }
-        }
+        damage => DiskError::Io {
+            call: "check",
+            name: newest.file.clone(),
+            text: damage.to_string(),
+        },
     })?;
-    for old in old {
-        remove_if_there(disk, &old.file)?;
+    for snapshot in obsolete {
+        remove_if_there(disk, &snapshot.file)?;
     }
     disk.sync_dir()
 }
@@ -253,15 +258,16 @@ impl SnapshotReader {
         self.file_bytes
     }
 
-    /// Reads the next chunk; none after the last one, when the whole file has been verified.
+    /// Reads the next chunk. Returns `None` after the last one, once the whole file is verified.
     ///
     /// # Errors
-    /// If the chunk or the end is damaged, or the disk fails. Drop the reader then.
+    /// If the chunk or the end marker is damaged, or the disk fails. The reader must not be used
+    /// after an error.
     pub fn next_chunk(&mut self, disk: &dyn Disk) -> Result<Option<Vec<u8>>, SnapshotError> {
         if self.ended {
             return Ok(None);
         }
-        let head = self.take(disk, CHUNK_HEAD_BYTES, "it ends within a chunk")?;
+        let head = self.read_exact(disk, CHUNK_HEAD_BYTES, "it ends within a chunk")?;
         let mut rest = head.as_slice();
         match (
             rest.try_get_u8(),
@@ -273,13 +279,14 @@ impl SnapshotReader {
                 if len > CHUNK_BYTES_MAX {
                     return Err(self.corrupt("a chunk exceeds the maximum length"));
                 }
-                let payload = self.take(disk, len, "it ends within a chunk")?;
+                let payload = self.read_exact(disk, len, "it ends within a chunk")?;
                 if self.checksums.add(&payload) != crc {
                     return Err(self.corrupt("the checksum of a chunk does not match"));
                 }
                 Ok(Some(payload))
             }
             (Ok(KIND_END), ..) => {
+                // The bytes just read are the start of the end marker, which is read as a whole.
                 self.offset -= CHUNK_HEAD_BYTES as u64;
                 self.read_end(disk)?;
                 Ok(None)
@@ -288,35 +295,42 @@ impl SnapshotReader {
         }
     }
 
-    /// Reads the header, which must belong to the snapshot with this final name.
+    /// Reads the header, and checks that its index and term match the final file name `name`.
     fn read_head(&mut self, disk: &dyn Disk, name: &str) -> Result<SnapshotMeta, SnapshotError> {
-        let cut = "it ends within its header";
+        let truncated = "it ends within its header";
         let file = self.file.clone();
-        let mut head = self.take(disk, HEAD_FIXED_BYTES, cut)?;
-        let (version, index, term, extra_bytes) = match read_fixed_head(&head) {
-            Some((found, ..)) if found > SNAPSHOT_VERSION => {
-                return Err(SnapshotError::NewerVersion { file, found });
+        let mut head = self.read_exact(disk, HEAD_FIXED_BYTES, truncated)?;
+        let FixedHead {
+            version,
+            index,
+            term,
+            extra_bytes,
+        } = match read_fixed_head(&head) {
+            Some(fixed) if fixed.version > SNAPSHOT_VERSION => {
+                return Err(SnapshotError::NewerVersion {
+                    file,
+                    found: fixed.version,
+                });
             }
-            Some(fields) if fields.3 <= EXTRA_BYTES_MAX => fields,
+            Some(fixed) if fixed.extra_bytes <= EXTRA_BYTES_MAX => fixed,
             _ => {
-                let reason = "its header is invalid";
                 return Err(SnapshotError::Corrupt {
                     file,
                     offset: 0,
-                    reason,
+                    reason: "its header is invalid",
                 });
             }
         };
-        let extra = self.take(disk, extra_bytes, cut)?;
+
+        let extra = self.read_exact(disk, extra_bytes, truncated)?;
         head.extend_from_slice(&extra);
-        let crc = self.take(disk, 4, cut)?;
+        let crc = self.read_exact(disk, 4, truncated)?;
         let is_valid = version == SNAPSHOT_VERSION && crc == crc32c::crc32c(&head).to_le_bytes();
         if !is_valid || file_name(index, term) != name {
-            let reason = "its header does not match its checksum or its name";
             return Err(SnapshotError::Corrupt {
                 file,
                 offset: 0,
-                reason,
+                reason: "its header does not match its checksum or its name",
             });
         }
         let meta = SnapshotMeta { index, term, extra };
@@ -325,7 +339,7 @@ impl SnapshotReader {
     }
 
     fn read_end(&mut self, disk: &dyn Disk) -> Result<(), SnapshotError> {
-        let found = self.take(disk, END_BYTES, "it ends within its end marker")?;
+        let found = self.read_exact(disk, END_BYTES, "it ends within its end marker")?;
         if found != self.checksums.encode_end() {
             return Err(self.corrupt("the end does not match the chunks"));
         }
@@ -336,19 +350,20 @@ impl SnapshotReader {
         Ok(())
     }
 
-    /// Reads exactly `len` bytes. Checks the length of the file before it allocates memory.
-    fn take(
+    /// Reads exactly `len` bytes. The length of the file is checked first, so that a damaged `len`
+    /// cannot cause a large allocation.
+    fn read_exact(
         &mut self,
         disk: &dyn Disk,
         len: usize,
-        cut: &'static str,
+        reason_if_truncated: &'static str,
     ) -> Result<Vec<u8>, SnapshotError> {
         if len as u64 > self.file_bytes.saturating_sub(self.offset) {
-            return Err(self.corrupt(cut));
+            return Err(self.corrupt(reason_if_truncated));
         }
         let bytes = disk.read(&self.file, self.offset, len)?;
         if bytes.len() != len {
-            return Err(self.corrupt(cut));
+            return Err(self.corrupt(reason_if_truncated));
         }
         self.offset += len as u64;
         Ok(bytes)
@@ -363,7 +378,7 @@ impl SnapshotReader {
     }
 }
 
-/// Combines small pieces into few writes.
+/// Writes the temporary snapshot file, and buffers small pieces to need fewer writes.
 struct Writer<'a> {
     disk: &'a mut dyn Disk,
     offset: u64,
@@ -382,10 +397,10 @@ impl Writer<'_> {
 
     fn flush(&mut self) -> Result<(), DiskError> {
         self.disk.write(TEMPORARY_NAME, self.offset, &self.buffer)?;
-        let part = self.offset / UNSYNCED_BYTES;
+        let syncs_due_before = self.offset / UNSYNCED_BYTES;
         self.offset += self.buffer.len() as u64;
         self.buffer.clear();
-        if self.offset / UNSYNCED_BYTES > part {
+        if self.offset / UNSYNCED_BYTES > syncs_due_before {
             self.disk.sync(TEMPORARY_NAME)
         } else {
             Ok(())
@@ -406,7 +421,7 @@ fn write_temporary(
     writer.put(&encode_head(meta)?)?;
     let mut checksums = Checksums::new(meta);
     for chunk in chunks {
-        let len = length("chunk", chunk.len(), CHUNK_BYTES_MAX)?;
+        let len = checked_length("chunk", chunk.len(), CHUNK_BYTES_MAX)?;
         let mut head = Vec::with_capacity(CHUNK_HEAD_BYTES);
         head.put_u8(KIND_CHUNK);
         head.put_u32_le(len);
@@ -422,7 +437,7 @@ fn write_temporary(
 }
 
 fn encode_head(meta: &SnapshotMeta) -> Result<Vec<u8>, SnapshotError> {
-    let extra_bytes = length("extra", meta.extra.len(), EXTRA_BYTES_MAX)?;
+    let extra_bytes = checked_length("extra", meta.extra.len(), EXTRA_BYTES_MAX)?;
     let mut out = Vec::with_capacity(HEAD_FIXED_BYTES + meta.extra.len() + 4);
     out.extend_from_slice(&MAGIC);
     out.put_u8(SNAPSHOT_VERSION);
@@ -436,19 +451,32 @@ fn encode_head(meta: &SnapshotMeta) -> Result<Vec<u8>, SnapshotError> {
     Ok(out)
 }
 
-/// Reads the version, the index, the term and the length of `extra`.
-fn read_fixed_head(head: &[u8]) -> Option<(u8, u64, u64, usize)> {
+/// The fields in the fixed-size part of a snapshot's header.
+struct FixedHead {
+    version: u8,
+    index: u64,
+    term: u64,
+    extra_bytes: usize,
+}
+
+fn read_fixed_head(head: &[u8]) -> Option<FixedHead> {
     let ([version, ..], mut rest) = head.strip_prefix(&MAGIC)?.split_first_chunk::<8>()?;
     let index = rest.try_get_u64_le().ok()?;
     let term = rest.try_get_u64_le().ok()?;
     let extra_bytes = to_usize(u64::from(rest.try_get_u32_le().ok()?));
-    Some((*version, index, term, extra_bytes))
+    Some(FixedHead {
+        version: *version,
+        index,
+        term,
+        extra_bytes,
+    })
 }
 
 /// The checksums of a snapshot's chunks so far.
 #[derive(Debug, Clone, Default)]
 struct Checksums {
-    /// Depends on the snapshot, so that no part of another one is valid in it.
+    /// Derived from the snapshot's index and term, so that a chunk of another snapshot fails its
+    /// checksum in this one.
     seed: u32,
     chunks: u64,
     payload_bytes: u64,
@@ -486,18 +514,18 @@ impl Checksums {
     }
 }
 
-fn length(what: &'static str, bytes: usize, bytes_max: usize) -> Result<u32, SnapshotError> {
+fn checked_length(
+    what: &'static str,
+    bytes: usize,
+    bytes_max: usize,
+) -> Result<u32, SnapshotError> {
     match u32::try_from(bytes) {
         Ok(len) if bytes <= bytes_max => Ok(len),
-        _ => {
-            let bytes = bytes as u64;
-            let bytes_max = bytes_max as u64;
-            Err(SnapshotError::TooLong {
-                what,
-                bytes,
-                bytes_max,
-            })
-        }
+        _ => Err(SnapshotError::TooLong {
+            what,
+            bytes: bytes as u64,
+            bytes_max: bytes_max as u64,
+        }),
     }
 }
 
@@ -509,7 +537,10 @@ fn parse_name(file: &str) -> Option<SnapshotName> {
     let (index, term) = file.strip_prefix(NAME_PREFIX)?.split_once('-')?;
     let index = index.parse().ok()?;
     let term = term.parse().ok()?;
-    (file_name(index, term) == file).then(|| SnapshotName {
+    if file_name(index, term) != file {
+        return None;
+    }
+    Some(SnapshotName {
         index,
         term,
         file: file.to_owned(),

@@ -1,10 +1,10 @@
 //! The write-ahead log. An entry is safe only after a sync, and syncs are slow. So a whole batch of
 //! entries and the hard state go into one frame, which takes one write and one sync.
 //!
-//! recover.rs reads the log at start, and frame.rs encodes a batch. Invariants: the log writes a
-//! batch only after the sync of the batch before it. When `append` returns Ok, the batch is
+//! recover/mod.rs reads the log at start, and frame.rs encodes a batch. Invariants: the log writes
+//! a batch only after the sync of the batch before it. When `append` returns `Ok`, the batch is
 //! durable. After `Fatal` the log accepts no more batches, because the content of the disk is
-//! unknown. After any other error it is unchanged.
+//! unknown. After any other error the log is unchanged.
 
 use crate::ballast::Ballast;
 use crate::batch::{Batch, HardState, LogEntry};
@@ -22,7 +22,7 @@ pub struct Wal<D: Disk> {
     options: WalOptions,
     state: LogState,
     ballast: Ballast,
-    /// The reason of the fatal error, if one has happened.
+    /// The reason for the fatal error, if one has occurred.
     fatal: Option<String>,
     /// A buffer for the next frame, reused to avoid allocations.
     scratch: Vec<u8>,
@@ -37,14 +37,15 @@ pub(crate) struct LogState {
     /// The end of the last frame, which is durable.
     pub synced: Position,
     pub hard_state: HardState,
-    /// The log may have dropped the entries up to here.
+    /// The log may have dropped the entries up to this index.
     pub floor_index: u64,
-    /// A snapshot contains the entries up to here. The log may still have them.
+    /// A snapshot contains the entries up to this index, although the log may still have them too.
     pub compacted_index: u64,
     pub last_index: u64,
     /// True if the last frame is a closing frame, or the log has no frame.
     pub closed: bool,
-    /// True if the log must record a reset, because recovery would not find this state again.
+    /// True if recovery has discarded the log's entries in favour of a snapshot, and this reset has
+    /// yet to be written to the log. Without it, a later recovery would not find the same state.
     pub reset_due: bool,
 }
 
@@ -107,12 +108,12 @@ impl<D: Disk> Wal<D> {
         Ok((wal, recovered))
     }
 
-    /// Makes a batch durable with one write and one sync. It needs more calls only if the segment
-    /// is full and the next one is not prepared. On a full disk it releases the ballast if the
-    /// batch then fits, so check [`Wal::is_space_low`] after each batch.
+    /// Makes a batch durable with one write and one sync. More disk calls are needed only if the
+    /// segment is full and the next one is not prepared. On a full disk, the reserved ballast file
+    /// is released if that makes room, so check [`Wal::is_space_low`] after each batch.
     ///
     /// # Errors
-    /// See [`AppendError`]. After a reset also `Fatal` if the old segments cannot be removed.
+    /// See [`AppendError`]. A reset also returns `Fatal` if the old segments cannot be removed.
     pub fn append(&mut self, batch: &Batch) -> Result<(), AppendError> {
         if batch.is_empty() {
             return self.check_usable();
@@ -139,18 +140,18 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// Writes a closing frame, unless the last frame is one. It proves that the last batch was
-    /// durable, so that recovery does not take damage to it for a torn end. Call it when the log is
-    /// idle and before the process ends.
+    /// Writes a closing frame, unless the last frame already is one. A closing frame proves that
+    /// the last batch was durable, so that recovery does not mistake damage to that batch for a
+    /// torn write. Call this when the log is idle, and before the process exits.
     ///
     /// # Errors
-    /// As [`Wal::append`].
+    /// See [`AppendError`].
     pub fn close_frame(&mut self) -> Result<(), AppendError> {
         self.check_usable()?;
         if self.state.closed {
             return Ok(());
         }
-        self.write_frame(&self.closing(FLAG_CLOSING))
+        self.write_frame(&self.empty_frame(FLAG_CLOSING))
     }
 
     /// Drops the segments whose entries all have an index up to `through_index`, and the snapshots
@@ -159,8 +160,8 @@ impl<D: Disk> Wal<D> {
     /// dropped.
     ///
     /// # Errors
-    /// If the disk fails; the next call continues. Also if only a damaged snapshot would remain:
-    /// then nothing is dropped.
+    /// If the disk fails, in which case the next call continues the work. If only a damaged
+    /// snapshot would remain, this returns an error and drops nothing.
     pub fn compact(&mut self, through_index: u64) -> Result<usize, DiskError> {
         let through_index = through_index.min(self.state.last_index);
         snapshot_file::remove_before(&mut self.disk, through_index)?;
@@ -182,7 +183,8 @@ impl<D: Disk> Wal<D> {
         self.state.last_index
     }
 
-    /// True while the ballast is released: admit only commands that free space.
+    /// True while the reserved ballast file is released. The caller should then admit only commands
+    /// that free space.
     pub fn is_space_low(&self) -> bool {
         self.ballast.is_space_low()
     }
@@ -195,7 +197,8 @@ impl<D: Disk> Wal<D> {
         self.ballast.restore(&mut self.disk)
     }
 
-    /// False if somebody removed or replaced the files of the log. Then no batch is appended.
+    /// False if another process has removed or replaced the log files. Appends fail until the files
+    /// are back.
     pub fn is_in_place(&self) -> bool {
         self.disk.is_in_place(self.state.segments.active().name())
     }
@@ -213,15 +216,14 @@ impl<D: Disk> Wal<D> {
     /// on any thread with its own handle of the directory, then pass it to [`Wal::adopt_segment`].
     /// Run only one plan at a time.
     pub fn plan_next_segment(&self) -> Option<SegmentPlan> {
-        let may = self.fatal.is_none() && !self.ballast.is_space_low();
-        if may {
-            self.state.segments.plan(&self.options)
-        } else {
-            None
+        if self.fatal.is_some() || self.ballast.is_space_low() {
+            return None;
         }
+        self.state.segments.plan(&self.options)
     }
 
-    /// Adopts a prefilled segment; false if the log has created that segment itself since.
+    /// Adopts a prefilled segment. Returns false if the log has created that segment itself in the
+    /// meantime.
     ///
     /// # Errors
     /// If the disk fails.
@@ -232,14 +234,14 @@ impl<D: Disk> Wal<D> {
     /// Records the decisions of recovery in the log.
     fn persist_recovery(&mut self) -> Result<(), AppendError> {
         if self.state.reset_due {
-            self.write_frame(&self.closing(FLAG_CLOSING | FLAG_RESET))?;
+            self.write_frame(&self.empty_frame(FLAG_CLOSING | FLAG_RESET))?;
             self.state.reset_due = false;
             self.drop_superseded()?;
         }
         self.close_frame()
     }
 
-    /// Removes the segments before a reset.
+    /// Removes the segments that a reset has made obsolete.
     fn drop_superseded(&mut self) -> Result<(), AppendError> {
         let LogState {
             segments, synced, ..
@@ -248,7 +250,8 @@ impl<D: Disk> Wal<D> {
         dropped.map(|_| ()).map_err(|error| self.fail(&error))
     }
 
-    fn closing(&self, flags: u8) -> NewFrame<'static> {
+    /// Returns a frame without entries, which repeats the current hard state.
+    fn empty_frame(&self, flags: u8) -> NewFrame<'static> {
         let LogState {
             hard_state,
             floor_index,
@@ -324,17 +327,19 @@ impl<D: Disk> Wal<D> {
             ));
         };
         let frame_bytes = (FRAME_HEADER_BYTES + body_bytes) as u64;
-        match self.try_write_frame(new, frame_bytes) {
-            Err(AppendError::Full)
-                if segments::segment_bytes(frame_bytes) <= self.options.ballast_bytes =>
-            {
-                match self.ballast.release(&mut self.disk) {
-                    Ok(true) => self.try_write_frame(new, frame_bytes),
-                    Ok(false) => Err(AppendError::Full),
-                    Err(error) => Err(self.fail(&error)),
-                }
-            }
-            result => result,
+        let result = self.try_write_frame(new, frame_bytes);
+        if !matches!(result, Err(AppendError::Full)) {
+            return result;
+        }
+
+        // The ballast is kept if releasing it would not make enough room for this frame.
+        if segments::segment_bytes(frame_bytes) > self.options.ballast_bytes {
+            return result;
+        }
+        match self.ballast.release(&mut self.disk) {
+            Ok(true) => self.try_write_frame(new, frame_bytes),
+            Ok(false) => Err(AppendError::Full),
+            Err(error) => Err(self.fail(&error)),
         }
     }
 
@@ -342,24 +347,27 @@ impl<D: Disk> Wal<D> {
         if !self.is_in_place() {
             return Err(AppendError::Removed);
         }
-        // A batch leaves room for its closing frame.
-        let closing = new.flags & FLAG_CLOSING != 0;
-        let needed_bytes = frame_bytes
-            + if closing {
-                0
-            } else {
-                FRAME_HEADER_BYTES as u64
-            };
-        // Create the ballast before the log grows for the first time: a busy log is never idle.
+
+        // A batch must leave room in its segment for the closing frame that may follow it.
+        let is_closing = new.flags & FLAG_CLOSING != 0;
+        let needed_bytes = if is_closing {
+            frame_bytes
+        } else {
+            frame_bytes + FRAME_HEADER_BYTES as u64
+        };
+        // The ballast is normally created when the log is idle. A busy log may never be idle, so
+        // the ballast is also created before the log grows for the first time.
         if self.ballast.is_due() && !self.state.segments.has_room(needed_bytes) {
             self.ballast
                 .restore(&mut self.disk)
-                .map_err(|error| self.failed(&error))?;
+                .map_err(|error| self.classify_error(&error))?;
         }
-        let is_low = self.ballast.is_space_low();
-        let LogState { segments, .. } = &mut self.state;
-        let made = segments.make_room(&mut self.disk, &self.options, needed_bytes, is_low);
-        made.map_err(|error| self.failed(&error))?;
+        let is_space_low = self.ballast.is_space_low();
+        self.state
+            .segments
+            .make_room(&mut self.disk, &self.options, needed_bytes, is_space_low)
+            .map_err(|error| self.classify_error(&error))?;
+
         let active = self.state.segments.active();
         let name = active.name().to_owned();
         let offset = active.end_offset;
@@ -371,20 +379,20 @@ impl<D: Disk> Wal<D> {
             floor_index: new.floor_index,
         };
         self.scratch.clear();
-        if frame::encode(
+        let encoded = frame::encode(
             &mut self.scratch,
             active.location(offset),
             &meta,
             new.entries,
-        )
-        .is_none()
-        {
+        );
+        if encoded.is_none() {
             return refused("the entries are too long for one batch".to_owned());
         }
+
         match self.disk.write(&name, offset, &self.scratch) {
             Ok(()) => {}
             Err(DiskError::Full) => return self.erase_frame(&name, offset),
-            Err(error) => return Err(self.failed(&error)),
+            Err(error) => return Err(self.classify_error(&error)),
         }
         self.sync(&name)?;
         self.record_frame(new, offset + frame_bytes);
@@ -394,18 +402,21 @@ impl<D: Disk> Wal<D> {
     /// Updates the state after a frame became durable.
     fn record_frame(&mut self, new: &NewFrame<'_>, end_offset: u64) {
         let state = &mut self.state;
-        let last = new.entries.last().map(|entry| entry.index);
-        let reset = new.flags & FLAG_RESET != 0;
-        let first = new.entries.first().map(|entry| entry.index);
-        let superseded = if reset {
-            Some(1)
-        } else {
-            first.filter(|at| *at <= state.last_index)
-        };
-        if let Some(from_index) = superseded {
-            state.segments.supersede(from_index);
+        let first_index = new.entries.first().map(|entry| entry.index);
+        let last_index = new.entries.last().map(|entry| entry.index);
+        let is_reset = new.flags & FLAG_RESET != 0;
+        if is_reset {
+            // A reset replaces all earlier entries.
+            state.segments.supersede(1);
+        } else if let Some(first_index) = first_index
+            && first_index <= state.last_index
+        {
+            state.segments.supersede(first_index);
         }
-        state.segments.add_frame(end_offset, last.unwrap_or(0));
+
+        state
+            .segments
+            .add_frame(end_offset, last_index.unwrap_or(0));
         state.synced = Position {
             segment: state.segments.active().number,
             offset: end_offset,
@@ -413,12 +424,13 @@ impl<D: Disk> Wal<D> {
         state.frames += 1;
         state.hard_state = new.hard_state;
         state.closed = new.flags & FLAG_CLOSING != 0;
-        if reset {
+        if is_reset {
             state.floor_index = new.floor_index;
             state.compacted_index = new.floor_index;
             state.last_index = new.floor_index;
         }
-        state.last_index = last.unwrap_or(state.last_index);
+        state.last_index = last_index.unwrap_or(state.last_index);
+
         if self.scratch.capacity() > SCRATCH_BYTES_KEPT {
             self.scratch = Vec::new();
         }
@@ -428,11 +440,14 @@ impl<D: Disk> Wal<D> {
     /// complete, and recovery must not find it.
     fn erase_frame(&mut self, name: &str, offset: u64) -> Result<(), AppendError> {
         let zeroes = [0; FRAME_HEADER_BYTES];
-        let mut undone = self.disk.write(name, offset, &zeroes);
-        if undone == Err(DiskError::Full) && self.ballast.release(&mut self.disk) == Ok(true) {
-            undone = self.disk.write(name, offset, &zeroes);
+        let mut erased = self.disk.write(name, offset, &zeroes);
+        if erased == Err(DiskError::Full) {
+            let released = self.ballast.release(&mut self.disk);
+            if released == Ok(true) {
+                erased = self.disk.write(name, offset, &zeroes);
+            }
         }
-        undone.map_err(|error| self.fail(&error))?;
+        erased.map_err(|error| self.fail(&error))?;
         self.sync(name)?;
         Err(AppendError::Full)
     }
@@ -441,8 +456,9 @@ impl<D: Disk> Wal<D> {
         self.disk.sync(name).map_err(|error| self.fail(&error))
     }
 
-    /// The error of a batch before any part of it was written.
-    fn failed(&mut self, error: &DiskError) -> AppendError {
+    /// Converts a disk error that occurred before any part of a batch was written. An error that
+    /// the operator cannot fix while the server runs makes the log refuse all further batches.
+    fn classify_error(&mut self, error: &DiskError) -> AppendError {
         match error {
             DiskError::Full => AppendError::Full,
             DiskError::Removed => AppendError::Removed,
@@ -460,7 +476,8 @@ impl<D: Disk> Wal<D> {
     }
 }
 
-/// A larger buffer is freed after use, so that one large batch does not occupy memory forever.
+/// The frame buffer is freed after use if it has grown beyond this size, so that one large batch
+/// does not occupy memory forever.
 const SCRATCH_BYTES_KEPT: usize = 1 << 20;
 
 fn refused<T>(reason: String) -> Result<T, AppendError> {
