@@ -10,7 +10,8 @@ use crate::ids::Index;
 
 /// The shortest time between two new marks, and so the precision of a short age.
 const MARK_INTERVAL_MS: u64 = 1000;
-/// A long age may be too low by one part in this many. Ten years then need about 2,000 marks.
+/// A long age may be underestimated by one part in this many, which is 1 %. At that precision, ten
+/// years need about 2,000 marks.
 const PRECISION_PARTS: u64 = 100;
 /// Marks are merged whenever their number is a multiple of this, which spreads the work.
 const MERGE_EVERY_MARKS: usize = 32;
@@ -21,13 +22,14 @@ pub struct AgeClock {
     /// The running time at the last entry. It starts at the cluster's date, so that times which
     /// were stored before it started can be compared with it.
     now_ms: u64,
-    /// The stamp of the last entry; none if the next stamp may come from another clock.
+    /// The timestamp of the last entry, or `None` if the next one may come from another clock.
     last_stamp_ms: Option<u64>,
-    /// The oldest comes first. It stands for all entries from before this clock started.
+    /// The marks, oldest first. The first mark covers all entries from before this clock started.
     marks: Arc<Vec<AgeMark>>,
 }
 
-/// All entries up to an index had been written when the running time was `at_ms`.
+/// Records that all entries up to the index `through` had been written when the running time was
+/// `at_ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 struct AgeMark {
     through: Index,
@@ -53,14 +55,14 @@ impl AgeClock {
         self.now_ms
     }
 
-    /// The running time at an entry with this stamp; none if the clock is interrupted, or the stamp
-    /// is earlier than the last one.
+    /// Returns the running time that a next entry with this timestamp would have. Returns `None` if
+    /// the clock is interrupted, or if the timestamp is earlier than that of the last entry.
     pub fn running_ms_at(&self, stamp_ms: u64) -> Option<u64> {
         let passed_ms = stamp_ms.checked_sub(self.last_stamp_ms?)?;
         Some(self.now_ms.saturating_add(passed_ms))
     }
 
-    /// The time that the cluster has run, at least, since the entry with this index.
+    /// Returns a lower bound on the time that the cluster has run since the entry with this index.
     pub fn age_ms(&self, index: Index) -> u64 {
         let position = self.marks.partition_point(|mark| mark.through < index);
         self.marks
@@ -76,7 +78,7 @@ impl AgeClock {
             .is_some_and(|first| first.through < index)
     }
 
-    /// Adds the time up to the next entry, which has this index and this stamp.
+    /// Advances the running time to the next entry, which has this index and this timestamp.
     pub fn advance(&mut self, index: Index, stamp_ms: u64) {
         let previous = AgeMark {
             through: Index(index.0.saturating_sub(1)),
@@ -84,6 +86,7 @@ impl AgeClock {
         };
         self.now_ms = self.running_ms_at(stamp_ms).unwrap_or(self.now_ms);
         self.last_stamp_ms = Some(stamp_ms);
+
         let needs_mark = self.marks.last().is_none_or(|last| {
             last.through < previous.through
                 && self.now_ms.saturating_sub(last.at_ms) >= MARK_INTERVAL_MS
@@ -93,12 +96,12 @@ impl AgeClock {
         }
     }
 
-    /// Leaves out the time up to the next entry.
+    /// Stops the clock until the next entry, so that the time in between is not counted.
     pub(crate) fn interrupt(&mut self) {
         self.last_stamp_ms = None;
     }
 
-    /// True if the last entry had no command.
+    /// True if the last log entry had no command. Such an entry interrupts the clock.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.last_stamp_ms.is_none()
     }
@@ -107,14 +110,14 @@ impl AgeClock {
         let marks = Arc::make_mut(&mut self.marks);
         marks.push(mark);
         if marks.len().is_multiple_of(MERGE_EVERY_MARKS) {
-            *marks = merged(marks, self.now_ms);
+            *marks = merge_marks(marks, self.now_ms);
         }
     }
 }
 
-/// Drops the marks that [`PRECISION_PARTS`] does not need. The entries of a dropped mark belong to
-/// the next one, so they only seem younger.
-fn merged(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
+/// Drops the marks that are not needed for the precision of [`PRECISION_PARTS`]. The entries of a
+/// dropped mark then belong to the next mark, so they can only seem younger than they are.
+fn merge_marks(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
     let mut kept: Vec<AgeMark> = Vec::with_capacity(marks.len());
     for mark in marks {
         if let [.., before, _candidate] = kept.as_slice() {
@@ -128,16 +131,18 @@ fn merged(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
     kept
 }
 
-/// The ages of rows, by the index at which each was written.
+/// Gives the age of a row from the index at which the row was written.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RowAges<'a> {
     clock: &'a AgeClock,
-    /// A restored row may have the index of another cluster, so its age starts at the restore.
+    /// The index of the last restore. A restored row may carry an index of another cluster, so its
+    /// age starts at the restore.
     restored: Index,
 }
 
 impl<'a> RowAges<'a> {
-    /// None below `LEVEL_EXPIRY`, where dates decide.
+    /// Returns `None` if the cluster has no age clock. That is the case below `LEVEL_EXPIRY`, where
+    /// dates alone decide what is removed.
     pub fn new(clock: Option<&'a AgeClock>, restored: Index) -> Option<RowAges<'a>> {
         Some(RowAges {
             clock: clock?,

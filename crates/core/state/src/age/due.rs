@@ -1,8 +1,8 @@
-//! Tells a leader whether a removal is due. The age clock stands still between entries, so the
-//! leader must look ahead to the entry that it would write.
+//! Tells a leader whether expired tokens are due for removal. The age clock stands still between
+//! entries, so the leader must look ahead to the entry that it would write.
 
 use super::clock::RowAges;
-use super::tokens::outlived;
+use super::tokens::past_lifetime;
 use crate::ids::Index;
 use crate::view::View;
 
@@ -13,5 +13,5 @@ pub fn has_removable_tokens(view: &View, stamp_ms: u64) -> bool {
         clock.advance(Index(view.index().0 + 1), stamp_ms);
     }
     let ages = RowAges::new(clock.as_ref(), view.tables().backup.history.restored);
-    outlived(view.acl(), ages, stamp_ms).next().is_some()
+    past_lifetime(view.acl(), ages, stamp_ms).next().is_some()
 }

@@ -1,6 +1,6 @@
-//! How old the rows of the cluster are. Two dates cannot tell, because either may come from a wrong
-//! clock. So the cluster counts the time that it has run, and nothing is removed for its age before
-//! that much time has been counted.
+//! Measures how old the rows of the cluster are. The difference between two dates is not a reliable
+//! age, because either may come from a wrong clock. So the cluster counts the time that it has run,
+//! and nothing is removed for its age before that much time has been counted.
 //!
 //! The count grows by the difference between the stamps of two consecutive entries, unless an entry
 //! without a command lies between them. Every term starts with such an entry, and a leader writes

@@ -1,6 +1,6 @@
-//! Decides when the row of an expired token is removed. A server refuses a token by its own date,
-//! and a corrected clock undoes that. Nothing undoes a removal, so it waits until the cluster has
-//! also run for the token's whole lifetime.
+//! Decides when the row of an expired token is removed. A server rejects an expired token by the
+//! date on its own clock, so the token works again once a wrong clock is corrected. A removal
+//! cannot be undone, so it waits until the cluster has also run for the token's whole lifetime.
 
 use super::clock::RowAges;
 use crate::acl::{AclKind, AclRow, AclTables};
@@ -12,26 +12,28 @@ pub(crate) fn removable_tokens(tables: &Tables) -> impl Iterator<Item = &String>
         tables.system.age_clock.as_ref(),
         tables.backup.history.restored,
     );
-    outlived(&tables.acl, ages, tables.system.stamp_ms)
+    past_lifetime(&tables.acl, ages, tables.system.stamp_ms)
 }
 
-/// The accessors of the expired tokens that have the accessor or the secret of a new token. Clients
-/// cannot see such a row, so it must not keep them from using its ids again.
+/// Returns the accessors of the expired tokens that share their accessor or secret with a new
+/// token. Clients cannot see an expired token, so it must not keep them from reusing its ids.
 pub(crate) fn expired_rivals(tables: &Tables, new: &AclRow) -> Vec<String> {
     if tables.system.age_clock.is_none() || new.kind() != AclKind::Token {
         return Vec::new();
     }
-    let rivals = tables
-        .acl
-        .get(AclKind::Token, &new.id)
+    let same_accessor = tables.acl.get(AclKind::Token, &new.id);
+    let same_secret = tables.acl.rival(new);
+    same_accessor
         .into_iter()
-        .chain(tables.acl.rival(new));
-    let expired = rivals.filter(|rival| rival.has_expired(tables.system.stamp_ms));
-    expired.map(|rival| rival.id.clone()).collect()
+        .chain(same_secret)
+        .filter(|token| token.has_expired(tables.system.stamp_ms))
+        .map(|token| token.id.clone())
+        .collect()
 }
 
-/// The accessors of the tokens that have expired by this date, and are as old as their lifetime.
-pub(super) fn outlived<'a>(
+/// Returns the accessors of the tokens that have expired by `date_ms`, and whose lifetime has also
+/// passed in running time. Without `ages`, the date alone decides.
+pub(super) fn past_lifetime<'a>(
     acl: &'a AclTables,
     ages: Option<RowAges<'a>>,
     date_ms: u64,

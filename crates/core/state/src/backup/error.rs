@@ -7,7 +7,7 @@ use crate::outcome::Refusal;
 
 const PART_MISSING_SUFFIX: &str = "bytes have arrived";
 
-/// What is wrong with one row, whatever the others are.
+/// An error in a single row of a backup, which can be detected without looking at other rows.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RowError {
     #[error("a row has {bytes} bytes, the limit is {bytes_max}")]
@@ -25,7 +25,7 @@ pub enum RowError {
 pub(crate) enum RestoreError {
     #[error(transparent)]
     Row(#[from] RowError),
-    /// The keys to restore may not be replaced now.
+    /// The keys that the restore would replace may not be written at the moment.
     #[error(transparent)]
     Refused(#[from] Refusal),
     #[error("another restore has begun, or this one made no progress for too long")]
@@ -52,8 +52,8 @@ pub(crate) enum RestoreError {
 
 /// True if the text of a [`Refusal::Restore`] says that the restore was interrupted, so that the
 /// same backup may succeed later. Servers send each other only the text.
-pub fn is_interruption(why: &str) -> bool {
-    why == RestoreError::Cancelled.to_string() || why.ends_with(PART_MISSING_SUFFIX)
+pub fn is_interruption(message: &str) -> bool {
+    message == RestoreError::Cancelled.to_string() || message.ends_with(PART_MISSING_SUFFIX)
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The last entry of a restore. The data goes back in time, but the world around the cluster does
-//! not: clients wait on indexes, agents run, and programs believe that they hold locks.
+//! Applies the last entry of a restore. The data goes back in time, but the world around the
+//! cluster does not: clients wait on indexes, agents run, and programs believe they hold locks.
 
 use std::mem::replace;
 use std::sync::Arc;
@@ -11,18 +11,23 @@ use crate::catalog::{self, CatalogTables, CheckStatus, SERF_HEALTH, SERVER_SERVI
 use crate::config_entry::EntryIndexes;
 use crate::event::Event;
 use crate::ids::{Index, Key};
-use crate::kv::{self, KvRow, KvTables};
+use crate::kv::{self, KvTables};
 use crate::level::{LEVEL_EXPIRY, LEVEL_MESH};
 use crate::store::{Tables, Writer};
 use crate::{push, session};
 
-/// Replaces the tables of users. Later indexes are above `highest`, and above all earlier ones.
+/// Replaces all tables that hold users' data with the staged ones. From this entry on, the
+/// cluster's indexes are above both `highest` and every index that it has used before.
 pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     continue_above(writer, highest);
-    // Only a secondary has the roots of a primary.
-    let is_of_copy = staged.connect.mesh.ca.primary.is_some() && has_tokens(&staged.acl);
+
+    // Only a secondary datacenter stores the CA roots of a primary.
+    let is_from_secondary = staged.connect.mesh.ca.primary.is_some() && has_tokens(&staged.acl);
     replace_acl(writer, staged.acl);
-    writer.tables.settings.has_acl_copies |= is_of_copy && writer.tables.copies.has_begun();
+    if is_from_secondary && writer.tables.copies.has_begun() {
+        writer.tables.settings.has_acl_copies = true;
+    }
+
     push::stop_all(writer);
     let Writer {
         tables,
@@ -33,7 +38,8 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     let index = *index;
     tables.backup.history.restored = index;
 
-    // A lock that its holder loses has its lock delay.
+    // Every present session ends. The locks that it does not also hold in the backup count as
+    // released, so that their lock delay applies.
     for row in tables.sessions.iter() {
         let is_lost = |key: &&Key| staged.kv.lock(key).session != Some(row.id);
         let released = tables
@@ -47,18 +53,21 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     }
     events.extend(staged.sessions.iter().map(|row| session::begun(row.id)));
 
-    let earlier = replace(&mut tables.catalog, staged.catalog);
+    let previous_catalog = replace(&mut tables.catalog, staged.catalog);
     tables.kv = staged.kv;
-    tables.sessions.lock_delays = replace(&mut tables.sessions, staged.sessions).lock_delays;
+    let previous_sessions = replace(&mut tables.sessions, staged.sessions);
+    tables.sessions.lock_delays = previous_sessions.lock_delays;
+
     if staged.history.has_begun() {
-        let earlier = replace(&mut tables.history, staged.history);
+        let previous_history = replace(&mut tables.history, staged.history);
         if tables.has_safety_rules() {
-            tables.history.keep_off(index, &earlier);
+            tables.history.keep_off(index, &previous_history);
         }
         tables.history.add_restore(highest, index);
     } else if tables.history.has_begun() {
         tables.history = tables.history.emptied(index);
     }
+
     let mesh = Arc::make_mut(&mut tables.connect.mesh);
     if tables.system.level >= LEVEL_MESH {
         mesh.entries = staged.connect.mesh.entries.clone();
@@ -75,16 +84,16 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
             tables.connect.reconcile_after_restore(&replaced, index);
         }
     }
+
     tables.coordinates = staged.coordinates;
     tables.prepared = staged.prepared;
-    tables.settings.autopilot = staged
-        .settings
-        .autopilot
-        .or(tables.settings.autopilot.take());
-    tables.settings.feature_gates = staged
-        .settings
-        .feature_gates
-        .or(tables.settings.feature_gates.take());
+    if staged.settings.autopilot.is_some() {
+        tables.settings.autopilot = staged.settings.autopilot;
+    }
+    if staged.settings.feature_gates.is_some() {
+        tables.settings.feature_gates = staged.settings.feature_gates;
+    }
+
     tables.kv.index = index;
     tables.sessions.index = index;
     tables.coordinates.index = index;
@@ -94,11 +103,12 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
         checks: index,
         ..TableIndexes::default()
     };
-    keep_running_agents(writer, &earlier);
+
+    keep_running_agents(writer, &previous_catalog);
     writer.events.extend([Event::Restored, Event::Reset]);
 }
 
-/// Replaces only the tokens, policies and so on.
+/// Replaces only the ACL tables, such as tokens and policies, with the staged ones.
 pub(super) fn only_acl(writer: &mut Writer<'_>, staged: AclTables, highest: Index) {
     continue_above(writer, highest);
     replace_acl(writer, staged);
@@ -110,6 +120,7 @@ pub(super) fn only_acl(writer: &mut Writer<'_>, staged: AclTables, highest: Inde
     ]);
 }
 
+/// Raises the index of the current entry, and so of all later entries, above `highest`.
 fn continue_above(writer: &mut Writer<'_>, highest: Index) {
     let gap = (highest.0 + 1).saturating_sub(writer.index.0);
     writer.tables.system.index_base += gap;
@@ -120,7 +131,8 @@ pub(super) fn has_tokens(staged: &AclTables) -> bool {
     staged.list(AclKind::Token).next().is_some()
 }
 
-/// A backup without tokens keeps the cluster's tokens, and no backup lets anybody bootstrap again.
+/// Replaces the ACL tables, unless the backup contains no tokens. A cluster that has been
+/// bootstrapped stays so, even if the backup is from before the bootstrap.
 fn replace_acl(writer: &mut Writer<'_>, mut staged: AclTables) {
     if !has_tokens(&staged) {
         return;
@@ -132,19 +144,27 @@ fn replace_acl(writer: &mut Writer<'_>, mut staged: AclTables) {
         .into_iter()
         .map(|kind| (kind, writer.index))
         .collect_map();
-    // The rows of another origin are this datacenter's own.
-    writer.tables.settings.has_acl_copies &= staged.origin() == writer.tables.acl.origin();
+
+    // ACL rows that come from another cluster than the present ones no longer count as copies of
+    // the primary's rows.
+    if staged.origin() != writer.tables.acl.origin() {
+        writer.tables.settings.has_acl_copies = false;
+    }
     writer.tables.acl = staged;
 }
 
-/// An agent that runs keeps its node, so that its programs can create sessions at once. If the
-/// backup has a node of that name, the agent takes its place, with its services and sessions.
-fn keep_running_agents(writer: &mut Writer<'_>, earlier: &CatalogTables) {
-    for node in earlier.all_nodes() {
-        let health = earlier.check(&node.node, &SERF_HEALTH.into());
-        let Some(health) = health.filter(|check| check.status == CheckStatus::Passing) else {
+/// Registers the nodes of the running agents again, so that their programs can create sessions at
+/// once. If the backup contains a node of the same name, the agent takes that node over, together
+/// with its services and sessions.
+fn keep_running_agents(writer: &mut Writer<'_>, previous: &CatalogTables) {
+    for node in previous.all_nodes() {
+        let Some(health) = previous.check(&node.node, &SERF_HEALTH.into()) else {
             continue;
         };
+        if health.status != CheckStatus::Passing {
+            continue;
+        }
+
         let tables = &mut writer.tables.catalog;
         if tables
             .node(&node.node)
@@ -152,20 +172,20 @@ fn keep_running_agents(writer: &mut Writer<'_>, earlier: &CatalogTables) {
         {
             tables.unload_node(&node.node);
         }
-        // No other id has the name, so none of these is refused.
+        // No node with another id has this name now, so these writes cannot be refused.
         let _ = catalog::put_node(writer, node);
         let _ = catalog::put_check(writer, &node.node, health);
-        if let Some(server) = earlier.service(&node.node, &SERVER_SERVICE.into()) {
+        if let Some(server) = previous.service(&node.node, &SERVER_SERVICE.into()) {
             let _ = catalog::put_service(writer, &node.node, server);
         }
     }
 }
 
-/// Writes and deletes keys as a client would, until a prefix is as in the backup. A held key
-/// stays as it is.
+/// Writes and deletes keys as a client would, until the keys below `prefix` match the backup. A key
+/// that a session holds as a lock is left unchanged.
 pub(super) fn keys(writer: &mut Writer<'_>, staged: &KvTables, prefix: &Key) {
-    let earlier = writer.tables.kv.clone();
-    for row in earlier.under(prefix) {
+    let previous = writer.tables.kv.clone();
+    for row in previous.under(prefix) {
         let key = row.key_owned();
         if staged.get(&key).is_none() && !push::locks::is_held(writer.tables, row.key()) {
             kv::replace(writer, &key, None);
@@ -174,8 +194,10 @@ pub(super) fn keys(writer: &mut Writer<'_>, staged: &KvTables, prefix: &Key) {
     for row in staged.under(prefix) {
         let key = row.key_owned();
         let flags = row.flags();
-        let is_same = |now: &Arc<KvRow>| (now.value(), now.flags()) == (row.value(), flags);
-        if !earlier.get(&key).is_some_and(is_same) && !push::locks::is_held(writer.tables, &key.0) {
+        let is_unchanged = previous
+            .get(&key)
+            .is_some_and(|current| current.value() == row.value() && current.flags() == flags);
+        if !is_unchanged && !push::locks::is_held(writer.tables, &key.0) {
             kv::replace(writer, &key, Some(row));
         }
     }

@@ -1,8 +1,8 @@
-//! Backups and restores. A restore is far larger than an entry of the log, yet no reader may see
-//! half of one. So its rows arrive in parts, and each server loads them into tables that nobody
+//! Backups and restores. A restore is far larger than a log entry, yet no reader may see half of
+//! one. So its rows arrive in parts, and each server loads them into staged tables that nobody
 //! reads. One last entry puts those tables in place.
 //!
-//! Invariant: each command may be repeated, so that a restore outlives a change of the leader.
+//! Invariant: each command may be repeated, so that a restore survives a change of leader.
 
 mod error;
 mod finish;
@@ -31,15 +31,15 @@ use crate::copies::{self, RowFamily};
 use crate::ids::{Index, Key};
 use crate::outcome::{Outcome, Refusal};
 use crate::push;
-use crate::store::Writer;
+use crate::store::{Tables, Writer};
 
-/// One write for a restore, which has a random `id`, or of the schedule. Variants are appended,
-/// never reordered.
+/// One step of a restore, or an update of the backup schedule. A random `id` identifies each
+/// restore. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum BackupCommand {
-    /// The bytes of rows from an offset on. The first part cancels any other restore.
+    /// Carries the encoded rows that start at `offset`. The first part cancels any other restore.
     Part { id: u64, offset: u64, bytes: Bytes },
-    /// Ends a restore of so many bytes.
+    /// Completes a restore. `bytes` is the total length of its parts.
     Finish {
         id: u64,
         bytes: u64,
@@ -47,25 +47,25 @@ pub enum BackupCommand {
     },
     /// Drops the parts of a restore.
     Cancel { id: u64 },
-    /// Records how scheduled backups go; none if they are switched off.
+    /// Records the status of scheduled backups, or `None` if they are switched off.
     Schedule(Option<Arc<Schedule>>),
 }
 
 /// What a restore replaces.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum RestoreScope {
-    /// Everything, from a backup with this index.
+    /// Replaces everything. The index is the one at which the backup was saved.
     All(Index),
-    /// The keys with a prefix.
+    /// Replaces only the keys with this prefix.
     Keys(Key),
-    /// Tokens, policies and so on, from a backup with this index.
+    /// Replaces only the ACL data. The index is the one at which the backup was saved.
     Acl(Index),
 }
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Outcome {
     match try_apply(writer, command) {
         Ok(()) => Outcome::Done,
-        Err(why) => Outcome::Refused(Refusal::Restore(why.to_string())),
+        Err(error) => Outcome::Refused(Refusal::Restore(error.to_string())),
     }
 }
 
@@ -73,57 +73,85 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Res
     let backup = &mut writer.tables.backup;
     match command {
         BackupCommand::Schedule(schedule) => backup.history.schedule.clone_from(schedule),
-        BackupCommand::Cancel { id } => drop(backup.take(*id)),
+        BackupCommand::Cancel { id } => {
+            backup.take(*id);
+        }
+        // A command that is repeated after its restore has finished succeeds without an effect.
         BackupCommand::Part { id, .. } | BackupCommand::Finish { id, .. }
             if backup.history.finished == Some(*id) => {}
         BackupCommand::Part { id, offset, bytes } => {
-            let begin = || (*offset == 0).then(|| StagedRestore::new(*id));
-            let mut staged = backup
-                .take(*id)
-                .or_else(begin)
-                .ok_or(RestoreError::Cancelled)?;
+            let mut staged = match backup.take(*id) {
+                Some(staged) => staged,
+                None if *offset == 0 => StagedRestore::new(*id),
+                None => return Err(RestoreError::Cancelled),
+            };
             staged.add(*offset, bytes)?;
             backup.staged = Some(Arc::new(staged));
         }
-        BackupCommand::Finish { id, bytes, scope } => {
-            let empty = || (*bytes == 0).then(StagedRestore::default);
-            let (tables, highest) = backup
-                .take(*id)
-                .or_else(empty)
-                .ok_or(RestoreError::Cancelled)?
-                .end(*bytes)?;
-            match scope {
-                RestoreScope::All(index) | RestoreScope::Acl(index) if index.0 > INDEX_MAX => {
-                    return Err(RestoreError::IndexTooHigh {
-                        index_max: INDEX_MAX,
-                    });
-                }
-                RestoreScope::All(saved_at) | RestoreScope::Acl(saved_at) => {
-                    let lineage = tables.copies.clone();
-                    let has_tokens = finish::has_tokens(&tables.acl);
-                    let highest = highest.max(*saved_at);
-                    let mut families = Vec::from_iter(has_tokens.then_some(RowFamily::Access));
-                    if matches!(scope, RestoreScope::All(_)) {
-                        copies::forget_undone_deletions(writer);
-                        finish::all(writer, tables, highest);
-                        if let Some(row) = &mut writer.tables.settings.mode {
-                            row.restored_backup = Some(*saved_at);
-                        }
-                        families.extend([RowFamily::Entries, RowFamily::Keys]);
-                    } else {
-                        finish::only_acl(writer, tables.acl, highest);
-                    }
-                    for family in families {
-                        copies::restore(writer, &lineage, family, *saved_at, *id);
-                    }
-                }
-                RestoreScope::Keys(prefix) => {
-                    push::rules::allow_push(writer.tables, prefix, None)?;
-                    finish::keys(writer, &tables.kv, prefix)
-                }
-            }
-            writer.tables.backup.history.finished = Some(*id);
-        }
+        BackupCommand::Finish { id, bytes, scope } => finish_restore(writer, *id, *bytes, scope)?,
     }
     Ok(())
+}
+
+/// Checks that all parts of a restore have arrived, and puts its rows in place.
+fn finish_restore(
+    writer: &mut Writer<'_>,
+    id: u64,
+    bytes: u64,
+    scope: &RestoreScope,
+) -> Result<(), RestoreError> {
+    let staged = match writer.tables.backup.take(id) {
+        Some(staged) => staged,
+        // An empty backup has no parts.
+        None if bytes == 0 => StagedRestore::default(),
+        None => return Err(RestoreError::Cancelled),
+    };
+    let (tables, highest) = staged.end(bytes)?;
+
+    match scope {
+        RestoreScope::All(saved_at) | RestoreScope::Acl(saved_at) => {
+            if saved_at.0 > INDEX_MAX {
+                return Err(RestoreError::IndexTooHigh {
+                    index_max: INDEX_MAX,
+                });
+            }
+            let lineage = tables.copies.clone();
+            let families = replace_tables(writer, tables, scope, highest.max(*saved_at));
+            for family in families {
+                copies::restore(writer, &lineage, family, *saved_at, id);
+            }
+        }
+        RestoreScope::Keys(prefix) => {
+            push::rules::allow_push(writer.tables, prefix, None)?;
+            finish::keys(writer, &tables.kv, prefix);
+        }
+    }
+    writer.tables.backup.history.finished = Some(id);
+    Ok(())
+}
+
+/// Replaces all tables if the scope is `All`, and otherwise only the ACL tables. Returns the
+/// families of rows that were replaced.
+fn replace_tables(
+    writer: &mut Writer<'_>,
+    staged: Tables,
+    scope: &RestoreScope,
+    highest: Index,
+) -> Vec<RowFamily> {
+    let mut families = Vec::new();
+    if finish::has_tokens(&staged.acl) {
+        families.push(RowFamily::Access);
+    }
+
+    if let RestoreScope::All(saved_at) = scope {
+        copies::forget_undone_deletions(writer);
+        finish::all(writer, staged, highest);
+        if let Some(row) = &mut writer.tables.settings.mode {
+            row.restored_backup = Some(*saved_at);
+        }
+        families.extend([RowFamily::Entries, RowFamily::Keys]);
+    } else {
+        finish::only_acl(writer, staged.acl, highest);
+    }
+    families
 }

@@ -1,6 +1,6 @@
-//! The content of a backup: the rows of users, one after the other, each after its length.
+//! The content of a backup: a sequence of rows with users' data, each preceded by its length.
 //!
-//! What makes a cluster this cluster is not in it: its id and its servers.
+//! A backup does not contain the identity of the cluster, which is its id and its servers.
 //! Invariant: a row comes after those that it refers to.
 
 use std::sync::Arc;
@@ -25,14 +25,16 @@ use crate::store::Tables;
 use crate::system::{AutopilotRow, FeatureGates};
 use crate::table::section;
 
-/// The longest row: several times what one entry of the log can write.
+/// The size limit of one encoded row. It is several times what a single log entry can write.
 pub const ROW_BYTES_MAX: usize = 4 << 20;
-/// The most bytes of all rows of a restore.
+/// The limit on the total size of the rows in one restore.
 pub const RESTORE_BYTES_MAX: u64 = 8 << 30;
-/// A restored cluster continues above the indexes of the backup, and must stay below 2^53.
+/// The highest index that a backup may contain. A restored cluster continues above the indexes of
+/// the backup, and must stay below 2^53.
 pub const INDEX_MAX: u64 = 1 << 52;
 
-/// One row. Variants are appended, never reordered: archives have their numbers.
+/// One row of a backup. Variants are appended, never reordered, because archives store the number
+/// of each variant.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum Row {
     Node(Arc<NodeRow>),
@@ -44,7 +46,7 @@ pub enum Row {
     Autopilot(AutopilotRow),
     FeatureGates(FeatureGates),
     Acl(Arc<AclRow>),
-    /// The index of the first management token.
+    /// The index at which the ACL system was bootstrapped with its first management token.
     AclBootstrap(Index),
     CaRoot(Arc<CaRoot>),
     History(Box<HistoryRow>),
@@ -55,7 +57,7 @@ pub enum Row {
 }
 
 impl Row {
-    /// The name of its table, for people.
+    /// Returns a human-readable name for the table that this row belongs to.
     pub fn table(&self) -> &'static str {
         match self {
             Row::Node(_) => "nodes",
@@ -94,7 +96,8 @@ impl Row {
         }
     }
 
-    /// A row refers only to rows of a lower rank.
+    /// Returns the rank by which the rows of a backup are ordered. A row refers only to rows of a
+    /// lower rank.
     pub fn rank(&self) -> usize {
         match self {
             Row::Node(_) => 0,
@@ -111,14 +114,14 @@ impl Row {
         size_of::<u32>() + encoded_bytes(self)
     }
 
-    /// Appends its length and its bytes.
+    /// Appends the encoded row to `out`, preceded by its length.
     pub fn put(&self, out: &mut Vec<u8>) {
         let length = u32::try_from(encoded_bytes(self)).unwrap_or(u32::MAX);
         out.extend_from_slice(&length.to_le_bytes());
         *out = append(self, std::mem::take(out));
     }
 
-    /// Its highest index.
+    /// Returns the highest index that this row contains.
     pub(super) fn index(&self) -> Index {
         match self {
             Row::Node(row) => row.create_index.max(row.modify_index),
@@ -167,16 +170,17 @@ impl Row {
 /// Decodes rows from bytes that arrive in parts of any length.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct RowDecoder {
-    /// The beginning of the next row.
+    /// The bytes that have arrived of the next row, which is still incomplete.
     rest: Vec<u8>,
 }
 
 impl RowDecoder {
-    /// Passes the rows that end in the next part to `visit`, until that fails. They come one by
-    /// one, so that each row reuses the memory that the one before has freed.
+    /// Passes each row that `part` completes to `visit`, until `visit` fails. Rows are decoded one
+    /// at a time, so that each can reuse the memory that the previous one has freed.
     ///
     /// # Errors
-    /// What is wrong with any row of the part. The inner result is that of `visit`.
+    /// The outer error reports an invalid row anywhere in the part, even after `visit` has failed.
+    /// The inner result is the first error of `visit`.
     pub fn decode<E>(
         &mut self,
         part: &[u8],
@@ -200,14 +204,16 @@ impl RowDecoder {
                 return Err(RowError::Damaged);
             };
             row.check()?;
-            visited = visited.and_then(|()| visit(row));
+            if visited.is_ok() {
+                visited = visit(row);
+            }
             rest = after;
         }
         self.rest = rest.to_vec();
         Ok(visited)
     }
 
-    /// To be called after the last part.
+    /// Checks that the last part has not left an incomplete row behind.
     ///
     /// # Errors
     /// If a row is incomplete.
@@ -220,7 +226,7 @@ impl RowDecoder {
     }
 }
 
-/// Every row, by rank.
+/// Returns every row of a backup of these tables, ordered by `Row::rank`.
 pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
     let Tables {
         kv,
@@ -231,7 +237,14 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
         ..
     } = tables;
     let bootstrap = Some(tables.acl.indexes.bootstrap).filter(|index| index.0 > 0);
+    let entries = tables.connect.mesh.entries.list("");
     let ca = &tables.connect.mesh.ca;
+    let ca_row = if *ca == MeshCa::default() {
+        None
+    } else {
+        Some(Row::MeshCa(ca.clone().into()))
+    };
+
     let sections = vec![
         section(catalog.all_nodes().cloned().map(Row::Node)),
         section(catalog.all_services().cloned().map(Row::Service)),
@@ -246,17 +259,8 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
         section(tables.connect.roots.iter().cloned().map(Row::CaRoot)),
         section(tables.history.rows().map(Box::new).map(Row::History)),
         section(tables.prepared.iter().cloned().map(Row::Prepared)),
-        section(
-            tables
-                .connect
-                .mesh
-                .entries
-                .list("")
-                .into_iter()
-                .cloned()
-                .map(Row::Entry),
-        ),
-        section((*ca != MeshCa::default()).then(|| Row::MeshCa(ca.clone().into()))),
+        section(entries.into_iter().cloned().map(Row::Entry)),
+        section(ca_row),
         section(
             copies::backup_rows(&tables.copies)
                 .map(Box::new)
@@ -266,17 +270,18 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
     sections.into_iter().flatten()
 }
 
-/// The sum of [`Row::bytes`] over the rows that `is_saved` accepts. It must accept all keys,
-/// instances and checks.
+/// Returns the sum of [`Row::bytes`] over the rows that `is_saved` accepts. `is_saved` must accept
+/// all keys, instances and checks, because their sizes come from running totals.
 pub(crate) fn bytes(tables: &Tables, is_saved: impl Fn(&Row) -> bool) -> u64 {
     let mut others = Tables {
         kv: KvTables::default(),
         ..tables.clone()
     };
-    (others.catalog.services, others.catalog.checks) = Default::default();
-    let others: u64 = rows(&others)
+    others.catalog.services = Default::default();
+    others.catalog.checks = Default::default();
+    let other_bytes: u64 = rows(&others)
         .filter(is_saved)
         .map(|row| row.bytes() as u64)
         .sum();
-    others + tables.kv.backup_bytes.0 + tables.catalog.backup_bytes.0
+    other_bytes + tables.kv.backup_bytes.0 + tables.catalog.backup_bytes.0
 }

@@ -4,8 +4,8 @@ use serde::Serialize;
 
 use crate::codec::encoded_bytes;
 
-/// The sum of `Row::bytes` over large tables. An archive begins with its length, and to visit
-/// millions of rows for that takes seconds.
+/// A running total of `Row::bytes` over the rows of a large table. An archive begins with its
+/// length, and visiting millions of rows to compute that would take seconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BackupBytes(pub(super) u64);
 
@@ -14,12 +14,12 @@ impl BackupBytes {
         self.0 += Self::of(row);
     }
 
-    /// Counts a row that its table has removed or replaced, if there was one.
+    /// Subtracts the size of a row that the table has removed or replaced, if there was one.
     pub fn remove(&mut self, row: Option<&impl Serialize>) {
         self.0 -= row.map_or(0, Self::of);
     }
 
-    /// The length, the number of the variant, and the fields.
+    /// Returns the size of a row in a backup: its length prefix, its variant tag and its fields.
     fn of(row: &impl Serialize) -> u64 {
         (size_of::<u32>() + size_of::<u8>() + encoded_bytes(row)) as u64
     }

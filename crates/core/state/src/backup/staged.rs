@@ -1,6 +1,6 @@
 //! The tables of a restore that is under way.
 //!
-//! Invariant: they are as consistent as those in use, whatever rows arrive.
+//! Invariant: the staged tables are as consistent as the live ones, whatever rows arrive.
 
 use std::sync::Arc;
 
@@ -17,13 +17,13 @@ use crate::store::Tables;
 use crate::table::Table;
 use crate::{config_entry, copies};
 
-/// How far a restore is.
+/// The progress of a restore whose parts are still arriving.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct RestoreProgress {
     pub id: u64,
-    /// The bytes that have arrived.
+    /// The number of bytes that have arrived so far.
     pub bytes: u64,
-    /// The highest index of any row.
+    /// The highest index in any row that has been loaded so far.
     highest: Index,
     decoder: RowDecoder,
 }
@@ -32,8 +32,9 @@ pub struct RestoreProgress {
 pub(crate) struct StagedRestore {
     pub progress: RestoreProgress,
     pub tables: Tables,
-    /// One instance of each service. Instances arrive by node, so a search of all instances of a
-    /// service would read another part of the large tables for each row.
+    /// One instance of each service, with which further instances share memory. Instances arrive
+    /// ordered by node, so looking for one in the catalog would read a different part of its large
+    /// tables for every row.
     pub(super) examples: Table<ServiceName, Arc<ServiceRow>>,
 }
 
@@ -49,9 +50,9 @@ impl StagedRestore {
         }
     }
 
-    /// The rows without the secondary indexes of the catalog. Rows arrive in the order of their
-    /// tables, but each part changes those indexes all over. If a view shared them, each row would
-    /// copy a path of the tree, which takes longer the larger the tree is.
+    /// Returns a copy for a view, without the secondary indexes of the catalog. Rows arrive in the
+    /// order of their tables, so each part touches those indexes in many places. If a view shared
+    /// them, every row would copy a path of the tree, which gets slower as the tree grows.
     pub fn for_view(&self) -> StagedRestore {
         let CatalogTables {
             nodes,
@@ -79,27 +80,28 @@ impl StagedRestore {
         if offset < self.progress.bytes {
             return Ok(());
         }
-        self.check_has(offset)?;
+        self.check_arrived(offset)?;
         self.progress.bytes += part.len() as u64;
         if self.progress.bytes > RESTORE_BYTES_MAX {
             return Err(RestoreError::TooLarge {
                 bytes_max: RESTORE_BYTES_MAX,
             });
         }
+
         let mut decoder = std::mem::take(&mut self.progress.decoder);
         let loaded = decoder.decode(part, |row| self.load(row));
         self.progress.decoder = decoder;
         loaded?
     }
 
-    /// The tables with their highest index, if all bytes have arrived.
+    /// Returns the loaded tables and the highest index in them, if exactly `bytes` have arrived.
     pub fn end(self, bytes: u64) -> Result<(Tables, Index), RestoreError> {
-        self.check_has(bytes)?;
+        self.check_arrived(bytes)?;
         self.progress.decoder.finish()?;
         Ok((self.tables, self.progress.highest))
     }
 
-    fn check_has(&self, expected: u64) -> Result<(), RestoreError> {
+    fn check_arrived(&self, expected: u64) -> Result<(), RestoreError> {
         let arrived = self.progress.bytes;
         if arrived == expected {
             Ok(())
@@ -108,13 +110,15 @@ impl StagedRestore {
         }
     }
 
-    /// Adds a row. A session without its node has ended, and so has a lock without its session.
+    /// Adds a row to the staged tables. A session or a coordinate whose node is missing is dropped,
+    /// and a lock whose session is missing is released.
     pub fn load(&mut self, row: Row) -> Result<(), RestoreError> {
         self.progress.highest = self.progress.highest.max(row.index());
         let Tables {
             catalog, sessions, ..
         } = &mut self.tables;
-        // Each answer has at least the index of the restore.
+        // A placeholder suffices for the catalog's indexes, because no answer reports an index
+        // below that of the restore.
         let index = Index(1);
         match row {
             Row::Node(row) => {
@@ -134,9 +138,9 @@ impl StagedRestore {
                 {
                     return Err(RestoreError::MisplacedService(row.id.clone()));
                 }
-                let like = self.examples.get(&row.service).map(Arc::as_ref);
-                let row = catalog.load_service_like(Arc::unwrap_or_clone(row), like);
-                if like.is_none() {
+                let example = self.examples.get(&row.service).map(Arc::as_ref);
+                let row = catalog.load_service_like(Arc::unwrap_or_clone(row), example);
+                if example.is_none() {
                     catalog.indexes.set_service(&row.service, index);
                     self.examples.insert(row.service.clone(), row.clone());
                 }
@@ -168,7 +172,8 @@ impl StagedRestore {
             }
             Row::Acl(row) => self.tables.acl.put(row),
             Row::History(row) => {
-                if !self.tables.history.load(&self.tables.kv, *row) {
+                let is_in_order = self.tables.history.load(&self.tables.kv, *row);
+                if !is_in_order {
                     return Err(RestoreError::UnorderedHistory);
                 }
             }
@@ -196,7 +201,7 @@ impl StagedRestore {
         }
     }
 
-    /// A query has ended with its session.
+    /// Adds a prepared query, unless it belongs to a session that the backup does not contain.
     fn load_prepared(&mut self, row: Arc<PreparedRow>) -> Result<(), RestoreError> {
         if self.tables.prepared.rival(&row).is_some() {
             return Err(RestoreError::DuplicateQuery {

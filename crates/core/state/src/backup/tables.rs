@@ -1,4 +1,4 @@
-//! What the state keeps of backups: their schedule, the last restore, and one that is under way.
+//! The state's record of backups: their schedule, the last restore, and any restore in progress.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ pub(crate) struct BackupTables {
 }
 
 impl BackupTables {
-    /// These tables with only what a snapshot needs of a restore.
+    /// Returns a copy for a view. Of a restore in progress, it keeps only what a snapshot needs.
     pub fn for_view(&self) -> BackupTables {
         let staged = self
             .staged
@@ -37,7 +37,7 @@ impl BackupTables {
 
     pub fn load_row(&mut self, row: Row) {
         if let Some(staged) = &mut self.staged {
-            // It was accepted before the snapshot.
+            // The row was accepted before the snapshot was taken, so it cannot be refused now.
             let _ = Arc::make_mut(staged).load(row);
         }
     }
@@ -55,29 +55,29 @@ pub(crate) struct BackupHistory {
     pub schedule: Option<Arc<Schedule>>,
     /// The id of the last restore that was finished.
     pub finished: Option<u64>,
-    /// The index of the last restore of everything. No answer has a lower one.
+    /// The index of the last full restore. No query is answered with a lower index.
     pub restored: Index,
 }
 
-/// How scheduled backups go. Times are milliseconds since 1970.
+/// The status of scheduled backups. Points in time are in milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Schedule {
     pub interval_ms: u64,
-    /// The start of the last backup that succeeded; without one, of the first attempt.
+    /// When the last successful backup started or, if none has succeeded, the first attempt.
     pub since_ms: u64,
-    /// The server and the name of that backup.
+    /// The server that made the last successful backup, and the name of that backup.
     pub last: Option<(String, String)>,
     /// Why the last attempt failed; empty if it did not.
     pub error: String,
 }
 
 impl Schedule {
-    /// True if the next backup is due. A clock that was set back far does not delay it.
+    /// True if the next backup is due. A clock that was set far back does not delay the backup.
     pub fn is_due(&self, now_ms: u64, interval_ms: u64) -> bool {
         self.last.is_none() || now_ms.abs_diff(self.since_ms) >= interval_ms
     }
 
-    /// True if a backup is due for a whole interval.
+    /// True if the next backup is overdue by more than a whole interval.
     pub fn is_late(&self, now_ms: u64) -> bool {
         now_ms.saturating_sub(self.since_ms) / 2 > self.interval_ms
     }

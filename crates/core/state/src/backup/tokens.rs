@@ -1,7 +1,8 @@
-//! A restore replaces the tokens, but agents and operators still hold the present ones. This adds
-//! the tokens that they need to the backup's.
+//! A restore replaces the tokens, but agents and operators still hold the present ones. This module
+//! adds the tokens that they need to those of the backup.
 //!
-//! A token from a login ends with its auth method, unless the operator or a node would be cut off.
+//! A token from a login is removed with its auth method, unless that would lock out the operator or
+//! a node.
 //! Invariant: a token that is kept loses no rule, and no other token gains any.
 
 use std::collections::BTreeSet;
@@ -22,37 +23,41 @@ pub const NEW_NODE_POLICY: &str = "tribune-new-node";
 /// The gossip event that asks all agents to report their tokens. Unlike the events of users, it has
 /// no payload.
 pub const REPORT_EVENT: &str = "tribune:report-tokens";
-const KEPT: &str = "-kept-";
+/// Separates the original name of a kept policy or role from the suffix that makes it unique.
+const KEPT_SEPARATOR: &str = "-kept-";
 const DNS_TEMPLATE: &str = "builtin/dns";
 
-/// True for its copy too, which a restore makes if the backup's policy differs.
+/// True for the name of `NEW_NODE_POLICY`, and for the name of the copy that a restore makes if the
+/// backup's version of that policy differs.
 pub fn is_new_node_policy(name: &str) -> bool {
-    name.split(KEPT).next() == Some(NEW_NODE_POLICY)
+    name.split(KEPT_SEPARATOR).next() == Some(NEW_NODE_POLICY)
 }
 
-/// The name for a policy or role that is kept although another one has its name.
+/// Returns a new name for a policy or role that is kept although another one has the same name.
 pub fn kept_name(name: &str, suffix: &str) -> String {
-    format!("{name:.100}{KEPT}{suffix:.8}")
+    format!("{name:.100}{KEPT_SEPARATOR}{suffix:.8}")
 }
 
-/// Identifies a token to whoever knows its secret.
+/// Returns a short hash of a token's secret, which identifies the token without revealing it.
 pub fn fingerprint(secret: &str) -> u64 {
     u64::from_be_bytes(digest(&secret).first_chunk().copied().unwrap_or_default())
 }
 
-/// What is known about the present tokens, besides their rows.
+/// Says which of the present tokens are in use, which their rows cannot tell.
 #[derive(Clone, Debug, Default)]
 pub struct TokenUse {
     /// The fingerprint of the token with which the operator restores.
     pub of_caller: u64,
     /// The fingerprints of the tokens that agents have reported.
     pub of_agents: BTreeSet<u64>,
-    /// In a secondary datacenter: the accessors of the tokens that return from the primary.
+    /// In a secondary datacenter, the accessors of the tokens that will be copied from the primary
+    /// again after the restore.
     pub copied: BTreeSet<String>,
 }
 
-/// The kept rows count as written after `saved_at`, so that copies do not take them for deleted
-/// ones.
+/// Adds the present tokens that are still needed to the `restored` tables, and reports how the
+/// restore changes the tokens. The kept rows count as written after `saved_at`, so that other
+/// datacenters do not mistake them for rows that were deleted.
 pub fn keep_needed(
     present: &AclTables,
     (restored, saved_at): (&mut AclTables, Index),
@@ -61,17 +66,18 @@ pub fn keep_needed(
     let mut changes = TokenChanges::default();
     let has_manager = has_common_manager(present, restored);
     for row in tokens(present) {
-        let is_needed = match need((present, row), restored, usage, has_manager) {
+        let is_needed = match token_need(present, row, restored, usage, has_manager) {
             TokenNeed::Always => true,
             TokenNeed::IfInUse(fingerprint) => usage.of_agents.contains(&fingerprint),
             TokenNeed::Never => false,
         };
         if is_needed {
-            let usable = usable_version((present, row), restored).cloned();
-            keep(present, (restored, saved_at), row, usable.as_deref());
+            let usable = usable_version(present, row, restored).cloned();
+            keep_token(present, row, restored, usable.as_deref(), saved_at);
             changes.kept.push(label(row));
         }
     }
+
     let is_lost =
         |row: &&Arc<AclRow>| same_token(restored, row).is_none() && !usage.copied.contains(&row.id);
     changes.removed = tokens(present)
@@ -80,33 +86,39 @@ pub fn keep_needed(
         .collect();
     let added = tokens(restored).filter(|row| same_token(present, row).is_none());
     changes.added = added.map(|row| label(row)).collect();
-    let orphans = tokens(restored).filter(|row| loses_method((present, row), restored, usage));
+    let orphans = tokens(restored).filter(|row| loses_method(present, row, restored, usage));
     changes.without_method = orphans.map(|row| label(row)).collect();
     changes
 }
 
-/// The fingerprints of the tokens that are removed or narrowed unless another agent reports them.
+/// Returns the fingerprints of the tokens that the restore removes, or leaves with fewer
+/// permissions, unless another agent reports that it uses them.
 pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> BTreeSet<u64> {
     let has_manager = has_common_manager(present, restored);
-    let unreported = |row: &Arc<AclRow>| match need((present, row), restored, usage, has_manager) {
-        TokenNeed::IfInUse(fingerprint) if !usage.of_agents.contains(&fingerprint) => {
-            Some(fingerprint)
-        }
-        _ => None,
-    };
-    tokens(present).filter_map(unreported).collect_set()
+    tokens(present)
+        .filter_map(
+            |row| match token_need(present, row, restored, usage, has_manager) {
+                TokenNeed::IfInUse(fingerprint) => Some(fingerprint),
+                TokenNeed::Always | TokenNeed::Never => None,
+            },
+        )
+        .filter(|fingerprint| !usage.of_agents.contains(fingerprint))
+        .collect_set()
 }
 
 /// Whether the present version of a token must be added to the backup.
 enum TokenNeed {
     Always,
-    /// Only if an agent reports this fingerprint.
+    /// The token is needed only if an agent reports this fingerprint.
     IfInUse(u64),
     Never,
 }
 
-fn need(
-    (present, row): (&AclTables, &AclRow),
+/// Decides whether the present token `row` must be kept. `has_manager` is true if some management
+/// token works both before and after the restore.
+fn token_need(
+    present: &AclTables,
+    row: &AclRow,
     restored: &AclTables,
     usage: &TokenUse,
     has_manager: bool,
@@ -115,40 +127,51 @@ fn need(
         return TokenNeed::Never;
     };
     let fingerprint = fingerprint(token.secret.expose());
-    let usable = usable_version((present, row), restored);
-    if usable.is_some_and(|old| covers((restored, old), (present, row))) {
-        TokenNeed::Never
-    } else if fingerprint == usage.of_caller
+    let usable = usable_version(present, row, restored);
+    if usable.is_some_and(|old| covers_permissions(restored, old, present, row)) {
+        return TokenNeed::Never;
+    }
+
+    if fingerprint == usage.of_caller
         || serves_agents(present, row)
-        || serves_copies(present, row)
-        || !has_manager && is_lasting_manager(present, row)
+        || serves_replication(present, row)
     {
-        TokenNeed::Always
-    } else if loses_method((present, row), restored, usage) {
+        return TokenNeed::Always;
+    }
+    if !has_manager && is_permanent_manager(present, row) {
+        return TokenNeed::Always;
+    }
+    if loses_method(present, row, restored, usage) {
         TokenNeed::Never
     } else {
         TokenNeed::IfInUse(fingerprint)
     }
 }
 
-/// The backup's version counts if it does the job, so that a restore repairs a policy.
+/// Returns the backup's version of the present token `row`, if that version can still manage ACLs
+/// or serve agents where `row` can. The backup's version is preferred, so that a restore can repair
+/// a broken policy.
 fn usable_version<'a>(
-    (present, row): (&AclTables, &AclRow),
+    present: &AclTables,
+    row: &AclRow,
     restored: &'a AclTables,
 ) -> Option<&'a Arc<AclRow>> {
-    same_token(restored, row).filter(|old| {
-        may_write(restored, old, Resource::Acl)
-            || !may_write(present, row, Resource::Acl)
-                && (serves_agents(restored, old) || !serves_agents(present, row))
-    })
+    let old = same_token(restored, row)?;
+    if may_write(restored, old, Resource::Acl) {
+        return Some(old);
+    }
+    if may_write(present, row, Resource::Acl) {
+        return None;
+    }
+    if !serves_agents(restored, old) && serves_agents(present, row) {
+        return None;
+    }
+    Some(old)
 }
 
-/// True if the restore removes the auth method of a token. That of a copy is in the primary.
-fn loses_method(
-    (present, row): (&AclTables, &AclRow),
-    restored: &AclTables,
-    usage: &TokenUse,
-) -> bool {
+/// True if the restore removes the auth method that issued a token. A copied token is not affected,
+/// because its auth method is in the primary datacenter.
+fn loses_method(present: &AclTables, row: &AclRow, restored: &AclTables, usage: &TokenUse) -> bool {
     let has_method = |tables: &AclTables| tables.get(AclKind::Method, row.method()).is_some();
     has_method(present) && !has_method(restored) && !usage.copied.contains(&row.id)
 }
@@ -156,11 +179,12 @@ fn loses_method(
 /// True if a management token works both before and after the restore.
 fn has_common_manager(present: &AclTables, restored: &AclTables) -> bool {
     tokens(present)
-        .filter(|row| is_lasting_manager(present, row))
-        .any(|row| same_token(restored, row).is_some_and(|old| is_lasting_manager(restored, old)))
+        .filter(|row| is_permanent_manager(present, row))
+        .any(|row| same_token(restored, row).is_some_and(|old| is_permanent_manager(restored, old)))
 }
 
-fn is_lasting_manager(tables: &AclTables, row: &AclRow) -> bool {
+/// True for a token that may write ACLs and never expires.
+fn is_permanent_manager(tables: &AclTables, row: &AclRow) -> bool {
     may_write(tables, row, Resource::Acl)
         && row.token().is_some_and(|token| token.expires_ms.is_none())
 }
@@ -183,20 +207,29 @@ fn label(row: &AclRow) -> String {
     }
 }
 
-/// An agent that is down or not installed yet reports no tokens, so they are known by their rules.
+/// True for a token that is meant for agents. An agent that is down or not yet installed cannot
+/// report its tokens, so they are recognised by their rules.
 fn serves_agents(tables: &AclTables, token: &AclRow) -> bool {
-    let is_for_agents = |grant: &Grant| {
-        matches!(grant.template(), Some((NODE | DNS_TEMPLATE, ..)))
-            || tables
-                .linked(grant)
-                .is_some_and(|policy| is_new_node_policy(&policy.name))
-    };
-    !may_write(tables, token, Resource::Acl)
-        && (tables.all_grants(token).any(is_for_agents) || may_write(tables, token, Resource::Node))
+    if may_write(tables, token, Resource::Acl) {
+        return false;
+    }
+    tables
+        .all_grants(token)
+        .any(|grant| is_agent_grant(tables, grant))
+        || may_write(tables, token, Resource::Node)
 }
 
-/// A secondary that is cut off cannot name its token. Earlier versions of `setup` described it so.
-fn serves_copies(tables: &AclTables, token: &AclRow) -> bool {
+fn is_agent_grant(tables: &AclTables, grant: &Grant) -> bool {
+    matches!(grant.template(), Some((NODE | DNS_TEMPLATE, ..)))
+        || tables
+            .linked(grant)
+            .is_some_and(|policy| is_new_node_policy(&policy.name))
+}
+
+/// True for a token with which a secondary datacenter replicates. A secondary that is cut off
+/// cannot report its token. Tokens that earlier versions of `setup` created are recognised by their
+/// description.
+fn serves_replication(tables: &AclTables, token: &AclRow) -> bool {
     tables.all_grants(token).any(Grant::is_for_replication)
         || token.description.starts_with("Replication to ")
 }
@@ -215,43 +248,69 @@ fn rules<'a>(tables: &'a AclTables, token: &'a AclRow) -> impl Iterator<Item = &
         })
 }
 
-/// False if the token has gained a permission since the backup: a program may rely on it.
-fn covers((restored, old): (&AclTables, &AclRow), (present, row): (&AclTables, &AclRow)) -> bool {
-    let has_rule =
-        |rule: &Rule| rule.access == Access::Deny || rules(restored, old).any(|it| it == rule);
-    let has_grant = |grant: &Grant| {
-        matches!(grant, Grant::Link { .. }) || restored.all_grants(old).any(|it| it == grant)
-    };
-    may_write(restored, old, Resource::Acl)
-        || rules(present, row).all(has_rule) && present.all_grants(row).all(has_grant)
+/// True if `old`, a token's version in the backup, has every permission of its present version
+/// `row`. A program may rely on a permission that the token has gained since the backup.
+fn covers_permissions(
+    restored: &AclTables,
+    old: &AclRow,
+    present: &AclTables,
+    row: &AclRow,
+) -> bool {
+    if may_write(restored, old, Resource::Acl) {
+        return true;
+    }
+    let has_all_rules = rules(present, row)
+        .filter(|rule| rule.access != Access::Deny)
+        .all(|rule| rules(restored, old).any(|old_rule| old_rule == rule));
+    if !has_all_rules {
+        return false;
+    }
+    // Links are skipped, because the rules and grants that they lead to are compared instead.
+    present
+        .all_grants(row)
+        .filter(|grant| !matches!(grant, Grant::Link { .. }))
+        .all(|grant| restored.all_grants(old).any(|old_grant| old_grant == grant))
 }
 
-/// The token gets the grants of its roles directly, since the backup's roles may differ. It also
-/// has the grants of `old`, its version in the backup. Then it is no new write: copies would follow
-/// it, and get back a permission that was taken away since.
-fn keep(
+/// Adds the present token `row` to the `restored` tables. The token gets the grants of its roles
+/// directly, since the backup's roles may differ.
+///
+/// If `old`, its usable version in the backup, is given, the token also gets the grants and the
+/// modify index of `old`. If it counted as a new write, other datacenters would copy it, and get
+/// back a permission that has been revoked since the backup.
+fn keep_token(
     present: &AclTables,
-    (restored, saved_at): (&mut AclTables, Index),
     row: &AclRow,
+    restored: &mut AclTables,
     old: Option<&AclRow>,
+    saved_at: Index,
 ) {
-    let grants = present.all_grants(row).filter_map(|grant| match grant {
-        Grant::Link {
-            kind: AclKind::Policy,
-            ..
-        } => {
-            let id = keep_policy(restored, written_after(present.linked(grant)?, saved_at));
-            Some(Grant::Link {
+    let mut grants = Vec::new();
+    for grant in present.all_grants(row) {
+        match grant {
+            Grant::Link {
                 kind: AclKind::Policy,
-                id,
-                name: String::new(),
-            })
+                ..
+            } => {
+                let Some(policy) = present.linked(grant) else {
+                    continue;
+                };
+                let id = keep_policy(restored, written_after(policy, saved_at));
+                grants.push(Grant::Link {
+                    kind: AclKind::Policy,
+                    id,
+                    name: String::new(),
+                });
+            }
+            Grant::Link { .. } => {}
+            other => grants.push(other.clone()),
         }
-        Grant::Link { .. } => None,
-        other => Some(other.clone()),
-    });
-    let grants = grants.chain(old.into_iter().flat_map(AclRow::grants).cloned());
-    let grants: SortedSet<Grant> = grants.collect();
+    }
+    if let Some(old) = old {
+        grants.extend(old.grants().iter().cloned());
+    }
+    let grants: SortedSet<Grant> = grants.into_iter().collect();
+
     let mut kept = written_after(row, saved_at);
     if let Details::Token(token) = &mut kept.details {
         token.grants = grants.into_iter().collect();
@@ -260,11 +319,14 @@ fn keep(
         kept.id = old.id.clone();
         kept.create_index = old.create_index;
     }
-    kept.modify_index = old.map_or(kept.modify_index, |old| old.modify_index);
+    if let Some(old) = old {
+        kept.modify_index = old.modify_index;
+    }
     restored.put(Arc::new(kept));
 }
 
-/// The indexes of another cluster's row may be lower.
+/// Returns a copy of `row` whose indexes are above `saved_at`. They may have been lower if the
+/// backup comes from another cluster.
 fn written_after(row: &AclRow, saved_at: Index) -> AclRow {
     let after = |index: Index| index.max(Index(saved_at.0.saturating_add(1)));
     let create_index = after(row.create_index);
@@ -276,21 +338,23 @@ fn written_after(row: &AclRow, saved_at: Index) -> AclRow {
     }
 }
 
-/// Returns the id of a policy with the same rules: the backup's, or else a copy.
+/// Returns the id of a policy in `restored` that has the rules of `policy`. If the backup contains
+/// none, `policy` is added, with a new id and name if either is already in use.
 fn keep_policy(restored: &mut AclTables, mut policy: AclRow) -> String {
-    let rivals = [
+    let candidates = [
         restored.get(AclKind::Policy, &policy.id),
         restored.named(AclKind::Policy, &policy.name),
     ];
     let is_built_in = [MANAGEMENT_ID, READ_ONLY_ID].contains(&policy.id.as_str());
-    if let Some(same) = rivals
+    if let Some(same) = candidates
         .iter()
         .flatten()
-        .find(|it| is_built_in || it.details == policy.details)
+        .find(|candidate| is_built_in || candidate.details == policy.details)
     {
         return same.id.clone();
     }
-    if rivals.iter().any(Option::is_some) {
+
+    if candidates.iter().any(Option::is_some) {
         let hash = digest(&policy).first_chunk().copied().unwrap_or_default();
         policy.id = uuid::Builder::from_custom_bytes(hash)
             .into_uuid()

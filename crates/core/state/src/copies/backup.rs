@@ -1,6 +1,7 @@
-//! The lineage in a backup.
+//! The rows in which a backup stores the lineage: epochs, known writes and versions of rows.
 //!
-//! Whom a datacenter follows is not in a backup: the others tell it.
+//! A backup does not say which datacenter is the primary. A restored datacenter learns that from
+//! the other datacenters.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -10,12 +11,12 @@ use super::{CopyScope, CopyTables, Knowledge, RowFamily, RowId, RowVersion};
 use crate::Index;
 use crate::table::section;
 
-/// Variants are appended, never reordered.
+/// One piece of the lineage, as a backup stores it. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum LineageRow {
     Epochs(RowFamily, Epochs),
     Learned(CopyScope, Knowledge),
-    /// With the index at which the row was copied.
+    /// The version of a copied row, and the local index at which the row was stored.
     Version(RowId, RowVersion, Index),
 }
 
@@ -28,7 +29,7 @@ impl LineageRow {
         }
     }
 
-    /// Its highest index of this datacenter.
+    /// Returns the highest local index in this row. Indexes of other datacenters do not count.
     pub(crate) fn index(&self) -> Index {
         match self {
             LineageRow::Epochs(_, epochs) => epochs
@@ -46,7 +47,10 @@ impl LineageRow {
 pub(crate) fn rows(tables: &CopyTables) -> impl Iterator<Item = LineageRow> {
     let epochs = RowFamily::ALL.into_iter().filter_map(|family| {
         let epochs = &tables.lines.of(family).epochs;
-        (!epochs.0.is_empty()).then(|| LineageRow::Epochs(family, epochs.clone()))
+        if epochs.0.is_empty() {
+            return None;
+        }
+        Some(LineageRow::Epochs(family, epochs.clone()))
     });
     let learned = tables.learned.parts();
     let learned = learned.map(|(scope, known)| LineageRow::Learned(scope.clone(), known.clone()));
@@ -62,6 +66,8 @@ pub(crate) fn load_row(tables: &mut CopyTables, row: LineageRow) {
     match row {
         LineageRow::Epochs(family, epochs) => tables.lines.of_mut(family).epochs = epochs,
         LineageRow::Learned(scope, known) => tables.learned.learn(scope, &known),
-        LineageRow::Version(id, version, at) => drop(tables.versions.insert(id, (version, at))),
+        LineageRow::Version(id, version, at) => {
+            tables.versions.insert(id, (version, at));
+        }
     }
 }

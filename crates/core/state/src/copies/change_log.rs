@@ -1,30 +1,32 @@
-//! The rows that an owner has changed or deleted lately, so that a copy gets only those. Keys have
-//! the feed's journal instead.
+//! Records the rows that this datacenter has recently changed or deleted, so that other datacenters
+//! need to fetch only those. For keys, the feed's journal serves this purpose instead.
 
 use crate::Index;
 use crate::copies::RowId;
 use crate::table::{Set, Table};
 
-/// A copy that has missed more changes gets all rows again.
+/// How many rows are remembered. A datacenter that has missed more changes fetches all rows again.
 const ROWS_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ChangeLog {
     pub rows: RecentRows,
-    /// It has all changes after this index.
+    /// The log contains every change after this index.
     pub floor: Index,
-    /// The last change that this datacenter has made as the owner.
+    /// The index of the last change that this datacenter has made as the owner of the rows.
     pub last: Index,
 }
 
 impl ChangeLog {
     pub fn add(&mut self, id: RowId, index: Index) {
         self.last = self.last.max(index);
-        self.floor = self.floor.max(self.rows.add(id, index).unwrap_or_default());
+        if let Some(evicted) = self.rows.add(id, index) {
+            self.floor = self.floor.max(evicted);
+        }
     }
 }
 
-/// The last rows that were added, each with an index.
+/// The ids of the `ROWS_MAX` most recently added rows, each with the index at which it was added.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecentRows {
     by_id: Table<RowId, Index>,
@@ -32,17 +34,16 @@ pub(super) struct RecentRows {
 }
 
 impl RecentRows {
-    /// Returns the index of the row that makes room for this one.
+    /// Adds a row. If that evicts the oldest row, returns the index of the evicted row.
     pub fn add(&mut self, id: RowId, index: Index) -> Option<Index> {
         self.remove(&id);
         self.by_id.insert(id.clone(), index);
         self.by_index.insert((index, id));
-        let (oldest, id) = self
-            .by_index
-            .first()
-            .filter(|_| self.by_id.len() > ROWS_MAX)?
-            .clone();
-        self.remove(&id);
+        if self.by_id.len() <= ROWS_MAX {
+            return None;
+        }
+        let (oldest, oldest_id) = self.by_index.first()?.clone();
+        self.remove(&oldest_id);
         Some(oldest)
     }
 
@@ -56,7 +57,7 @@ impl RecentRows {
         }
     }
 
-    /// The newest first.
+    /// Returns the rows that were added after `index`, newest first.
     pub fn after(&self, index: Index) -> impl Iterator<Item = &(Index, RowId)> {
         self.by_index
             .descending()

@@ -4,7 +4,7 @@ use super::CopyCommand;
 use crate::level::LEVEL_EXPIRY;
 use crate::{Command, View};
 
-/// The first write of a new leader, or none while some server has an earlier version.
+/// Returns the first write of a new leader, or `None` while the cluster's level is too low for it.
 ///
 /// `view` ends with the empty entry of the leader's election. That entry belongs to the new epoch,
 /// because a lost write may have had the same index.

@@ -1,8 +1,8 @@
 //! The epochs in which one datacenter has written.
 //!
-//! Servers that start from older copies of their disks use their indexes a second time, and nothing
-//! tells them so. They do elect a leader first. So every leader begins an epoch with a random id,
-//! and a lost write never has the same epoch and index as a later one.
+//! Servers that start from older images of their disks reuse indexes without knowing it. However,
+//! they elect a leader first. So every leader begins an epoch with a random id, and a lost write
+//! never has the same epoch and index as a later one.
 //!
 //! The epochs between two restores or recoveries form an era. The oldest epochs of an era are
 //! folded into one, so that the lineage does not grow with every election.
@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::{EpochIndex, Era, Knowledge};
 use crate::Index;
 
-/// This many of the newest leader epochs are not folded. A copy misses a rollback of its source if
-/// more elections pass before it reconnects.
+/// How many of the newest leader epochs are kept before they are folded into one. A datacenter
+/// misses a rollback of its source if more elections than this pass before it reconnects.
 pub const LEADER_EPOCHS_MAX: usize = 128;
 
 /// Stands for the epoch of a write if nobody can tell which datacenter has made the write.
@@ -29,7 +29,7 @@ impl Epochs {
         self.0.push(EpochIndex { epoch, index });
     }
 
-    /// The write that has this index here.
+    /// Returns the epoch and index that identify this datacenter's write at `index`.
     pub(super) fn write_at(&self, index: Index) -> EpochIndex {
         let start = self.0.iter().rfind(|start| start.index <= index);
         EpochIndex {
@@ -38,7 +38,7 @@ impl Epochs {
         }
     }
 
-    /// The epoch of an index and all later epochs, newest first.
+    /// Returns the epoch that contains `index` and all later epochs, newest first.
     pub(super) fn since(&self, index: Index) -> impl Iterator<Item = u64> {
         let first = self
             .0
@@ -70,8 +70,8 @@ impl Epochs {
         self.0.iter().any(|start| start.era() == era)
     }
 
-    /// The datacenter's own writes up to an index. Elections after that index are left out, so two
-    /// copies that have seen the same writes have the same knowledge.
+    /// Returns the datacenter's own writes up to the index `last`. Elections after that index are
+    /// left out, so that two copies that have seen the same writes have equal knowledge.
     pub(super) fn knowledge(&self, last: Index) -> Knowledge {
         let ends = self
             .0
@@ -90,6 +90,8 @@ impl Epochs {
         knowledge
     }
 
+    /// Begins a new leader's epoch in the present era, and folds the oldest one if there are now
+    /// too many.
     pub(super) fn begin_for_leader(&mut self, random: u64, first_index: Index) {
         let Some(present) = self.0.last().copied() else {
             return;
@@ -117,6 +119,7 @@ impl Epochs {
         found
     }
 
+    /// Merges the epoch that starts at `oldest` into the folded epoch of its era.
     fn fold(&mut self, oldest: EpochIndex) {
         if let Some(start) = self.0.iter_mut().find(|start| **start == oldest) {
             start.epoch = oldest.era().folded_epoch();

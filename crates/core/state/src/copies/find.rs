@@ -1,4 +1,4 @@
-//! Finds the rows that datacenters copy in their tables. A local token counts as absent.
+//! Looks up the rows that datacenters copy. Local tokens are never copied, so they count as absent.
 
 use super::{CopiedRow, CopyScope, RowId};
 use crate::store::Tables;

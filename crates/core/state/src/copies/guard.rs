@@ -1,5 +1,6 @@
-//! Refuses writes of copied rows. It runs when an entry is applied, because a write may have been
-//! admitted just before its datacenter gave the rows up.
+//! Refuses local writes to rows that are copied from another datacenter. The check runs when an
+//! entry is applied, because a write may have been admitted just before this datacenter gave up the
+//! ownership of the rows.
 
 use super::{CopiedRow, CopyCommand, CopyScope, CopyTables, RowFamily, RowId};
 use crate::acl::AclCommand;
@@ -11,19 +12,20 @@ use crate::store::Tables;
 use crate::txn::{KvOp, TxnOp, TxnOutcome};
 use crate::{Command, Key, Outcome, Refusal};
 
-/// The outcome of a write that this datacenter must not apply.
+/// Returns the refusal if `command` would write rows that another datacenter owns.
 pub(crate) fn refusal(tables: &Tables, command: &Command) -> Option<Outcome> {
     let copies = &*tables.copies;
     if copies.streams.is_empty() {
         return None;
     }
-    let not_owner = |scope| {
-        let source = copies.guarded(&scope)?.settings.source.clone();
-        Some(Outcome::Refused(Refusal::NotOwner(source)))
-    };
+
     match command {
         Command::Acl(AclCommand::BuiltIn(row)) if row.is_global() => {
-            not_owner(CopyScope::Access).filter(|_| tables.acl.is_initialized())
+            // A datacenter may write the built-in rows until its ACL system is initialised.
+            if !tables.acl.is_initialized() {
+                return None;
+            }
+            refuse_if_copied(copies, &CopyScope::Access)
         }
         Command::Acl(AclCommand::Delete(kind, id))
             if copies.is_only_here(&RowId::acl(*kind, id)) =>
@@ -31,46 +33,64 @@ pub(crate) fn refusal(tables: &Tables, command: &Command) -> Option<Outcome> {
             None
         }
         Command::Acl(AclCommand::Copy(_) | AclCommand::Bootstrap { .. }) => {
-            not_owner(CopyScope::Access)
+            refuse_if_copied(copies, &CopyScope::Access)
         }
-        Command::Acl(command) if command.is_global(&tables.acl) => not_owner(CopyScope::Access),
+        Command::Acl(command) if command.is_global(&tables.acl) => {
+            refuse_if_copied(copies, &CopyScope::Access)
+        }
         Command::Entries(command) => {
             let keys = command
                 .put
                 .iter()
                 .map(|row| row.key())
                 .chain(command.delete.clone());
-            let is_settling = keys
+            let settles_conflicts = keys
                 .map(RowId::Entry)
                 .all(|id| copies.conflict(&id).is_some());
-            not_owner(CopyScope::Entries).filter(|_| !is_settling)
+            if settles_conflicts {
+                return None;
+            }
+            refuse_if_copied(copies, &CopyScope::Entries)
         }
         Command::Copies(command) => refuse_adoption(copies, command),
-        _ => {
-            let mut guarded = copies.streams.keys().filter_map(|scope| match scope {
-                CopyScope::Keys(prefix) => Some((prefix, copies.guarded(scope)?)),
-                _ => None,
-            });
-            guarded.find_map(|(prefix, stream)| {
-                let is_own = |id: &RowId| copies.is_only_here(id);
-                refuse_copied_keys(
-                    &tables.kv,
-                    command,
-                    prefix,
-                    &stream.settings.source,
-                    &is_own,
-                )
-            })
-        }
+        _ => refuse_key_write(tables, command),
     }
 }
 
+/// Returns a refusal that reports the source datacenter, if a guarded stream copies `scope`.
+fn refuse_if_copied(copies: &CopyTables, scope: &CopyScope) -> Option<Outcome> {
+    let source = copies.guarded(scope)?.settings.source.clone();
+    Some(Outcome::Refused(Refusal::NotOwner(source)))
+}
+
+/// Returns a refusal if `command` would change keys that any guarded stream copies.
+fn refuse_key_write(tables: &Tables, command: &Command) -> Option<Outcome> {
+    let copies = &*tables.copies;
+    let is_only_here = |id: &RowId| copies.is_only_here(id);
+    for scope in copies.streams.keys() {
+        let CopyScope::Keys(prefix) = scope else {
+            continue;
+        };
+        let Some(stream) = copies.guarded(scope) else {
+            continue;
+        };
+        let source = &stream.settings.source;
+        let refusal = refuse_copied_keys(&tables.kv, command, prefix, source, &is_only_here);
+        if refusal.is_some() {
+            return refusal;
+        }
+    }
+    None
+}
+
+/// Returns a refusal if `command` would adopt a row that this datacenter itself copies.
 fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome> {
     let CopyCommand::Adopt { put, delete } = command else {
         return None;
     };
     let mut ids = put.iter().map(CopiedRow::id).chain(delete.iter().cloned());
-    let (scope, stream) = ids.find_map(|id| copies.streams.iter().find(|(it, _)| it.has(&id)))?;
+    let (scope, stream) =
+        ids.find_map(|id| copies.streams.iter().find(|(scope, _)| scope.has(&id)))?;
     let source = stream.settings.source.clone();
     Some(Outcome::Refused(match scope.family() {
         RowFamily::Keys => Refusal::Conflict(format!("it copies these keys from {source}")),
@@ -78,45 +98,31 @@ fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome
     }))
 }
 
-/// The outcome of a write that would change the keys of a copied prefix. `is_own` is true for the
-/// keys that the source never had: they may be deleted.
+/// Returns the refusal if `command` would change keys below `prefix`, which is copied from the
+/// datacenter `source`. `is_only_here` is true for keys that the source never had, which may be
+/// deleted.
 pub fn refuse_copied_keys(
     kv: &KvTables,
     command: &Command,
     prefix: &Key,
     source: &str,
-    is_own: &dyn Fn(&RowId) -> bool,
+    is_only_here: &dyn Fn(&RowId) -> bool,
 ) -> Option<Outcome> {
-    let is_copied = |key: &[u8]| key.starts_with(&prefix.0);
-    let may_delete = |key: &[u8]| !is_copied(key) || is_own(&RowId::Key(key.into()));
-    let may_write = |command: &KvCommand| match command {
-        // A lock from before the copying began must be able to end.
-        KvCommand::Unlock(..) => true,
-        KvCommand::Delete(key) | KvCommand::DeleteCas(key, _) => may_delete(&key.0),
-        KvCommand::DeleteTree(tree) if KeyOrPrefix::prefix(tree.clone()).overlaps(prefix) => {
-            let mut rows = kv.under(tree.max(prefix)).peekable();
-            (rows.peek().is_some() || !is_copied(&tree.0)) && rows.all(|row| may_delete(row.key()))
-        }
-        command => !is_copied(&command.key().0),
-    };
-    let why = || {
-        format!(
-            "{prefix} is copied from datacenter {source}: write it there (-datacenter={source})"
-        )
+    let copied = CopiedPrefix {
+        prefix,
+        is_only_here,
     };
     let is_allowed = match command {
-        Command::Kv(command) => may_write(command),
+        Command::Kv(command) => copied.may_write(kv, command),
         Command::Txn(txn) => {
-            let is_refused =
-                |op: &TxnOp| matches!(op, TxnOp::Kv(KvOp::Write(write)) if !may_write(write));
-            let errors = vec![(txn.ops.iter().position(is_refused)?, why())];
-            return Some(Outcome::Txn(
-                TxnOutcome {
-                    errors,
-                    ..TxnOutcome::default()
-                }
-                .into(),
-            ));
+            let refused_op = txn.ops.iter().position(
+                |op| matches!(op, TxnOp::Kv(KvOp::Write(write)) if !copied.may_write(kv, write)),
+            )?;
+            let outcome = TxnOutcome {
+                errors: vec![(refused_op, copied_prefix_message(prefix, source))],
+                ..TxnOutcome::default()
+            };
+            return Some(Outcome::Txn(outcome.into()));
         }
         Command::Push(
             PushCommand::Part { edits, .. }
@@ -124,9 +130,9 @@ pub fn refuse_copied_keys(
             | PushCommand::FinishIf { edits, .. },
         ) => edits.iter().all(|edit| {
             if edit.is_delete {
-                may_delete(edit.row.key())
+                copied.may_delete(edit.row.key())
             } else {
-                !is_copied(edit.row.key())
+                !copied.contains(edit.row.key())
             }
         }),
         Command::History(HistoryCommand::Undo { target, .. }) => !target.overlaps(prefix),
@@ -136,5 +142,50 @@ pub fn refuse_copied_keys(
         }) => !KeyOrPrefix::prefix(restored.clone()).overlaps(prefix),
         _ => true,
     };
-    (!is_allowed).then(|| Outcome::Refused(Refusal::Conflict(why())))
+    if is_allowed {
+        return None;
+    }
+    let message = copied_prefix_message(prefix, source);
+    Some(Outcome::Refused(Refusal::Conflict(message)))
+}
+
+fn copied_prefix_message(prefix: &Key, source: &str) -> String {
+    format!("{prefix} is copied from datacenter {source}: write it there (-datacenter={source})")
+}
+
+/// Decides which local writes are compatible with copying a prefix from another datacenter.
+struct CopiedPrefix<'a> {
+    prefix: &'a Key,
+    /// True for a key that the source datacenter never had.
+    is_only_here: &'a dyn Fn(&RowId) -> bool,
+}
+
+impl CopiedPrefix<'_> {
+    fn contains(&self, key: &[u8]) -> bool {
+        key.starts_with(&self.prefix.0)
+    }
+
+    fn may_delete(&self, key: &[u8]) -> bool {
+        !self.contains(key) || (self.is_only_here)(&RowId::Key(key.into()))
+    }
+
+    fn may_write(&self, kv: &KvTables, command: &KvCommand) -> bool {
+        match command {
+            // A lock that was acquired before the copying began can still be released.
+            KvCommand::Unlock(..) => true,
+            KvCommand::Delete(key) | KvCommand::DeleteCas(key, _) => self.may_delete(&key.0),
+            KvCommand::DeleteTree(tree)
+                if KeyOrPrefix::prefix(tree.clone()).overlaps(self.prefix) =>
+            {
+                // Of two overlapping prefixes, the longer one sorts last.
+                let shared_prefix = tree.max(self.prefix);
+                let mut rows = kv.under(shared_prefix).peekable();
+                if rows.peek().is_none() && self.contains(&tree.0) {
+                    return false;
+                }
+                rows.all(|row| self.may_delete(row.key()))
+            }
+            command => !self.contains(&command.key().0),
+        }
+    }
 }

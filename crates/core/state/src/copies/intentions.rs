@@ -1,5 +1,6 @@
-//! The single intentions that were deleted lately. One entry holds all intentions of a destination,
-//! so when both sides have changed it, its versions cannot tell a deleted one from a new one.
+//! Records the individual intentions that were deleted recently. One configuration entry holds all
+//! intentions of a destination. When two datacenters have both changed that entry, its versions
+//! cannot tell whether one side has deleted an intention or the other has added it.
 
 use std::sync::Arc;
 
@@ -13,23 +14,27 @@ use crate::config_entry::{self, EntryCommand, EntryKey, EntryRow, kind};
 use crate::store::Writer;
 use crate::{Event, Outcome};
 
-/// A copy that was cut off during more deletions only names the oldest as a difference.
+/// How many deleted intentions are remembered. A datacenter that was cut off during more deletions
+/// only reports the oldest ones as differences.
 const DELETIONS_MAX: usize = 1024;
 
-/// Applies a write of entries, and notes the intentions that it deletes.
+/// Applies a write of configuration entries, and records the intentions that it deletes. `is_own`
+/// is false if the write was copied from a source datacenter.
 pub(crate) fn write_entries(
     writer: &mut Writer<'_>,
     command: &EntryCommand,
     is_own: bool,
 ) -> Outcome {
-    let keys = command
+    if !writer.tables.copies.has_begun() {
+        return config_entry::apply(writer, command);
+    }
+
+    let keys: Vec<_> = command
         .put
         .iter()
         .map(EntryRow::key)
-        .chain(command.delete.iter().cloned());
-    let has_begun = writer.tables.copies.has_begun();
-    let keys: Vec<_> = keys
-        .filter(|key| has_begun && key.kind == kind::INTENTIONS)
+        .chain(command.delete.iter().cloned())
+        .filter(|key| key.kind == kind::INTENTIONS)
         .collect();
     let before = intentions(writer, &keys);
     let outcome = config_entry::apply(writer, command);
@@ -42,7 +47,8 @@ pub(crate) fn write_entries(
     outcome
 }
 
-/// False if this datacenter has the intention after all, or does not own the entries.
+/// Records the deletion of an intention that this datacenter does not have, but a copy might.
+/// Returns false if the intention exists after all, or if another datacenter owns the entries.
 pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     if is_present(writer, id)
         || writer
@@ -54,7 +60,9 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
         return false;
     }
     note_deletion(writer, id, true);
-    // Only an answer with all rows lists the deleted intentions.
+
+    // Raising the floor makes the copies fetch all rows. Only such an answer lists the deleted
+    // intentions.
     let log = &mut Arc::make_mut(&mut writer.tables.copies)
         .lines
         .of_mut(RowFamily::Entries)
@@ -65,30 +73,34 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     true
 }
 
-/// Before a restore: a deletion must not be repeated if the intention was written again.
+/// Forgets the deletions of intentions that have been created again, so that the restore that
+/// follows does not repeat those deletions.
 pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
-    for id in written_again(writer) {
+    for id in recreated_intentions(writer) {
         Arc::make_mut(&mut writer.tables.copies)
             .deleted_intentions
             .remove(&id);
     }
 }
 
-/// After a restore, the owner repeats the deletions that the backup agrees with. A copy that has
-/// missed one would take its intention for one that the restore has lost.
+/// Resets the deleted intentions after a restore. With `repeats_deletions`, each one that the
+/// backup also lacks is recorded again as a new deletion. Otherwise, a copy that has missed the
+/// deletion would conclude that the restore has lost the intention.
 pub(super) fn restore(writer: &mut Writer<'_>, repeats_deletions: bool) {
-    let present = written_again(writer);
-    let all = std::mem::take(&mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions);
-    for (id, _) in all
-        .iter()
-        .filter(|(id, _)| repeats_deletions && !present.contains(id))
-    {
-        note_deletion(writer, id, true);
+    let recreated = recreated_intentions(writer);
+    let deleted = std::mem::take(&mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions);
+    if !repeats_deletions {
+        return;
+    }
+    for id in deleted.keys() {
+        if !recreated.contains(id) {
+            note_deletion(writer, id, true);
+        }
     }
 }
 
-/// The deleted intentions that the entries have now.
-fn written_again(writer: &Writer<'_>) -> SortedSet<IntentionId> {
+/// Returns the intentions that are recorded as deleted, but exist in the present entries.
+fn recreated_intentions(writer: &Writer<'_>) -> SortedSet<IntentionId> {
     let deleted = &writer.tables.copies.deleted_intentions;
     let mut keys: Vec<_> = deleted.keys().map(|id| id.entry.clone()).collect();
     keys.order();
@@ -118,6 +130,7 @@ fn is_present(writer: &Writer<'_>, id: &IntentionId) -> bool {
     intentions(writer, std::slice::from_ref(&id.entry)).contains(id)
 }
 
+/// Returns all intentions in the configuration entries with these keys.
 fn intentions(writer: &Writer<'_>, keys: &[EntryKey]) -> SortedSet<IntentionId> {
     let entries = &writer.tables.connect.mesh.entries;
     let mut ids = SortedSet::new();
@@ -127,15 +140,13 @@ fn intentions(writer: &Writer<'_>, keys: &[EntryKey]) -> SortedSet<IntentionId> 
     {
         let fields: Value =
             serde_json::from_slice(row.json.expose().as_bytes()).unwrap_or_default();
-        for source in fields
-            .get("Sources")
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten()
-        {
-            let text = |name| source.get(name).and_then(Value::as_str).unwrap_or_default();
-            let caller = text("Name").to_owned();
-            let peer = text("Peer").to_owned();
+        let Some(sources) = fields.get("Sources").and_then(Value::as_array) else {
+            continue;
+        };
+        for source in sources {
+            let field = |name| source.get(name).and_then(Value::as_str).unwrap_or_default();
+            let caller = field("Name").to_owned();
+            let peer = field("Peer").to_owned();
             ids.insert(IntentionId {
                 entry: row.key(),
                 caller,

@@ -2,7 +2,7 @@
 //!
 //! An epoch is a stretch of one cluster's log in which no write was lost. An election, a restore or
 //! a recovery ends it and begins another, and each datacenter writes in epochs of its own. So an
-//! epoch and an index name one write, everywhere.
+//! epoch and an index identify one write in all datacenters.
 //! Source: Preguiça et al., "Dotted Version Vectors" (2010).
 
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ use tribune_sorted::{SortedMap, SortedSet};
 use super::{CopyScope, RowFamily, RowId};
 use crate::Index;
 
-/// One write, or a position in a source's changes.
+/// Identifies one write across datacenters. It also serves as a position in a source's changes.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
@@ -27,8 +27,8 @@ impl EpochIndex {
     }
 }
 
-/// The low 32 bits of an epoch's id name its era. The high 32 bits are random in a leader's epoch,
-/// and all ones in the folded epoch.
+/// Selects the low 32 bits of an epoch's id, which identify its era. The high 32 bits are random in
+/// a leader's epoch, and all ones in the folded epoch.
 const ERA_MASK: u64 = 0xffff_ffff;
 
 /// The life of one cluster from its creation, a restore or a recovery until the next one.
@@ -53,22 +53,24 @@ impl Era {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct RowVersion {
-    /// A token that was deleted and created again is another token.
+    /// The write that created the row. It distinguishes a token from an earlier one with the same
+    /// id that was deleted.
     pub created: EpochIndex,
     pub changed: EpochIndex,
-    /// Zero, until a copy keeps the row instead of a write of its source. Then it is a random
-    /// number, which later versions inherit: they lack that write, although their lineage has it.
+    /// Zero, until a copy keeps its own row and rejects a write of its source. From then on it is a
+    /// random number that later versions inherit, because they lack that write although their
+    /// lineage includes it.
     pub branch: u64,
 }
 
-/// The last index of each epoch whose writes are known.
+/// A set of known writes, stored as the last known index of each epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Knowledge(pub SortedMap<u64, Index>);
 
 impl Knowledge {
-    /// A write may be named by its leader's epoch in one datacenter, and by the folded epoch in
-    /// another. Either name proves that the write is known.
+    /// True if the write is known. One datacenter may refer to a write by its leader's epoch, and
+    /// another by the folded epoch, so both are checked.
     fn has(&self, write: EpochIndex) -> bool {
         let folded_epoch = write.era().folded_epoch();
         if write.epoch == folded_epoch {
@@ -110,32 +112,33 @@ impl Lineage {
         self.0.is_empty()
     }
 
-    /// True if it has seen this write of a row.
+    /// True if this lineage includes the given write of the row `id`.
     pub fn knows(&self, id: &RowId, write: EpochIndex) -> bool {
         self.0
             .iter()
             .any(|(scope, known)| scope.has(id) && known.has(write))
     }
 
-    /// The epochs of which it has seen more than the other, of whichever rows.
+    /// Returns the epochs in which this lineage includes writes that `other` lacks, in any scope.
     pub fn epochs_beyond<'a>(&'a self, other: &'a Lineage) -> impl Iterator<Item = u64> {
         let ends = self.0.values().flat_map(Knowledge::ends);
         ends.filter(|end| !other.0.values().any(|known| known.has(*end)))
             .map(|end| end.epoch)
     }
 
-    /// True if both have seen writes of the same era: they belong to one federation.
+    /// True if both lineages include writes of the same era, which means that their datacenters
+    /// belong to one federation.
     pub fn is_related_to(&self, other: &Lineage) -> bool {
         let other_eras = other.eras();
         self.eras().iter().any(|era| other_eras.contains(era))
     }
 
-    /// True if it has seen all writes that the other has, of whichever rows.
+    /// True if this lineage includes all writes that `other` includes, regardless of scope.
     pub(super) fn covers(&self, other: &Lineage) -> bool {
         other.epochs_beyond(self).next().is_none()
     }
 
-    /// True if it knows more about policies than about tokens.
+    /// True if this lineage includes writes for policies that it does not include for tokens.
     pub(super) fn skips_tokens(&self) -> bool {
         let Some(policies) = self.0.get(&CopyScope::Policies) else {
             return false;
@@ -146,7 +149,7 @@ impl Lineage {
             .any(|end| tokens.is_none_or(|tokens| !tokens.has(end)))
     }
 
-    /// What it says about these rows.
+    /// Returns the part of this lineage that concerns the rows in `wanted`.
     #[must_use]
     pub fn within(&self, wanted: &CopyScope) -> Lineage {
         let mut part = Lineage::default();
@@ -159,30 +162,24 @@ impl Lineage {
     }
 
     pub fn merge(&mut self, other: &Lineage) {
-        other
-            .0
-            .iter()
-            .for_each(|(scope, known)| self.learn(scope.clone(), known));
+        for (scope, known) in &other.0 {
+            self.learn(scope.clone(), known);
+        }
     }
 
     pub(super) fn learn(&mut self, scope: CopyScope, more: &Knowledge) {
         for (epoch, index) in &more.0 {
-            let known = self
-                .0
-                .entry(scope.clone())
-                .or_default()
-                .0
-                .entry(*epoch)
-                .or_default();
-            *known = (*known).max(*index);
+            let known = self.0.entry(scope.clone()).or_default();
+            let last_index = known.0.entry(*epoch).or_default();
+            *last_index = (*last_index).max(*index);
         }
     }
 
     /// Drops the epochs whose writes are also known under the name of a folded epoch.
     pub(super) fn forget_folded_epochs(&mut self) {
-        self.0
-            .values_mut()
-            .for_each(Knowledge::forget_folded_epochs);
+        for known in self.0.values_mut() {
+            known.forget_folded_epochs();
+        }
     }
 
     pub(super) fn forget(&mut self, family: RowFamily) {

@@ -1,7 +1,7 @@
-//! The global tokens of an auth method that is deleted.
+//! Revokes the global tokens of an auth method when that method is deleted.
 //!
 //! An auth method stays in its datacenter, but its global tokens belong to whichever datacenter is
-//! the primary now. A token names only its method, so its lineage tells who has issued it.
+//! the primary now. A token stores only its method's name, so its lineage identifies the issuer.
 //! Invariant: a secondary that removes such a token records a conflict for it. These conflicts are
 //! its queue of the revocations that the primary must still make.
 
@@ -41,7 +41,7 @@ fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
             .has_era(created.era())
 }
 
-/// The global tokens that this datacenter holds, and that its auth method has issued.
+/// Returns the global tokens that this datacenter holds and has issued through the given method.
 pub fn issued_tokens(copies: &CopyTables, acl: &AclTables, method: &str) -> Vec<VersionedRow> {
     login_tokens(acl)
         .filter(|row| row.method().eq_ignore_ascii_case(method))
@@ -62,13 +62,14 @@ pub fn method_was_deleted_here(copies: &CopyTables, token: &VersionedRow) -> boo
     let Some(deleted_ms) = copies.deleted_methods.get(&details.method.to_lowercase()) else {
         return false;
     };
-    // If the clock was ahead at the login, the dates say no, but the token is on the revoked list.
+    // If the clock was ahead at the login, the token seems newer than the deletion. In that case,
+    // the list of revoked tokens still contains it.
     let predates_deletion =
         details.created_ms <= *deleted_ms || copies.was_revoked(&token.row.id());
     predates_deletion && was_issued_here(copies, token)
 }
 
-/// True for the token of a login that this datacenter has deleted, for example in a logout.
+/// True for a token from a login if this datacenter has deleted the token, such as in a logout.
 pub fn is_revoked_login(copies: &CopyTables, token: &VersionedRow) -> bool {
     let is_login = matches!(&token.row, CopiedRow::Acl(row) if is_login_token(row));
     is_login && copies.was_revoked(&token.row.id())
@@ -80,7 +81,8 @@ pub(crate) fn note_deleted_method(writer: &mut Writer<'_>, method: &str) {
         return;
     }
     remember_deletion(writer, method);
-    // A copy may have tokens that the primary has lost, so the copies must hear of the method.
+    // A copy may hold tokens of this method that the primary has lost, so the deletion of the
+    // method is logged for the copies too.
     writer.global_rows.push(RowId::acl(AclKind::Method, method));
 }
 
@@ -125,8 +127,8 @@ fn remember_deletion(writer: &mut Writer<'_>, method: &str) {
     deleted.insert(method, now_ms);
 }
 
-/// The owner has adopted a row that it lacked. If the row is the token of a login, the adoption
-/// must not make the owner pass for its issuer.
+/// Called after the owner has adopted a row that it lacked. If the row is a token from a login, its
+/// issuer is recorded as unknown, so that the adoption does not make the owner its issuer.
 pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
     let is_login = matches!(row, CopiedRow::Acl(token) if is_login_token(token));
     if !is_login || writer.tables.system.level < LEVEL_EXPIRY {
@@ -145,8 +147,9 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
     copies.versions.insert(row.id(), (version, index));
 }
 
-/// A restore gives a token a version of this datacenter if the backup has none for it. The token of
-/// a login keeps the issuer that it had before the restore.
+/// Preserves the issuers of tokens from logins across a restore. If the backup has no version for a
+/// token, the token would otherwise count as created in this datacenter. `before` holds the
+/// versions from before the restore.
 pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVersion, Index)>) {
     if writer.tables.system.level < LEVEL_EXPIRY {
         return;

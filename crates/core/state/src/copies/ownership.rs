@@ -7,32 +7,34 @@ use tribune_positional::DeserializePositional;
 
 use crate::acl::digest;
 
-/// A datacenter has none until its servers name another primary, or it hears of a promotion.
+/// A datacenter's record of which datacenter is the primary. The record does not exist until the
+/// servers are configured with another primary, or the datacenter hears of a promotion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Ownership {
-    /// The datacenter that this one follows, or its own name.
+    /// The name of the primary datacenter, which may be this datacenter itself.
     pub primary: String,
-    /// The `primary_datacenter` that was last obeyed. Only a change of it is an order, so a file
-    /// that is outdated after a promotion does no harm.
+    /// The `primary_datacenter` setting that was last applied. Only a change of the setting takes
+    /// effect, so a configuration file that is outdated after a promotion does no harm.
     pub configured: String,
-    /// The term of the last promotion at that time.
+    /// The term of the last promotion that was known when `configured` was applied.
     pub configured_in: u64,
-    /// True if it has taken the rows over, or has given them up in a promotion. A new cluster with
-    /// its name has not.
+    /// True if this datacenter has taken over the rows, or has given them up in a promotion. It is
+    /// false for a new cluster that merely has the name of a former primary.
     pub was_primary: bool,
-    /// The last promotion that it has heard of.
+    /// The last promotion that this datacenter has heard of.
     pub claim: Option<Claim>,
-    /// True while it collects the last changes of the others, before it becomes the primary.
+    /// True while this datacenter collects the last changes from the other datacenters, before it
+    /// becomes the primary.
     pub is_taking_over: bool,
 }
 
-/// A promotion, as datacenters tell each other of it.
+/// The announcement that a datacenter has been promoted to primary, which datacenters pass on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Claim {
-    /// Each promotion has a higher one.
+    /// Orders promotions: each promotion has a higher term than the previous one.
     pub term: u64,
     pub primary: String,
-    /// The primaries before it.
+    /// The datacenters that were the primary before this promotion.
     pub former: BTreeSet<String>,
     /// The accessor of the token with which a datacenter copies if it has none of its own.
     pub token: Option<String>,

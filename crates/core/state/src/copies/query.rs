@@ -1,4 +1,4 @@
-//! What a copy asks its source, and the answer.
+//! The query with which a datacenter fetches rows from its source, and the source's answer.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -7,7 +7,8 @@ use super::{CopyScope, EpochIndex, Era, IntentionId, Lineage, RowId, VersionedRo
 use crate::history::KeyOrPrefix;
 use crate::{Key, Topic};
 
-/// Without lineage, the keys below this prefix hold the id of the cluster that each copy is from.
+/// The prefix of the keys that store, for each copied prefix, the id of its source cluster. These
+/// keys are used while no lineage is recorded.
 pub const KEY_ORIGINS: &str = "tribune/kv-replication/";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
@@ -18,29 +19,32 @@ pub struct CopyQuery {
     pub detail: CopyDetail,
 }
 
-/// Variants are appended, never reordered.
+/// Selects which rows a `CopyQuery` returns. Variants are appended, never reordered.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
 pub enum CopyDetail {
-    /// No rows: only whether there are news.
+    /// Returns no rows, and only reports whether anything has changed.
     Position,
+    /// Returns the rows that have changed, or all rows if the source no longer knows which have.
     Changes,
-    /// All rows, if there are any news.
+    /// Returns all rows if anything has changed.
     All,
-    /// The token of the caller.
+    /// Returns only the caller's own token.
     OwnToken,
 }
 
+/// Describes the present state of a source datacenter, apart from its rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SourceHead {
     pub position: EpochIndex,
     pub lineage: Lineage,
-    /// The first epoch of each of its eras. Each later era began with a restore or a recovery.
+    /// The first epoch of each era of the source. Every era but the first began with a restore or
+    /// a recovery.
     pub epochs: Vec<u64>,
-    /// What identified this source to earlier versions.
+    /// The ids by which earlier versions of Tribune, which record no lineage, identify this source.
     pub origins: Vec<String>,
-    /// The datacenters from which it copies some of these rows, directly or not.
+    /// The datacenters from which the source itself copies some of the rows, directly or not.
     pub upstream: Vec<String>,
 }
 
@@ -60,22 +64,23 @@ impl SourceHead {
     }
 }
 
+/// A source datacenter's answer to a `CopyQuery`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SourceChanges {
     pub head: SourceHead,
-    /// False if the copy is current.
+    /// False if the copy is already up to date.
     pub has_news: bool,
-    /// True if the rows were not asked for.
+    /// True if the query asked only for the source's position, and not for rows.
     pub is_only_position: bool,
-    /// True if the source has no other rows than these.
+    /// True if `rows` contains all of the source's rows in the scope, not only the changed ones.
     pub is_complete: bool,
     pub rows: Vec<VersionedRow>,
-    /// Recent deletions, also of rows that only a copy had.
+    /// The rows that were deleted recently. This includes rows that only a copy ever had.
     pub deleted: Vec<(RowId, EpochIndex)>,
-    /// Only with all rows.
+    /// The intentions that were deleted recently. Only a complete answer lists them.
     pub deleted_intentions: Vec<(IntentionId, EpochIndex)>,
     pub purges: Vec<(KeyOrPrefix, EpochIndex)>,
-    /// The prefixes without a history.
+    /// The prefixes for which the source has turned the history of keys off.
     pub history_off: Vec<Key>,
 }
 

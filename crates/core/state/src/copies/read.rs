@@ -1,4 +1,5 @@
-//! What a source tells a copy: the rows that have changed since its last answer, or else all rows.
+//! Answers a datacenter that copies from this one, with the rows that have changed since the last
+//! answer. If those are not known, the answer contains all rows.
 
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use super::{
     CopiedRow, CopyDetail, CopyQuery, CopyScope, EpochIndex, RowFamily, RowId, SourceChanges,
     SourceHead, find_row,
 };
-use crate::acl::{AclKind, AclRow, Denial, Details, Resource};
+use crate::acl::{AclKind, Denial, Details, Resource};
 use crate::config_entry::{self, EntryQuery};
 use crate::feed::{FeedTopic, Position, Row};
 use crate::history::KeyOrPrefix;
@@ -16,29 +17,34 @@ use crate::secret::HIDDEN;
 use crate::{Body, Index, Rights, View};
 
 pub(crate) fn may_ask(rights: &Rights, query: &CopyQuery) -> Result<(), Denial> {
+    if query.detail == CopyDetail::OwnToken {
+        return Ok(());
+    }
     match &query.scope {
-        _ if query.detail == CopyDetail::OwnToken => Ok(()),
         CopyScope::Access | CopyScope::Policies => rights.require(Resource::Acl.read("")),
         CopyScope::Entries => config_entry::may_ask(rights, &EntryQuery::Copies),
         CopyScope::Keys(prefix) => rights.require(Resource::Key.read(prefix).and_below()),
     }
 }
 
-/// No changes if this cluster does not record lineage yet. The index is above that of the copy's
-/// position if there are news, even in another epoch.
+/// Answers the query of a copy. The body is empty if this cluster does not record lineage yet. If
+/// anything has changed, the returned index is above the copy's position, even if that position
+/// belongs to another epoch, so that the copy's blocking query returns.
 pub(crate) fn answer(view: &View, query: &CopyQuery, rights: &Rights) -> (Index, Body) {
     let waits_on = query.after.map_or(Index(0), |after| after.index);
     if !view.copies().has_begun() {
         return (Index(waits_on.0.saturating_add(1)), Body::Copies(None));
     }
+
     let head = head(view, &query.scope);
     let epochs = &view.copies().lines.of(query.scope.family()).epochs;
     let after = query.after.filter(|after| epochs.continues_from(*after));
-    // A server that is behind the one that answered last must not wake the copy.
+    // This server may lag behind the one that answered last. It must not wake the copy then.
     let is_behind = after.is_some_and(|after| after.index > head.position.index);
-    let changed = after
-        .filter(|_| !is_behind)
-        .and_then(|it| changed(view, &query.scope, it.index));
+    let changed = match after {
+        Some(after) if !is_behind => changed_rows(view, &query.scope, after.index),
+        _ => None,
+    };
     let has_news = match (&changed, after) {
         (Some(ids), Some(after)) => !ids.is_empty() || has_moved(view, query, &head, after),
         _ => true,
@@ -48,6 +54,7 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, rights: &Rights) -> (Index,
     } else {
         waits_on
     };
+
     let mut changes = SourceChanges {
         head,
         has_news,
@@ -60,19 +67,21 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, rights: &Rights) -> (Index,
         history_off: Vec::new(),
     };
     match (query.detail, changed) {
-        (CopyDetail::OwnToken, _) => changes
-            .rows
-            .extend(view.copied_row(&RowId::acl(AclKind::Token, rights.accessor()))),
+        (CopyDetail::OwnToken, _) => {
+            if let Some(token) = view.copied_row(&RowId::acl(AclKind::Token, rights.accessor())) {
+                changes.rows.push(token);
+            }
+        }
         (CopyDetail::Position, _) => {}
         _ if !has_news => {}
         (CopyDetail::Changes, Some(ids)) => add_rows(view, ids, &mut changes),
         _ => add_all(view, &query.scope, &mut changes),
     }
+
     if query.detail != CopyDetail::OwnToken && !rights.allows(Resource::Acl.write("")) {
-        changes
-            .rows
-            .iter_mut()
-            .for_each(|it| hide_secret(&mut it.row));
+        for versioned in &mut changes.rows {
+            hide_secret(&mut versioned.row);
+        }
     }
     (index, Body::Copies(Some(changes.into())))
 }
@@ -100,32 +109,38 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
             changed.max(line.epochs.present_start())
         }
     };
-    let streams = tables
-        .streams
-        .iter()
-        .filter(|(copied, _)| copied.shared_with(scope).is_some());
-    let upstream =
-        streams.flat_map(|(_, it)| [&it.settings.source].into_iter().chain(&it.upstream));
+
+    let mut upstream = Vec::new();
+    for (copied, stream) in &tables.streams {
+        if copied.shared_with(scope).is_some() {
+            upstream.push(stream.settings.source.clone());
+            upstream.extend_from_slice(&stream.upstream);
+        }
+    }
+
     SourceHead {
         position: line.epochs.write_at(position_index),
         lineage: tables.lineage(scope, last_write),
         epochs: line.epochs.first_of_each_era(),
-        origins: match family {
-            RowFamily::Access => view
-                .acl()
-                .origin()
-                .map(|it| it.to_string())
-                .into_iter()
-                .collect::<Vec<_>>(),
-            RowFamily::Entries => view
-                .trust()
-                .roots
-                .iter()
-                .map(|root| root.id.clone())
-                .collect(),
-            RowFamily::Keys => vec![view.system().cluster_id.to_string()],
+        origins: origins(view, family),
+        upstream,
+    }
+}
+
+/// Returns the ids by which versions of Tribune that record no lineage identify this source.
+fn origins(view: &View, family: RowFamily) -> Vec<String> {
+    match family {
+        RowFamily::Access => match view.acl().origin() {
+            Some(origin) => vec![origin.to_string()],
+            None => Vec::new(),
         },
-        upstream: upstream.cloned().collect(),
+        RowFamily::Entries => view
+            .trust()
+            .roots
+            .iter()
+            .map(|root| root.id.clone())
+            .collect(),
+        RowFamily::Keys => vec![view.system().cluster_id.to_string()],
     }
 }
 
@@ -140,16 +155,22 @@ fn has_moved(view: &View, query: &CopyQuery, head: &SourceHead, since: EpochInde
     }
 }
 
-/// The rows that have changed after an index, with their last change; none if that is unknown.
-fn changed(view: &View, scope: &CopyScope, since: Index) -> Option<SortedMap<RowId, Index>> {
+/// Returns the rows that have changed after `since`, each with the index of its last change.
+/// Returns `None` if the change log or the journal does not reach back that far.
+fn changed_rows(view: &View, scope: &CopyScope, since: Index) -> Option<SortedMap<RowId, Index>> {
     let CopyScope::Keys(prefix) = scope else {
         let log = &view.copies().lines.of(scope.family()).log;
+        if since < log.floor {
+            return None;
+        }
         let ids = log
             .rows
             .after(since)
+            .filter(|(_, id)| scope.has(id))
             .map(|(index, id)| (id.clone(), *index));
-        return (since >= log.floor).then(|| ids.filter(|(id, _)| scope.has(id)).collect());
+        return Some(ids.collect());
     };
+
     let journal = view.journal();
     let position = Position::at(since);
     if !journal.reaches(position, view.index()) {
@@ -177,7 +198,9 @@ fn add_rows(view: &View, ids: SortedMap<RowId, Index>, changes: &mut SourceChang
     }
 }
 
-/// A purge or a new limit of the history empties the journal, so it always leads here.
+/// Adds all rows of the scope to the answer, with the recent deletions and purges. Only complete
+/// answers need the purges and the history's settings: a purge or a new limit empties the journal,
+/// which forces a complete answer.
 fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(scope.family());
     changes.is_complete = true;
@@ -189,50 +212,45 @@ fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
                 .push((id.clone(), line.epochs.write_at(*index)));
         }
     }
+
     if *scope == CopyScope::Entries {
-        for (id, deletion) in view
-            .copies()
-            .deleted_intentions
-            .iter()
-            .filter(|(_, it)| it.is_own)
-        {
-            changes
-                .deleted_intentions
-                .push((id.clone(), line.epochs.write_at(deletion.index)));
+        for (id, deletion) in view.copies().deleted_intentions.iter() {
+            if deletion.is_own {
+                let write = line.epochs.write_at(deletion.index);
+                changes.deleted_intentions.push((id.clone(), write));
+            }
         }
     }
+
     let CopyScope::Keys(prefix) = scope else {
         return;
     };
-    for (target, index) in view
-        .copies()
-        .purges
-        .iter()
-        .filter(|(it, _)| it.overlaps(prefix))
-    {
-        let key = prefix.max(&target.key).clone();
-        changes
-            .purges
-            .push((KeyOrPrefix { key, ..*target }, line.epochs.write_at(*index)));
+    for (target, index) in view.copies().purges.iter() {
+        if target.overlaps(prefix) {
+            // The purge is narrowed to the copied prefix, since the longer prefix sorts last.
+            let key = prefix.max(&target.key).clone();
+            let write = line.epochs.write_at(*index);
+            changes.purges.push((KeyOrPrefix { key, ..*target }, write));
+        }
     }
-    let inner = view
-        .history()
-        .prefixes_off()
-        .filter(|off| off.0.starts_with(&prefix.0));
-    let whole = view.history().is_off(&prefix.0).then_some(prefix);
-    changes
-        .history_off
-        .extend(whole.into_iter().chain(inner).cloned());
+
+    if view.history().is_off(&prefix.0) {
+        changes.history_off.push(prefix.clone());
+    }
+    for off in view.history().prefixes_off() {
+        if off.0.starts_with(&prefix.0) {
+            changes.history_off.push(off.clone());
+        }
+    }
 }
 
 fn hide_secret(row: &mut CopiedRow) {
-    if let CopiedRow::Acl(row) = row
-        && row.token().is_some()
-        && let AclRow {
-            details: Details::Token(token),
-            ..
-        } = Arc::make_mut(row)
-    {
+    let CopiedRow::Acl(row) = row else { return };
+    // Checking first avoids cloning a row that is not a token.
+    if row.token().is_none() {
+        return;
+    }
+    if let Details::Token(token) = &mut Arc::make_mut(row).details {
         token.secret = HIDDEN.into();
     }
 }

@@ -1,4 +1,4 @@
-//! The tables of copying in a snapshot.
+//! Converts `CopyTables` to and from the records that a snapshot stores.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -13,7 +13,7 @@ use crate::Index;
 use crate::history::KeyOrPrefix;
 use crate::table::section;
 
-/// Variants are appended, never reordered.
+/// One piece of `CopyTables` in a snapshot. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) enum CopyRecord {
     Lineage(LineageRow),
@@ -41,8 +41,13 @@ pub(crate) enum CopyRecord {
     },
 }
 
-/// None until the level has risen: earlier versions do not know these records.
+/// Returns the records for a snapshot. There are none until the cluster's level allows lineage,
+/// because earlier versions of Tribune cannot decode them.
 pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
+    if !tables.has_begun() {
+        return Vec::new().into_iter().flatten();
+    }
+
     let logs = RowFamily::ALL.into_iter().flat_map(|family| {
         let log = &tables.lines.of(family).log;
         let changed = log
@@ -55,10 +60,14 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
             last: log.last,
         }])
     });
-    let conflicts = tables.conflicts.iter();
-    let conflicts = conflicts.map(|(id, it)| CopyRecord::Conflict(id.clone(), it.clone()));
-    let streams = tables.streams.iter();
-    let streams = streams.map(|(scope, it)| CopyRecord::Stream(scope.clone(), it.clone()));
+    let conflicts = tables
+        .conflicts
+        .iter()
+        .map(|(id, conflict)| CopyRecord::Conflict(id.clone(), conflict.clone()));
+    let streams = tables
+        .streams
+        .iter()
+        .map(|(scope, stream)| CopyRecord::Stream(scope.clone(), stream.clone()));
     let staged = tables.staged.iter().flat_map(|(scope, changes)| {
         changes
             .iter()
@@ -67,11 +76,15 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
     let purges = tables
         .purges
         .iter()
-        .map(|(it, index)| CopyRecord::Purge(it.clone(), *index));
-    let deleted = tables.deleted_intentions.iter();
-    let deleted = deleted.map(|(id, it)| CopyRecord::DeletedIntention(id.clone(), *it));
-    let revoked = tables.revoked.after(Index(0));
-    let revoked = revoked.map(|(index, id)| CopyRecord::Revoked(id.clone(), *index));
+        .map(|(target, index)| CopyRecord::Purge(target.clone(), *index));
+    let deleted = tables
+        .deleted_intentions
+        .iter()
+        .map(|(id, deletion)| CopyRecord::DeletedIntention(id.clone(), *deletion));
+    let revoked = tables
+        .revoked
+        .after(Index(0))
+        .map(|(index, id)| CopyRecord::Revoked(id.clone(), *index));
     let deleted_methods =
         tables
             .deleted_methods
@@ -86,6 +99,7 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
         index: tables.arranged_at,
     };
     let lineage = backup::rows(tables).map(CopyRecord::Lineage);
+
     let sections = vec![
         section(lineage),
         section(logs),
@@ -98,10 +112,7 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
         section(deleted_methods),
         section([ownership, CopyRecord::Erased(tables.erased_at)]),
     ];
-    sections
-        .into_iter()
-        .flatten()
-        .filter(|_| tables.has_begun())
+    sections.into_iter().flatten()
 }
 
 pub(crate) fn load_record(tables: &mut CopyTables, record: CopyRecord) {
@@ -117,14 +128,24 @@ pub(crate) fn load_record(tables: &mut CopyTables, record: CopyRecord) {
             log.last = last;
         }
         CopyRecord::Changed(id, index) => tables.lines.of_mut(id.family()).log.add(id, index),
-        CopyRecord::Conflict(id, conflict) => drop(tables.conflicts.insert(id, conflict)),
-        CopyRecord::Stream(scope, stream) => drop(tables.streams.insert(scope, stream)),
+        CopyRecord::Conflict(id, conflict) => {
+            tables.conflicts.insert(id, conflict);
+        }
+        CopyRecord::Stream(scope, stream) => {
+            tables.streams.insert(scope, stream);
+        }
         CopyRecord::Staged(scope, change) => {
             tables.staged.entry(scope).or_default().push_back(change)
         }
-        CopyRecord::Purge(target, index) => drop(tables.purges.insert(target, index)),
-        CopyRecord::DeletedIntention(id, it) => drop(tables.deleted_intentions.insert(id, it)),
-        CopyRecord::Revoked(id, index) => drop(tables.revoked.add(id, index)),
+        CopyRecord::Purge(target, index) => {
+            tables.purges.insert(target, index);
+        }
+        CopyRecord::DeletedIntention(id, deletion) => {
+            tables.deleted_intentions.insert(id, deletion);
+        }
+        CopyRecord::Revoked(id, index) => {
+            tables.revoked.add(id, index);
+        }
         CopyRecord::Erased(index) => tables.erased_at = index,
         CopyRecord::DeletedMethod { name, deleted_ms } => {
             tables.deleted_methods.insert(name, deleted_ms);

@@ -1,4 +1,4 @@
-//! The epoch that a restore or a recovery begins.
+//! Updates the lineage after a restore or a recovery, each of which begins a new epoch.
 
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use crate::level::LEVEL_DELETIONS;
 use crate::store::Writer;
 use crate::{Event, Index};
 
-/// The rows of a family have been replaced by the rows of a backup, which was saved at an index.
-/// `restore_id` is random.
+/// Takes over the backup's lineage for a family whose rows a restore has just replaced. The backup
+/// was saved at `saved_at`, and the random `restore_id` becomes the id of the new epoch.
 pub(crate) fn restore(
     writer: &mut Writer<'_>,
     backup: &CopyTables,
@@ -22,9 +22,10 @@ pub(crate) fn restore(
     }
     let tables = Arc::make_mut(&mut writer.tables.copies);
     let index = writer.index;
+
     let line = tables.lines.of_mut(family);
     line.epochs = backup.lines.of(family).epochs.clone();
-    // Nobody knows the writes of a backup without lineage.
+    // A backup without lineage gets a fresh epoch for its writes, which no other datacenter knows.
     if line.epochs.0.is_empty() {
         line.epochs.begin(!restore_id, Index(0));
     }
@@ -32,6 +33,7 @@ pub(crate) fn restore(
     line.log = ChangeLog::default();
     line.log.floor = index;
     line.log.last = index;
+
     tables.learned.forget(family);
     tables
         .learned
@@ -46,20 +48,20 @@ pub(crate) fn restore(
         .filter(|(id, _)| id.family() == family);
     tables.versions = others
         .chain(restored)
-        .map(|(id, it)| (id.clone(), *it))
+        .map(|(id, version)| (id.clone(), *version))
         .collect();
+
     tables.forget_conflicts(&family.scope());
-    for (_, stream) in tables
-        .streams
-        .iter_mut()
-        .filter(|(scope, _)| scope.family() == family)
-    {
-        stream.lose_cursor(index);
+    for (scope, stream) in tables.streams.iter_mut() {
+        if scope.family() == family {
+            stream.lose_cursor(index);
+        }
     }
     if family == RowFamily::Access {
         logins::keep_issuers(writer, &versions_before);
     }
-    // Only the owner of the rows repeats deletions, and only if all its servers do.
+
+    // Only the owner of the rows repeats deletions, and only if all its servers support that.
     let repeats_deletions = writer.tables.system.level >= LEVEL_DELETIONS
         && !writer.tables.copies.streams.contains_key(&family.scope());
     match family {
@@ -70,22 +72,26 @@ pub(crate) fn restore(
     writer.events.push(Event::Copies);
 }
 
-/// A copy that has missed a revocation would take its token for one that the restore has lost.
+/// Logs the deletion of every revoked token again, unless the restore has brought it back. A copy
+/// that has missed the revocation would otherwise conclude that the restore has lost the token.
 fn repeat_revocations(writer: &mut Writer<'_>) {
     let copies = &writer.tables.copies;
-    let gone = copies
+    let absent: Vec<_> = copies
         .revoked()
-        .filter(|id| find_row(writer.tables, id).is_none());
-    let gone: Vec<_> = gone.cloned().collect();
+        .filter(|id| find_row(writer.tables, id).is_none())
+        .cloned()
+        .collect();
     let log = &mut Arc::make_mut(&mut writer.tables.copies)
         .lines
         .of_mut(RowFamily::Access)
         .log;
-    gone.into_iter().for_each(|id| log.add(id, writer.index));
+    for id in absent {
+        log.add(id, writer.index);
+    }
 }
 
-/// A cluster continues from the data of one server, whose last index is `last`. The lost servers
-/// may have sent later writes to the copies.
+/// Begins a new epoch when a cluster is recovered from the data of one server, whose last index is
+/// `last`. The lost servers may have sent later writes to other datacenters.
 pub(crate) fn recover(tables: &mut CopyTables, epoch: u64, last: Index, next: Index) {
     if !tables.has_begun() {
         return;

@@ -12,7 +12,7 @@ use crate::config_entry::{EntryKey, EntryRow};
 use crate::kv::KvRow;
 use crate::{Index, Key};
 
-/// Rows that a restore replaces together, so that they share their epochs.
+/// A group of rows that a restore replaces together, and that therefore share their epochs.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
@@ -25,7 +25,7 @@ pub enum RowFamily {
 impl RowFamily {
     pub const ALL: [RowFamily; 3] = [RowFamily::Access, RowFamily::Entries, RowFamily::Keys];
 
-    /// All its rows.
+    /// Returns the scope that contains all rows of this family.
     pub fn scope(self) -> CopyScope {
         match self {
             RowFamily::Access => CopyScope::Access,
@@ -35,12 +35,13 @@ impl RowFamily {
     }
 }
 
-/// A set of rows. Variants are appended, never reordered.
+/// A set of rows that a datacenter can copy. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum CopyScope {
     /// Policies, roles and global tokens.
     Access,
-    /// The same without tokens: all that a datacenter without token replication can vouch for.
+    /// Policies and roles, but no tokens. A datacenter without token replication can vouch only for
+    /// these rows.
     Policies,
     /// The configuration entries of the mesh.
     Entries,
@@ -65,7 +66,7 @@ impl CopyScope {
         }
     }
 
-    /// The rows that both have; none if there are no such rows.
+    /// Returns the intersection of two scopes, or `None` if they do not overlap.
     pub fn shared_with(&self, other: &CopyScope) -> Option<CopyScope> {
         let overlaps = match (self, other) {
             (CopyScope::Keys(one), CopyScope::Keys(other)) => {
@@ -73,15 +74,18 @@ impl CopyScope {
             }
             _ => self.family() == other.family(),
         };
+        if !overlaps {
+            return None;
+        }
         // Of two scopes that overlap, the narrower one sorts last.
-        overlaps.then(|| self.max(other).clone())
+        Some(self.max(other).clone())
     }
 }
 
-/// Names one row. Variants are appended, never reordered.
+/// Identifies one row that can be copied. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum RowId {
-    /// With the id in lower case.
+    /// An ACL row, identified by its kind and its id in lower case.
     Acl(AclKind, String),
     Entry(EntryKey),
     Key(Key),
@@ -111,7 +115,7 @@ impl fmt::Display for RowId {
     }
 }
 
-/// Variants are appended, never reordered.
+/// A row of any kind that datacenters copy. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum CopiedRow {
     Acl(Arc<AclRow>),
@@ -128,13 +132,13 @@ impl CopiedRow {
         }
     }
 
-    /// True if only their indexes differ, which each datacenter sets for itself.
+    /// True if the two rows are equal except for their indexes, which each datacenter sets itself.
     pub fn has_content_of(&self, other: &CopiedRow) -> bool {
         match (self, other) {
             (CopiedRow::Acl(one), CopiedRow::Acl(other)) => one.has_content_of(other),
             (CopiedRow::Entry(one), CopiedRow::Entry(other)) => one.json == other.json,
             (CopiedRow::Key(one), CopiedRow::Key(other)) => {
-                (one.value(), one.flags()) == (other.value(), other.flags())
+                one.value() == other.value() && one.flags() == other.flags()
             }
             _ => false,
         }
@@ -163,7 +167,7 @@ pub struct VersionedRow {
     pub version: RowVersion,
 }
 
-/// Names one intention in an entry.
+/// Identifies one intention within the configuration entry of its destination.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct IntentionId {
     pub entry: EntryKey,
@@ -171,9 +175,10 @@ pub struct IntentionId {
     pub peer: String,
 }
 
+/// Records when an intention was deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Deletion {
     pub index: Index,
-    /// False if it was copied.
+    /// True if the deletion counts as this datacenter's, and false if it was copied from a source.
     pub is_own: bool,
 }

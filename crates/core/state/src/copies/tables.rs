@@ -19,31 +19,35 @@ use crate::table::{Queue, Table};
 #[derive(Clone, Debug, Default)]
 pub struct CopyTables {
     pub(super) lines: Lines,
-    /// What it has learned from its sources.
+    /// The writes that this datacenter has learned of from its sources.
     pub(super) learned: Lineage,
-    /// The versions of copied rows, each with the index at which it was stored. A row that has
-    /// changed since then is this datacenter's own.
+    /// The versions of copied rows, each with the local index at which the row was stored. A row
+    /// that has changed since that index counts as written by this datacenter.
     pub(super) versions: Table<RowId, (RowVersion, Index)>,
     pub(super) conflicts: Table<RowId, Conflict>,
     pub(super) streams: SortedMap<CopyScope, Stream>,
-    /// Changes that arrive together, and are too large for one entry.
+    /// Changes that must take effect together but are too large for one log entry. They wait here
+    /// until the rest has arrived.
     pub(super) staged: SortedMap<CopyScope, Queue<RowChange>>,
-    /// The last purges of the history, which the copies repeat.
+    /// The most recent purges of the history of keys, which other datacenters repeat on their copy.
     pub(super) purges: Table<KeyOrPrefix, Index>,
+    /// The tokens that were most recently deleted in this datacenter.
     pub(super) revoked: RecentRows,
     pub(super) deleted_intentions: Table<IntentionId, Deletion>,
     /// When each auth method was last deleted here, in milliseconds since 1970, by its name in
     /// lower case. A restore leaves this table as it is.
     pub(super) deleted_methods: Table<String, u64>,
-    /// The last purge or limit of the history.
+    /// The index of the last command that purged the history of keys or limited it.
     pub(crate) erased_at: Index,
     pub(super) ownership: Option<Ownership>,
-    /// The `primary_datacenter` of each server, by Raft id, if it is not the one last obeyed.
+    /// The `primary_datacenter` setting of each server, by Raft id, where it differs from the
+    /// setting that was last applied.
     pub(super) configured: SortedMap<u64, String>,
-    /// The last change of the ownership, or of the streams' settings.
+    /// The index at which the ownership or the settings of the streams last changed.
     pub(super) arranged_at: Index,
 }
 
+/// The epochs and the change log of each `RowFamily`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lines {
     access: Line,
@@ -51,7 +55,7 @@ pub(super) struct Lines {
     keys: Line,
 }
 
-/// A datacenter's own writes of one family.
+/// The record of this datacenter's own writes to one family of rows.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Line {
     pub epochs: Epochs,
@@ -79,19 +83,21 @@ impl Lines {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct StreamSettings {
     pub source: String,
-    /// True to keep only the tokens that were used here.
+    /// True if this datacenter does not copy all tokens, but only those that are used here.
     pub lacks_tokens: bool,
 }
 
-/// The copying of one scope.
+/// The state of copying one scope of rows from a source datacenter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Stream {
     pub settings: StreamSettings,
-    /// The index of the last change of its rows. A plan holds only while this stays.
+    /// The index at which the stream's rows last changed. A plan of changes is valid only for the
+    /// revision that it was computed from.
     pub revision: Index,
-    /// The plan that may go on, and the number of its next part.
+    /// The id of the plan that is being stored, and the number of the part that must come next.
     pub next_part: Option<(u64, u64)>,
-    /// How far it has followed the source; none if it must compare all rows.
+    /// The position up to which the stream has followed its source, or `None` if the stream must
+    /// compare all rows.
     pub cursor: Option<EpochIndex>,
     /// True while the source shares no history with the rows here.
     pub is_foreign: bool,
@@ -100,7 +106,8 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Its rows have changed behind its back.
+    /// Makes the stream compare all rows again, and invalidates any plan in progress. This is
+    /// needed when the rows have changed in a way that the cursor does not reflect.
     pub(super) fn lose_cursor(&mut self, index: Index) {
         self.cursor = None;
         self.next_part = None;
@@ -108,15 +115,16 @@ impl Stream {
     }
 }
 
-/// A row in which a copy differs from its source until an operator decides.
+/// Records that a copied row differs from the source's version, until an operator settles it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Conflict {
     pub kind: ConflictKind,
-    /// The version that is not in effect here: the source's, or the one that it has replaced.
+    /// The version that is not in effect here. This is the source's version, or the local version
+    /// that the source's has replaced.
     pub other: Option<VersionedRow>,
 }
 
-/// Variants are appended, never reordered.
+/// Says how a row differs between a copy and its source. Variants are appended, never reordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum ConflictKind {
     /// The source never had the row.
@@ -125,25 +133,26 @@ pub enum ConflictKind {
     OnlyThere,
     /// The copy keeps a version that the source never had.
     Differs,
-    /// Both have changed it, and the source's change may revoke something, so it is in effect.
+    /// Both sides have changed the row. The source's version is in effect, because it may revoke a
+    /// permission.
     Replaced,
 }
 
-/// Variants are appended, never reordered.
+/// One change that a stream makes to the local rows. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum RowChange {
     Put(CopiedRow, RowVersion),
-    /// The row becomes a change of this version that this datacenter has made.
+    /// Stores the row as a change that this datacenter has made on top of the given version.
     Merge(CopiedRow, RowVersion),
     Delete(RowId),
-    /// The row here already has the content of this version.
+    /// Records this version for a local row that already has the same content.
     Confirm(RowId, RowVersion),
-    /// Records a conflict, or its end.
+    /// Records a conflict for the row, or removes its conflict if the value is `None`.
     Conflict(RowId, Option<Conflict>),
 }
 
 impl CopyTables {
-    /// False until all servers have a version that records lineage.
+    /// True once the cluster records lineage, which starts when all its servers support that.
     pub fn has_begun(&self) -> bool {
         !self.lines.of(RowFamily::Keys).epochs.0.is_empty()
     }
@@ -182,38 +191,43 @@ impl CopyTables {
             .is_some_and(|conflict| conflict.kind == ConflictKind::OnlyHere)
     }
 
-    /// True once it has copied some of these rows from a source that records lineage.
+    /// True once this datacenter has copied rows of `scope` from a source that records lineage.
     pub fn has_learned(&self, scope: &CopyScope) -> bool {
         self.learned
             .parts()
             .any(|(known, _)| known.shared_with(scope).is_some())
     }
 
-    /// True if it has copied without the tokens, and has not compared all rows since.
+    /// True if this datacenter has copied policies without the tokens, and has not compared all
+    /// rows since.
     pub fn has_skipped_tokens(&self) -> bool {
         let stream = self.streams.get(&CopyScope::Access);
-        stream.is_some_and(|it| it.cursor.is_none()) && self.learned.skips_tokens()
+        stream.is_some_and(|stream| stream.cursor.is_none()) && self.learned.skips_tokens()
     }
 
-    /// The stream of a scope, if the state refuses other writes of its rows. Copies from a source
-    /// of an earlier version arrive as ordinary writes.
+    /// Returns the stream of `scope` if it is guarded, which means that other writes to its rows
+    /// are refused. A stream from a source that records no lineage is not guarded before a
+    /// promotion, because its rows arrive as ordinary writes.
     pub fn guarded(&self, scope: &CopyScope) -> Option<&Stream> {
+        let stream = self.streams.get(scope)?;
         let is_promoted = scope.family() != RowFamily::Keys
             && self
                 .ownership
                 .as_ref()
                 .is_some_and(|ownership| ownership.claim.is_some());
-        self.streams
-            .get(scope)
-            .filter(|_| is_promoted || self.has_learned(scope))
+        if is_promoted || self.has_learned(scope) {
+            Some(stream)
+        } else {
+            None
+        }
     }
 
-    /// The writes that it has made or copied.
+    /// Returns the writes in `scope` that this datacenter has made or copied.
     pub fn seen(&self, scope: &CopyScope) -> Lineage {
         self.lineage(scope, Index(u64::MAX))
     }
 
-    /// The writes that it has made itself.
+    /// Returns the writes in `scope` that this datacenter has made itself.
     pub fn written(&self, scope: &CopyScope) -> Lineage {
         let mut lineage = Lineage::default();
         let epochs = &self.lines.of(scope.family()).epochs;
@@ -221,7 +235,7 @@ impl CopyTables {
         lineage
     }
 
-    /// The writes that it has copied, and its own up to an index.
+    /// Returns the writes that this datacenter has copied, and its own writes up to `last`.
     pub(super) fn lineage(&self, scope: &CopyScope, last: Index) -> Lineage {
         let mut lineage = self.learned.within(scope);
         lineage.learn(
@@ -240,26 +254,30 @@ impl CopyTables {
         self.lines.of(family).epochs.write_at(index)
     }
 
+    /// Pairs a local row with its version. A write counts as this datacenter's own unless it
+    /// happened no later than the index at which the row was copied.
     pub fn with_version(&self, row: CopiedRow) -> VersionedRow {
         let id = row.id();
         let epochs = &self.lines.of(id.family()).epochs;
         let stored = self.versions.get(&id);
-        let copied = |index| {
-            stored
-                .filter(|(_, at)| index <= *at)
-                .map(|(version, _)| version)
+        let mut version = RowVersion {
+            created: epochs.write_at(row.create_index()),
+            changed: epochs.write_at(row.modify_index()),
+            branch: 0,
         };
-        let created = row.create_index();
-        let changed = row.modify_index();
-        let version = RowVersion {
-            created: copied(created).map_or(epochs.write_at(created), |copied| copied.created),
-            changed: copied(changed).map_or(epochs.write_at(changed), |copied| copied.changed),
-            branch: copied(created).map_or(0, |copied| copied.branch),
-        };
+        if let Some((copied, copied_at)) = stored {
+            if row.create_index() <= *copied_at {
+                version.created = copied.created;
+                version.branch = copied.branch;
+            }
+            if row.modify_index() <= *copied_at {
+                version.changed = copied.changed;
+            }
+        }
         VersionedRow { row, version }
     }
 
-    /// True for the last intentions that were deleted here.
+    /// True if the intention is among those that were most recently deleted in this datacenter.
     pub fn has_deleted(&self, id: &IntentionId) -> bool {
         self.deleted_intentions.contains_key(id)
     }
@@ -276,19 +294,22 @@ impl CopyTables {
         })
     }
 
-    /// True for the last tokens that were deleted here. The lineage alone misses one that returns
-    /// with another version, from a backup without lineage or a datacenter with only some tokens.
+    /// True if the token is among those that were most recently deleted in this datacenter. The
+    /// lineage alone misses a revoked token that returns with another version, either from a backup
+    /// without lineage or from a datacenter that holds only some tokens.
     pub fn was_revoked(&self, id: &RowId) -> bool {
         self.revoked.has(id)
     }
 
-    /// The tokens that were deleted here, the last one first.
+    /// Returns the tokens that were recently deleted in this datacenter, newest first.
     pub fn revoked(&self) -> impl Iterator<Item = &RowId> {
         self.revoked.after(Index(0)).map(|(_, id)| id)
     }
 
     pub(super) fn forget_conflicts(&mut self, scope: &CopyScope) {
         let ids: Vec<_> = self.conflicts(scope).map(|(id, _)| id.clone()).collect();
-        ids.iter().for_each(|id| drop(self.conflicts.remove(id)));
+        for id in &ids {
+            self.conflicts.remove(id);
+        }
     }
 }

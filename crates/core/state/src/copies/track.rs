@@ -1,5 +1,5 @@
-//! Notes what each entry has changed: for the copies if this datacenter owns the rows, and for the
-//! stream if it does not.
+//! Records which rows each log entry has changed. If this datacenter owns a row, the change is
+//! logged for its copies. If a stream copies the row, that stream must compare all rows again.
 
 use std::sync::Arc;
 
@@ -10,14 +10,16 @@ use crate::level::LEVEL_COPIES;
 use crate::store::Writer;
 use crate::{Command, Event, Index, Outcome};
 
-/// A copy that was cut off during more purges misses the oldest.
+/// How many purges are remembered. A copy that was cut off during more purges misses the oldest.
 const PURGES_MAX: usize = 1024;
 
-/// To be called after each entry.
+/// Records the effects of an applied command on copied rows. Call this after every log entry.
 pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcome) {
     if !writer.tables.copies.has_begun() {
-        return begin(writer);
+        begin_lineage(writer);
+        return;
     }
+
     if let (Command::History(HistoryCommand::Purge(target)), Outcome::Written { .. }) =
         (command, outcome)
     {
@@ -30,31 +32,38 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
     if matches!(command, Command::History(command) if command.forgets_values()) {
         Arc::make_mut(&mut writer.tables.copies).erased_at = writer.index;
     }
-    // A stream keeps its own books, and each datacenter removes expired tokens by itself.
-    let is_silent = match command {
-        Command::Copies(command) => !matches!(**command, CopyCommand::Adopt { .. }),
-        command => matches!(command, Command::Acl(AclCommand::RemoveExpired)),
+
+    // A stream records its own changes, and each datacenter removes expired tokens by itself, so
+    // neither kind of change is logged.
+    let removes_expired = matches!(command, Command::Acl(AclCommand::RemoveExpired));
+    let is_logged = match command {
+        Command::Copies(command) => matches!(**command, CopyCommand::Adopt { .. }),
+        _ => !removes_expired,
     };
     for id in changed_rows(writer, command) {
         let is_gone = find_row(writer.tables, &id).is_none();
         let tables = Arc::make_mut(&mut writer.tables.copies);
         if is_gone {
             tables.versions.remove(&id);
+            if tables.is_only_here(&id) {
+                tables.conflicts.remove(&id);
+            }
         }
-        if is_gone && tables.is_only_here(&id) {
-            tables.conflicts.remove(&id);
-        }
-        if !matches!(command, Command::Acl(AclCommand::RemoveExpired)) {
+        if !removes_expired {
             note_revocation(tables, &id, is_gone.then_some(writer.index));
         }
-        if !is_silent && note(tables, id, writer.index) {
-            writer.events.push(Event::Copies);
+        if is_logged {
+            let wakes_copies = log_change(tables, id, writer.index);
+            if wakes_copies {
+                writer.events.push(Event::Copies);
+            }
         }
     }
 }
 
-/// The first epoch holds all that was written before.
-fn begin(writer: &mut Writer<'_>) {
+/// Starts recording lineage once the cluster's level allows it. The first epoch starts at index
+/// zero, so it covers everything that was written before.
+fn begin_lineage(writer: &mut Writer<'_>) {
     let system = &writer.tables.system;
     if system.level < LEVEL_COPIES || system.cluster_id.is_nil() {
         return;
@@ -71,54 +80,65 @@ fn begin(writer: &mut Writer<'_>) {
     writer.events.push(Event::Copies);
 }
 
+/// Returns the changed rows that matter for copying: global ACL rows, configuration entries, and
+/// keys that are or were copied from a source.
 fn changed_rows(writer: &mut Writer<'_>, command: &Command) -> Vec<RowId> {
     let mut ids = std::mem::take(&mut writer.global_rows);
     if matches!(command, Command::Entries(_) | Command::Copies(_)) {
-        ids.extend(writer.events.iter().filter_map(|event| match event {
-            Event::ConfigEntry(key) => Some(RowId::Entry((**key).clone())),
-            _ => None,
-        }));
+        for event in writer.events.iter() {
+            if let Event::ConfigEntry(key) = event {
+                ids.push(RowId::Entry((**key).clone()));
+            }
+        }
     }
+
     let tables = &writer.tables.copies;
-    if !tables.streams.is_empty() || !tables.versions.is_empty() {
-        let rows = writer
-            .keys
-            .iter()
-            .filter_map(|(before, after)| before.as_ref().or(after.as_ref()));
-        let is_of_copy = |id: &RowId| {
-            tables.streams.keys().any(|scope| scope.has(id)) || tables.versions.contains_key(id)
+    if tables.streams.is_empty() && tables.versions.is_empty() {
+        return ids;
+    }
+    for (before, after) in writer.keys.iter() {
+        let Some(row) = before.as_ref().or(after.as_ref()) else {
+            continue;
         };
-        ids.extend(
-            rows.map(|row| RowId::Key(row.key_owned()))
-                .filter(is_of_copy),
-        );
+        let id = RowId::Key(row.key_owned());
+        if tables.streams.keys().any(|scope| scope.has(&id)) || tables.versions.contains_key(&id) {
+            ids.push(id);
+        }
     }
     ids
 }
 
 fn note_revocation(tables: &mut CopyTables, id: &RowId, deleted_at: Option<Index>) {
     match (id, deleted_at) {
-        (RowId::Acl(AclKind::Token, _), Some(index)) => drop(tables.revoked.add(id.clone(), index)),
+        (RowId::Acl(AclKind::Token, _), Some(index)) => {
+            tables.revoked.add(id.clone(), index);
+        }
         _ => tables.revoked.remove(id),
     }
 }
 
-/// True if those who copy from here must wake. For keys, the events of the keys do that.
-fn note(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
+/// Logs a local change of a row. Returns true if the datacenters that copy from this one must be
+/// woken, which is needed once for each entry. For keys, the events of the keys already do that.
+fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     let stream = tables.streams.iter_mut().find(|(scope, _)| scope.has(&id));
-    let is_copied = stream
-        .map(|(_, stream)| stream.lose_cursor(index))
-        .is_some();
+    let is_copied = stream.is_some();
+    if let Some((_, stream)) = stream {
+        stream.lose_cursor(index);
+    }
+
     let family = id.family();
+    if family == RowFamily::Keys {
+        return false;
+    }
     let is_revocation = tables.was_revoked(&id);
     let log = &mut tables.lines.of_mut(family).log;
-    let is_first = log.last.max(log.floor) != index;
-    match family {
-        RowFamily::Keys => return false,
-        _ if is_copied && !is_revocation => log.floor = index,
-        _ => log.add(id, index),
+    let is_first_of_entry = log.last.max(log.floor) != index;
+    if is_copied && !is_revocation {
+        log.floor = index;
+    } else {
+        log.add(id, index);
     }
-    is_first
+    is_first_of_entry
 }
 
 fn add_purge(tables: &mut CopyTables, target: &KeyOrPrefix, index: Index) {

@@ -1,5 +1,5 @@
-//! The writes of copying. Each names the state that it was planned for, so any server may send it,
-//! and one that arrives late changes nothing.
+//! The commands that copy rows between datacenters. Each one identifies the state that it was
+//! planned for, so any server may send it, and a command that arrives late changes nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,9 +18,11 @@ use crate::config_entry::{EntryCommand, kind};
 use crate::level::{LEVEL_DELETIONS, LEVEL_EXPIRY};
 use crate::push::rules::require_no_rollout;
 use crate::store::Writer;
+use crate::table::Queue;
 use crate::{Event, Index, Outcome, Refusal, Rights, history, kv};
 
-/// The outcome says whether its condition held. Variants are appended, never reordered.
+/// A write that belongs to copying between datacenters. Its outcome is a flag that says whether its
+/// precondition held. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum CopyCommand {
     Arrange(Arrangement),
@@ -30,14 +32,15 @@ pub enum CopyCommand {
         primary: String,
     },
     Store(PlanPart),
-    /// Stores a token that the source had at a position, unless the stream has passed that.
+    /// Stores one token that the source had at the given position, unless the stream has already
+    /// passed that position.
     Token(VersionedRow, EpochIndex),
-    /// The owner takes over the rows of a copy, and its deletions, as new writes.
+    /// Makes the owner of the rows take over a copy's rows and deletions as new writes of its own.
     Adopt {
         put: Vec<CopiedRow>,
         delete: Vec<RowId>,
     },
-    /// A client has deleted an intention that the owner lacks, and a copy may have.
+    /// Records that a client has deleted an intention that the owner lacks, but a copy may have.
     DeleteIntention(IntentionId),
     /// A new leader begins its epoch.
     BeginEpoch {
@@ -49,12 +52,14 @@ pub enum CopyCommand {
 /// Sets the ownership and the streams in one step, so that no write falls between two owners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Arrangement {
+    /// The value of `CopyTables::arranged_at` that this arrangement was planned for.
     pub checked_at: Index,
     pub ownership: Option<Ownership>,
     pub streams: BTreeMap<CopyScope, StreamSettings>,
 }
 
-/// One entry of a plan. The first needs the stream's revision, and each other the part before it.
+/// The part of a plan of changes that fits into one log entry. The first part is accepted only at
+/// the stream's present `revision`, and each later part only directly after its predecessor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PlanPart {
     pub scope: CopyScope,
@@ -66,13 +71,14 @@ pub struct PlanPart {
     pub end: PartEnd,
 }
 
-/// Variants are appended, never reordered.
+/// Says what happens once a `PlanPart` is stored. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PartEnd {
-    /// The changes wait for the next part's changes.
+    /// The changes are staged, and take effect together with those of a later part.
     Hold,
-    /// They take effect. If no part follows, the stream compares all rows.
+    /// The changes take effect. If no further part follows, the stream compares all rows again.
     Apply,
+    /// The changes take effect, and the stream records how far it has followed its source.
     Finish(CopyProgress),
 }
 
@@ -80,31 +86,37 @@ pub enum PartEnd {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct CopyProgress {
     pub cursor: Option<EpochIndex>,
-    /// None for a source without a shared history.
+    /// The writes learned from the source, or `None` if the source shares no history with the copy.
     pub learned: Option<Lineage>,
     pub upstream: Vec<String>,
 }
 
+/// Checks whether a caller other than a server may send this command.
+///
 /// # Errors
-/// If the caller is not a server, or may not write each row that is adopted.
+/// If the command is not an adoption, or the caller may not write every adopted row.
 pub(crate) fn admit(rights: &Rights, command: &CopyCommand) -> Result<(), Denial> {
     let CopyCommand::Adopt { put, delete } = command else {
         return Err(Denial::ServersOnly);
     };
     rights.require(Resource::Operator.write(""))?;
-    put.iter()
-        .map(CopiedRow::id)
-        .chain(delete.iter().cloned())
-        .try_for_each(|id| match &id {
-            RowId::Acl(..) => rights.require(Resource::Acl.write("")),
-            RowId::Entry(key) => kind::need(&key.kind, &key.name, Access::Write)
-                .map_or(Ok(()), |need| rights.require(need)),
-            RowId::Key(key) => rights.require(Resource::Key.write(key)),
-        })
+    let ids = put.iter().map(CopiedRow::id).chain(delete.iter().cloned());
+    for id in ids {
+        match &id {
+            RowId::Acl(..) => rights.require(Resource::Acl.write(""))?,
+            RowId::Entry(key) => {
+                if let Some(need) = kind::need(&key.kind, &key.name, Access::Write) {
+                    rights.require(need)?;
+                }
+            }
+            RowId::Key(key) => rights.require(Resource::Key.write(key))?,
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &CopyCommand) -> Outcome {
-    Outcome::Flag(match command {
+    let is_applied = match command {
         CopyCommand::Arrange(arrangement) => arrange(writer, arrangement),
         CopyCommand::Configured { raft_id, primary } => {
             let servers = writer.tables.members.servers.clone();
@@ -125,9 +137,13 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &CopyCommand) -> Outcome {
         }
         CopyCommand::Adopt { put, delete } => {
             let adopted = writer.all_or_nothing(|writer| adopt(writer, put, delete));
-            return adopted.map_or_else(Outcome::Refused, |()| Outcome::Flag(true));
+            if let Err(refusal) = adopted {
+                return Outcome::Refused(refusal);
+            }
+            true
         }
-    })
+    };
+    Outcome::Flag(is_applied)
 }
 
 fn tables<'a>(writer: &'a mut Writer<'_>) -> &'a mut CopyTables {
@@ -157,6 +173,7 @@ fn arrange(writer: &mut Writer<'_>, arrangement: &Arrangement) -> bool {
     }
     tables.ownership.clone_from(&arrangement.ownership);
     tables.arranged_at = index;
+
     for (scope, stream) in std::mem::take(&mut tables.streams) {
         match arrangement.streams.get(&scope) {
             Some(settings) if *settings == stream.settings => {
@@ -164,7 +181,8 @@ fn arrange(writer: &mut Writer<'_>, arrangement: &Arrangement) -> bool {
                 continue;
             }
             Some(_) => {}
-            // It owns these rows now, so it answers for those that it has written meanwhile.
+            // This datacenter owns these rows now, so its lineage must include the writes that it
+            // made to them while it was a copy.
             None => {
                 tables.lines.of_mut(scope.family()).log.last = index;
                 tables.forget_conflicts(&scope);
@@ -172,6 +190,7 @@ fn arrange(writer: &mut Writer<'_>, arrangement: &Arrangement) -> bool {
         }
         tables.staged.remove(&scope);
     }
+
     for (scope, settings) in &arrangement.streams {
         tables
             .streams
@@ -205,23 +224,25 @@ fn store_part(writer: &mut Writer<'_>, part: &PlanPart) -> bool {
     if !writer.tables.copies.streams.get(scope).is_some_and(is_next) {
         return false;
     }
-    let mut all = tables(writer)
-        .staged
-        .remove(scope)
-        .filter(|_| *number > 0)
-        .unwrap_or_default();
+
+    // The first part of a plan discards whatever an abandoned plan has staged.
+    let mut staged = match tables(writer).staged.remove(scope) {
+        Some(staged) if *number > 0 => staged,
+        _ => Queue::default(),
+    };
     match end {
         PartEnd::Hold => {
             for change in changes {
-                all.push_back(change.clone());
+                staged.push_back(change.clone());
             }
-            tables(writer).staged.insert(scope.clone(), all);
+            tables(writer).staged.insert(scope.clone(), staged);
         }
-        PartEnd::Apply => store(writer, scope, all.iter().chain(changes), None),
+        PartEnd::Apply => store(writer, scope, staged.iter().chain(changes), None),
         PartEnd::Finish(progress) => {
-            store(writer, scope, all.iter().chain(changes), Some(progress))
+            store(writer, scope, staged.iter().chain(changes), Some(progress))
         }
     }
+
     let index = writer.index;
     if let Some(stream) = tables(writer).streams.get_mut(scope) {
         stream.revision = index;
@@ -237,7 +258,6 @@ fn store<'a>(
     progress: Option<&CopyProgress>,
 ) {
     let index = writer.index;
-    let mut has_changed = false;
     let learned = progress.and_then(|progress| progress.learned.as_ref());
     if let Some(stream) = tables(writer).streams.get_mut(scope) {
         stream.lose_cursor(index);
@@ -247,26 +267,37 @@ fn store<'a>(
             stream.upstream.clone_from(&progress.upstream);
         }
     }
+
+    let mut has_changed = false;
     for change in changes {
         has_changed = true;
         change_row(writer, change);
     }
-    // With the mark and no lineage, its own rows would pass for copies of an earlier version.
+
+    // If the ACL rows were marked as copies while no lineage is learned, this datacenter's own rows
+    // would be mistaken for rows that an earlier version of Tribune has copied.
     let needs_lineage = writer.tables.system.level >= LEVEL_DELETIONS;
-    if *scope == CopyScope::Access && learned.is_some_and(|it| !needs_lineage || !it.is_empty()) {
+    let may_mark = learned.is_some_and(|lineage| !needs_lineage || !lineage.is_empty());
+    if *scope == CopyScope::Access && may_mark {
         acl::mark_as_copy(writer);
     }
+
     let folds_epochs = writer.tables.system.level >= LEVEL_EXPIRY;
     let tables = tables(writer);
     let before = tables.learned.clone();
-    learned
-        .iter()
-        .for_each(|learned| tables.learned.merge(learned));
+    if let Some(learned) = learned {
+        tables.learned.merge(learned);
+    }
     if folds_epochs {
         tables.learned.forget_folded_epochs();
     }
-    // Its log lacks these changes, so whoever copies from here must compare all rows.
-    if scope.family() != RowFamily::Keys && (has_changed || before != tables.learned) {
+
+    if scope.family() == RowFamily::Keys {
+        return;
+    }
+    // The change log does not list copied changes, so any datacenter that copies from this one must
+    // compare all rows.
+    if has_changed || before != tables.learned {
         tables.lines.of_mut(scope.family()).log.floor = index;
         writer.events.push(Event::Copies);
     }
@@ -277,11 +308,15 @@ fn store_token(writer: &mut Writer<'_>, token: &VersionedRow, position: EpochInd
     let Some(stream) = tables(writer).streams.get_mut(&CopyScope::Access) else {
         return false;
     };
-    // The stream must have its policies, and must still be able to bring its deletion.
-    let is_open = |cursor: EpochIndex| cursor.epoch == position.epoch && cursor <= position;
-    if stream.is_foreign || !stream.cursor.is_some_and(is_open) {
+    // The stream must already have copied the token's policies, and must not have passed the
+    // position, or it could have missed the deletion of the token.
+    let is_cursor_usable = stream
+        .cursor
+        .is_some_and(|cursor| cursor.epoch == position.epoch && cursor <= position);
+    if stream.is_foreign || !is_cursor_usable {
         return false;
     }
+
     stream.revision = index;
     stream.next_part = None;
     change_row(writer, &RowChange::Put(token.row.clone(), token.version));
@@ -309,43 +344,47 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
         RowChange::Merge(row, version) => {
             put(writer, row);
             let changed = writer.tables.copies.own_write(row.id().family(), index);
-            (
-                row.id(),
-                Some(RowVersion {
-                    changed,
-                    ..*version
-                }),
-            )
+            let merged = RowVersion {
+                changed,
+                ..*version
+            };
+            (row.id(), Some(merged))
         }
         RowChange::Delete(id) => {
             delete(writer, id);
             (id.clone(), None)
         }
     };
+
     let tables = tables(writer);
     tables.lines.of_mut(id.family()).log.rows.remove(&id);
     match version {
-        Some(version) => drop(tables.versions.insert(id, (version, index))),
-        None => drop(tables.versions.remove(&id)),
-    }
+        Some(version) => tables.versions.insert(id, (version, index)),
+        None => tables.versions.remove(&id),
+    };
 }
 
-/// Deletions come first, because a row may take the name of a deleted one.
+/// Deletes `ids` and writes `rows` as changes of this datacenter. Deletions come first, because a
+/// row may take the name of a deleted one.
 fn adopt(writer: &mut Writer<'_>, rows: &[CopiedRow], ids: &[RowId]) -> Result<(), Refusal> {
     for id in ids.iter().cloned().chain(rows.iter().map(CopiedRow::id)) {
         if let RowId::Key(key) = id {
             require_no_rollout(writer.tables, &history::KeyOrPrefix::key(key))?;
         }
     }
-    ids.iter().for_each(|id| delete(writer, id));
-    // A row that comes later gives its name up, so two can swap theirs.
+    for id in ids {
+        delete(writer, id);
+    }
+
+    // A name is not a conflict if its holder is rewritten later in this adoption. This lets two
+    // rows swap their names.
     let mut later: SortedSet<RowId> = rows.iter().map(CopiedRow::id).collect();
     for row in rows {
         later.remove(&row.id());
         if let CopiedRow::Acl(row) = row
             && row.kind() != AclKind::Token
-            && let Some(rival) = writer.tables.acl.rival(row)
-            && !later.contains(&RowId::acl(rival.kind(), &rival.id))
+            && let Some(holder) = writer.tables.acl.rival(row)
+            && !later.contains(&RowId::acl(holder.kind(), &holder.id))
         {
             let noun = row.kind().noun();
             let name = &row.name;
@@ -377,8 +416,10 @@ fn put(writer: &mut Writer<'_>, row: &CopiedRow) {
 }
 
 fn delete(writer: &mut Writer<'_>, id: &RowId) {
+    if find_row(writer.tables, id).is_none() {
+        return;
+    }
     match id {
-        _ if find_row(writer.tables, id).is_none() => {}
         RowId::Acl(kind, id) => acl::copy(writer, &CopyChange::Delete(*kind, id.clone())),
         RowId::Entry(key) => write_entries(
             writer,
@@ -393,7 +434,8 @@ fn delete(writer: &mut Writer<'_>, id: &RowId) {
 
 fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
     let checked_at = writer.tables.connect.mesh.entries.indexes.all;
-    // No lineage has the deletions of a foreign source, so they count as this datacenter's.
+    // No lineage includes the deletions of a source without a shared history, so they count as
+    // this datacenter's own.
     let stream = writer.tables.copies.streams.get(&CopyScope::Entries);
     let is_own = stream.is_some_and(|stream| stream.is_foreign);
     super::write_entries(

@@ -1,5 +1,5 @@
-//! The recent changes of rows. They follow from the entries, so they are the same on all servers,
-//! but they are in no snapshot: a server has those that it has applied since its start.
+//! The journal of recent row changes. The changes follow from the log, so they are the same on all
+//! servers. Snapshots do not contain them, so a server has only those applied since it started.
 //!
 //! A reader of a quiet topic waits at an old position while other changes fill the journal. So the
 //! journal *turns* each time half of it is new, which wakes all readers and moves them on.
@@ -18,11 +18,13 @@ use crate::session::RecentDeletions;
 use crate::store::Tables;
 use crate::table::Queue;
 
-/// The most bytes of the rows before and after all changes. The state has many of them anyway.
+/// The limit on the size of the old and new rows of all changes in the journal. Many of these rows
+/// share their memory with the state.
 pub const JOURNAL_BYTES_MAX: usize = 16 << 20;
 
-/// The journal grows and shrinks by pages. One ends after so many changes, or so many bytes.
+/// The number of changes at which a page is full. The journal grows and shrinks by whole pages.
 const PAGE_CHANGES: usize = 256;
+/// The size at which a page is full, even if it holds fewer than `PAGE_CHANGES` changes.
 const PAGE_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Debug, Default)]
@@ -30,55 +32,70 @@ pub(crate) struct FeedJournal {
     full_pages: Queue<Page>,
     last_page: Page,
     bytes: usize,
-    /// It has all changes after this index; none before the first entry.
+    /// The journal contains every change after this index. `None` until the first entry is applied.
     floor: Option<Index>,
+    /// The index at which the journal last turned, which wakes all readers so that they move their
+    /// positions forward.
     pub turned: Index,
-    /// When tombstones were last reaped, which may raise the index of a prefix and changes no row.
+    /// The index at which tombstones were last reaped. Reaping may raise the index of a prefix
+    /// without changing any row.
     pub reaped: Index,
     bytes_since_turn: usize,
     pub session_deletions: RecentDeletions,
 }
 
-/// Clones share the slots, and each knows how many are its own. So a page that views have is not
-/// copied for the next change.
+/// A run of consecutive changes. Clones of a page share its slots, and `len` says how many of them
+/// belong to each clone. So adding a change does not copy a page that views still hold.
 #[derive(Clone, Debug, Default)]
 struct Page {
     slots: Arc<[OnceLock<Slot>]>,
     len: usize,
     bytes: usize,
-    /// A bit for each sort in it, so that the reader of a quiet service skips most pages.
-    sorts: [u64; 16],
+    /// A bit for each `RowClass` in the page, so that the reader of a quiet service can skip most
+    /// pages.
+    class_bits: [u64; 16],
 }
 
 impl Page {
     fn push(&mut self, mut slot: Slot, bytes: usize) {
-        let (word, bit) = slot.sort.place();
-        self.sorts
-            .get_mut(word)
-            .into_iter()
-            .for_each(|word| *word |= bit);
+        let (word_index, bit) = slot.class.bit_position();
+        if let Some(word) = self.class_bits.get_mut(word_index) {
+            *word |= bit;
+        }
+
         loop {
             let refused = match self.slots.get(self.len) {
                 Some(free) => free.set(slot).err(),
                 None => Some(slot),
             };
             let Some(refused) = refused else { break };
-            // The page is new, or a clone of the store has gone on.
-            let taken = self.slots.iter().take(self.len).cloned();
-            self.slots = taken
+            // Either the page is new and has no slots yet, or a clone of the store has already
+            // filled the next slot. In both cases, this page needs slots of its own.
+            let filled = self.slots.iter().take(self.len).cloned();
+            self.slots = filled
                 .chain(repeat_with(OnceLock::new))
                 .take(PAGE_CHANGES)
                 .collect();
             slot = refused;
         }
-        (self.len, self.bytes) = (self.len + 1, self.bytes + bytes);
+        self.len += 1;
+        self.bytes += bytes;
     }
 
-    fn may_have(&self, sort: Sort) -> bool {
-        let has = |(word, bit): (usize, u64)| self.sorts.get(word).is_some_and(|it| it & bit != 0);
-        !matches!(sort, Sort::Instance(Some(_)))
-            || has(sort.place())
-            || has(Sort::Instance(None).place())
+    /// False if the page certainly has no change of this class. Pages are only ever ruled out for
+    /// the instances of a single service.
+    fn may_have(&self, class: RowClass) -> bool {
+        if !matches!(class, RowClass::Instance(Some(_))) {
+            return true;
+        }
+        self.has_bit(class) || self.has_bit(RowClass::Instance(None))
+    }
+
+    fn has_bit(&self, class: RowClass) -> bool {
+        let (word_index, bit) = class.bit_position();
+        self.class_bits
+            .get(word_index)
+            .is_some_and(|word| word & bit != 0)
     }
 
     fn newest_first(&self) -> impl Iterator<Item = &Slot> {
@@ -90,94 +107,113 @@ impl Page {
     }
 }
 
-/// A reader passes thousands of changes of other topics, without a look at their rows.
+/// A change together with its class, which lets a reader skip thousands of changes of other topics
+/// without looking at their rows.
 #[derive(Clone, Debug)]
 struct Slot {
-    sort: Sort,
+    class: RowClass,
     change: Change,
 }
 
+/// A coarse classification of rows and topics, which is cheap to compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sort {
+enum RowClass {
     Key,
     Node,
     Check,
-    /// With a hash of its service; none if it has moved to another.
+    /// A service instance, with a hash of the service's name. `None` matches every service, and is
+    /// also used for an instance that has moved from one service to another.
     Instance(Option<u16>),
     Mesh,
 }
 
-impl Sort {
-    fn of_row(row: &Row) -> Sort {
+impl RowClass {
+    fn of_row(row: &Row) -> RowClass {
         match row {
-            Row::Key(_) => Sort::Key,
-            Row::Entry(_) | Row::CaRoot(_) => Sort::Mesh,
-            Row::Node(_) => Sort::Node,
-            Row::Check(_) => Sort::Check,
-            Row::Instance(row) => Sort::of_topic(&FeedTopic::Service(row.service.service.folded())),
-        }
-    }
-
-    fn of_topic(topic: &FeedTopic) -> Sort {
-        let hash = |hash: u16, byte| hash.wrapping_mul(31).wrapping_add(u16::from(byte));
-        match topic {
-            FeedTopic::Service(name) => Sort::Instance(Some(name.as_str().bytes().fold(0, hash))),
-            FeedTopic::Services => Sort::Instance(None),
-            FeedTopic::Nodes => Sort::Node,
-            FeedTopic::Entries(_) | FeedTopic::CaRoots => Sort::Mesh,
-            FeedTopic::Key(_) | FeedTopic::Prefix(_) => Sort::Key,
-            FeedTopic::Checks | FeedTopic::NodeChecks(_) | FeedTopic::ServiceChecks(_) => {
-                Sort::Check
+            Row::Key(_) => RowClass::Key,
+            Row::Entry(_) | Row::CaRoot(_) => RowClass::Mesh,
+            Row::Node(_) => RowClass::Node,
+            Row::Check(_) => RowClass::Check,
+            Row::Instance(row) => {
+                RowClass::of_topic(&FeedTopic::Service(row.service.service.folded()))
             }
         }
     }
 
-    /// Its word and its bit in [`Page::sorts`]. The first word is not for single services.
-    fn place(self) -> (usize, u64) {
+    fn of_topic(topic: &FeedTopic) -> RowClass {
+        match topic {
+            FeedTopic::Service(name) => RowClass::Instance(Some(hash_name(name.as_str()))),
+            FeedTopic::Services => RowClass::Instance(None),
+            FeedTopic::Nodes => RowClass::Node,
+            FeedTopic::Entries(_) | FeedTopic::CaRoots => RowClass::Mesh,
+            FeedTopic::Key(_) | FeedTopic::Prefix(_) => RowClass::Key,
+            FeedTopic::Checks | FeedTopic::NodeChecks(_) | FeedTopic::ServiceChecks(_) => {
+                RowClass::Check
+            }
+        }
+    }
+
+    /// Returns the index of the word and the bit mask for this class in [`Page::class_bits`].
+    /// Single services are spread over all words but the first.
+    fn bit_position(self) -> (usize, u64) {
         match self {
-            Sort::Instance(Some(hash)) => (1 + usize::from(hash / 64 % 15), 1 << (hash % 64)),
-            Sort::Instance(None) => (0, 1),
+            RowClass::Instance(Some(hash)) => (1 + usize::from(hash / 64 % 15), 1 << (hash % 64)),
+            RowClass::Instance(None) => (0, 1),
             _ => (0, 2),
         }
     }
 
-    fn may_be(self, other: Sort) -> bool {
-        let any = Sort::Instance(None);
-        let pair = [self, other];
-        self == other
-            || matches!(pair, [Sort::Instance(_), Sort::Instance(_)]) && pair.contains(&any)
+    /// True if one row may belong to both classes.
+    fn overlaps(self, other: RowClass) -> bool {
+        match (self, other) {
+            (RowClass::Instance(None), RowClass::Instance(_))
+            | (RowClass::Instance(_), RowClass::Instance(None)) => true,
+            _ => self == other,
+        }
     }
 }
 
+fn hash_name(name: &str) -> u16 {
+    let mut hash: u16 = 0;
+    for byte in name.bytes() {
+        hash = hash.wrapping_mul(31).wrapping_add(u16::from(byte));
+    }
+    hash
+}
+
 impl FeedJournal {
-    /// To be called before each entry, with the index of the one before.
+    /// Starts the journal if it has not started yet. Call this before each log entry, with the
+    /// index of the previous entry.
     pub fn begin(&mut self, index: Index) {
         self.floor.get_or_insert(index);
     }
 
-    /// Adds the changes of an entry. `catalogs` are those before and after it, if it may have
-    /// changed any. True if the journal has turned.
+    /// Adds the changes of a log entry, and returns true if the journal has turned. `catalogs`
+    /// holds the catalog before and after the entry, if the entry may have changed it.
     pub fn record(
         &mut self,
         index: Index,
         events: &[Event],
         keys: KeyChanges,
         catalogs: Option<[&CatalogTables; 2]>,
-        of_mesh: Vec<[Option<Row>; 2]>,
+        mesh_rows: Vec<[Option<Row>; 2]>,
     ) -> bool {
-        let keys = keys
+        let key_rows = keys
             .into_iter()
-            .map(|(before, after)| [before, after].map(|it| it.map(Row::Key)));
-        let of_catalog = catalogs
+            .map(|(before, after)| [before.map(Row::Key), after.map(Row::Key)]);
+        let catalog_rows = catalogs
             .into_iter()
             .flat_map(|catalogs| catalog_changes(catalogs, events));
-        let mut is_lost = events.contains(&Event::Reset);
+
+        // The journal cannot describe a reset, or an entry that would fill more than half of it.
+        // In those cases it is cleared.
+        let mut must_clear = events.contains(&Event::Reset);
         let mut entry_bytes = 0;
-        for (place, [before, after]) in (0..).zip(keys.chain(of_catalog).chain(of_mesh)) {
+        for (place, [before, after]) in (0..).zip(key_rows.chain(catalog_rows).chain(mesh_rows)) {
             let bytes = before.iter().chain(&after).map(Row::bytes).sum();
             entry_bytes += bytes;
-            is_lost |= entry_bytes > JOURNAL_BYTES_MAX / 2;
-            if is_lost {
+            must_clear |= entry_bytes > JOURNAL_BYTES_MAX / 2;
+            if must_clear {
                 break;
             }
             self.push(
@@ -190,11 +226,12 @@ impl FeedJournal {
                 bytes,
             );
         }
-        if is_lost {
+        if must_clear {
             self.clear(index);
         }
+
         self.bytes_since_turn += entry_bytes;
-        let turns = is_lost || self.bytes_since_turn > JOURNAL_BYTES_MAX / 2;
+        let turns = must_clear || self.bytes_since_turn > JOURNAL_BYTES_MAX / 2;
         if turns {
             self.turned = index;
             self.bytes_since_turn = 0;
@@ -202,35 +239,34 @@ impl FeedJournal {
         turns
     }
 
-    /// Forgets all changes up to an index, and turns.
+    /// Forgets all changes up to `index`. This counts as a turn, which wakes all readers.
     pub fn clear(&mut self, index: Index) {
         let session_deletions = std::mem::take(&mut self.session_deletions);
-        let floor = Some(index);
-        let turned = index;
         *self = FeedJournal {
-            floor,
-            turned,
+            floor: Some(index),
+            turned: index,
             session_deletions,
             ..FeedJournal::default()
         };
     }
 
     fn push(&mut self, change: Change, bytes: usize) {
-        let sorts = change.before.iter().chain(&change.after).map(Sort::of_row);
-        let sort = sorts.reduce(|one, other| {
-            if one == other {
-                one
-            } else {
-                Sort::Instance(None)
-            }
-        });
-        let Some(sort) = sort else { return };
+        let before = change.before.as_ref().map(RowClass::of_row);
+        let after = change.after.as_ref().map(RowClass::of_row);
+        let class = match (before, after) {
+            // Only an instance that moves to another service changes its class.
+            (Some(before), Some(after)) if before != after => RowClass::Instance(None),
+            (Some(class), _) | (None, Some(class)) => class,
+            (None, None) => return,
+        };
+
         if self.last_page.len == PAGE_CHANGES || self.last_page.bytes >= PAGE_BYTES {
             self.full_pages
                 .push_back(std::mem::take(&mut self.last_page));
         }
-        self.last_page.push(Slot { sort, change }, bytes);
+        self.last_page.push(Slot { class, change }, bytes);
         self.bytes += bytes;
+
         while self.bytes > JOURNAL_BYTES_MAX
             && let Some(oldest) = self.full_pages.pop_front()
         {
@@ -243,51 +279,52 @@ impl FeedJournal {
         self.bytes
     }
 
-    /// True if it has all changes after a position, up to the state of the index `newest`.
+    /// True if the journal contains every change after `position`. `newest` is the index of the
+    /// present state, which is the only one that a journal without entries reaches.
     pub fn reaches(&self, position: Position, newest: Index) -> bool {
         self.floor.unwrap_or(newest) <= position.whole_index()
     }
 
-    /// The changes after a position that may be of these topics, the newest first.
+    /// Returns the changes after `position` that may belong to these topics, newest first.
     pub fn after(&self, position: Position, topics: &[FeedTopic]) -> impl Iterator<Item = &Change> {
-        let sorts: Vec<_> = topics.iter().map(Sort::of_topic).collect();
-        let pages = once(&self.last_page).chain(self.full_pages.newest_first());
-        let is_new = move |slot: &&Slot| slot.change.index > position.whole_index();
-        let pages =
-            pages.take_while(move |page| page.newest_first().next().is_none_or(|it| is_new(&it)));
-        let wanted = sorts.clone();
-        let pages = pages.filter(move |page| wanted.iter().any(|sort| page.may_have(*sort)));
-        let slots = pages.flat_map(Page::newest_first);
-        let slots = slots.take_while(is_new);
-        let slots = slots.filter(move |slot| sorts.iter().any(|sort| sort.may_be(slot.sort)));
-        slots
+        let slot_classes: Vec<_> = topics.iter().map(RowClass::of_topic).collect();
+        let page_classes = slot_classes.clone();
+        let is_new = move |slot: &Slot| slot.change.index > position.whole_index();
+
+        let pages = once(&self.last_page)
+            .chain(self.full_pages.newest_first())
+            .take_while(move |page| page.newest_first().next().is_none_or(is_new))
+            .filter(move |page| page_classes.iter().any(|class| page.may_have(*class)));
+        pages
+            .flat_map(Page::newest_first)
+            .take_while(move |slot| is_new(slot))
+            .filter(move |slot| slot_classes.iter().any(|class| class.overlaps(slot.class)))
             .map(|slot| &slot.change)
             .filter(move |change| !position.includes(change))
     }
 }
 
-/// The configuration entries and roots that differ.
+/// Returns the old and new row of each configuration entry and CA root that a log entry has
+/// changed. `tables` holds the tables before and after that entry.
 pub(crate) fn mesh_changes(tables: [&Tables; 2], events: &[Event]) -> Vec<[Option<Row>; 2]> {
     let mut changes = Vec::new();
     for event in events {
         if let Event::ConfigEntry(key) = event {
-            changes.push(tables.map(|it| {
-                it.connect
-                    .mesh
-                    .entries
-                    .get(&key.kind, &key.name)
-                    .cloned()
-                    .map(Row::Entry)
-            }));
+            let rows = tables.map(|tables| {
+                let entry = tables.connect.mesh.entries.get(&key.kind, &key.name);
+                entry.cloned().map(Row::Entry)
+            });
+            changes.push(rows);
         }
     }
-    let [before, after] = tables.map(|it| Trust::of(&it.connect).roots);
-    let new = after
+
+    let [before, after] = tables.map(|tables| Trust::of(&tables.connect).roots);
+    let added = after
         .iter()
         .filter(|root| before.iter().all(|old| old.id != root.id));
-    for root in before.iter().chain(new) {
-        let [old, new] =
-            [&before, &after].map(|all| all.iter().find(|it| it.id == root.id).cloned());
+    for root in before.iter().chain(added) {
+        let old = before.iter().find(|old| old.id == root.id).cloned();
+        let new = after.iter().find(|new| new.id == root.id).cloned();
         if old != new {
             changes.push([old.map(Row::CaRoot), new.map(Row::CaRoot)]);
         }
@@ -295,7 +332,8 @@ pub(crate) fn mesh_changes(tables: [&Tables; 2], events: &[Event]) -> Vec<[Optio
     changes
 }
 
-/// The nodes, instances and checks that differ, by the events of an entry.
+/// Returns the old and new row of each node, instance and check that the events of a log entry
+/// affect. `catalogs` holds the catalog before and after that entry.
 fn catalog_changes(
     catalogs: [&CatalogTables; 2],
     events: &[Event],
@@ -303,30 +341,38 @@ fn catalog_changes(
     let mut nodes = BTreeSet::new();
     let mut checks = BTreeSet::new();
     let mut instances: BTreeSet<InstanceKey> = BTreeSet::new();
-    // Each instance has its node, and the checks of its node.
-    let mut whole_nodes = BTreeSet::new();
     for event in events {
         match event {
-            Event::Node { node, .. } => drop(nodes.insert(node.folded())),
-            Event::Service { node, id, .. } => drop(instances.insert((node.folded(), id.clone()))),
-            Event::Check { node, id, .. } => drop(checks.insert((node.folded(), id.clone()))),
+            Event::Node { node, .. } => {
+                nodes.insert(node.folded());
+            }
+            Event::Service { node, id, .. } => {
+                instances.insert((node.folded(), id.clone()));
+            }
+            Event::Check { node, id, .. } => {
+                checks.insert((node.folded(), id.clone()));
+            }
             _ => {}
         }
     }
+
+    // The row of an instance includes its node and the node's checks, so a change of either
+    // changes every instance on that node.
+    let mut nodes_with_changed_checks = BTreeSet::new();
     for (node, id) in &checks {
         for check in catalogs
             .iter()
             .filter_map(|catalog| catalog.check(node, id))
         {
             if check.service_id.is_empty() {
-                whole_nodes.insert(node.clone())
+                nodes_with_changed_checks.insert(node.clone());
             } else {
-                instances.insert((node.clone(), check.service_id.clone()))
-            };
+                instances.insert((node.clone(), check.service_id.clone()));
+            }
         }
     }
-    for node in whole_nodes.union(&nodes) {
-        // Those that it has lost have their own events.
+    for node in nodes_with_changed_checks.union(&nodes) {
+        // Instances that were removed from the node have events of their own.
         let [_, after] = catalogs;
         instances.extend(
             after
@@ -334,6 +380,7 @@ fn catalog_changes(
                 .map(|row| (node.clone(), row.id.clone())),
         );
     }
+
     let nodes = nodes
         .into_iter()
         .map(move |node| catalogs.map(|catalog| catalog.node(&node).cloned().map(Row::Node)));

@@ -36,12 +36,12 @@ use crate::query::Query;
     Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
 pub struct FeedQuery {
-    /// Without any, the reader learns only of its permissions.
+    /// The topics to follow. With no topics, the reader learns only of changes to its permissions.
     pub topics: Vec<FeedTopic>,
-    /// Where the reader stopped; none for a snapshot.
+    /// The position at which the reader stopped, or `None` to ask for a snapshot.
     pub after: Option<Position>,
-    /// True for the view of an agent, which has one topic. It gets [`TopicIndex`], and a row before
-    /// its change only if that removes it.
+    /// True if the reader is an agent's local view, which follows one topic. Such a reader also
+    /// gets the [`TopicIndex`], and gets the old row of a change only if the change removes it.
     pub is_for_view: bool,
 }
 
@@ -55,18 +55,18 @@ pub enum FeedTopic {
     Services,
     Nodes,
     Key(Key),
-    /// The keys that begin with this.
+    /// The keys that begin with this prefix.
     Prefix(Key),
     Checks,
     NodeChecks(NodeName),
     ServiceChecks(ServiceName),
-    /// The configuration entries of a kind; the empty one stands for all.
+    /// The configuration entries of one kind, or of all kinds if the string is empty.
     Entries(String),
     CaRoots,
 }
 
 impl FeedTopic {
-    /// The topic whose rows are sufficient for a query, and which has the same index.
+    /// Returns the topic whose rows suffice to answer `query`, and whose index is the query's.
     pub fn of(query: &Query) -> Option<FeedTopic> {
         match query {
             Query::Kv(KvQuery::Get(key)) => Some(FeedTopic::Key(key.clone())),
@@ -86,7 +86,7 @@ impl FeedTopic {
         }
     }
 
-    /// A query whose answer has all its rows.
+    /// Returns a query whose answer contains all rows of this topic.
     pub fn query(&self) -> Query {
         match self {
             FeedTopic::Service(name) => Query::Catalog(CatalogQuery::service(name.clone())),
@@ -124,7 +124,7 @@ impl FeedTopic {
     }
 }
 
-/// One row. Variants are appended.
+/// One row that the feed delivers. Variants are appended, never reordered.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum Row {
     Key(Arc<KvRow>),
@@ -135,7 +135,7 @@ pub enum Row {
     CaRoot(Arc<PublicCaRoot>),
 }
 
-/// The memory of a row besides its texts.
+/// An estimate of the memory that a row needs in addition to its variable-length content.
 const ROW_FIXED_BYTES: usize = 128;
 
 impl Row {
@@ -150,42 +150,42 @@ impl Row {
         }
     }
 
-    /// Its memory, as if it shared nothing with others.
+    /// Estimates the memory that this row needs, as if it shared nothing with other rows.
     pub fn bytes(&self) -> usize {
-        ROW_FIXED_BYTES
-            + match self {
-                Row::Key(row) => row.key().len() + row.value().len(),
-                row => encoded_bytes(row),
-            }
+        let content_bytes = match self {
+            Row::Key(row) => row.key().len() + row.value().len(),
+            row => encoded_bytes(row),
+        };
+        ROW_FIXED_BYTES + content_bytes
     }
 }
 
-/// One change of a row. It has a row before it, after it, or both.
+/// One change of a row. At least one of `before` and `after` is present.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct Change {
     pub index: Index,
-    /// Its number among all changes of that index.
+    /// The sequence number of this change among all changes with the same index.
     pub place: u32,
     pub before: Option<Row>,
     pub after: Option<Row>,
 }
 
-/// The answer to a read of the feed. It has all changes of each of its indexes.
+/// The answer to a read of the feed. The changes of one index are never split between batches.
 #[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct Batch {
-    /// Where the reader goes on.
+    /// The position from which the reader continues with its next read.
     pub end: Position,
     /// When the token of the reader expires, in milliseconds since 1970.
     pub expires_ms: Option<u64>,
-    /// All rows at the end. They replace the reader's rows.
+    /// All rows as of `end`, which replace the reader's rows, and the reason for sending them.
     pub snapshot: Option<(ResetCause, Vec<Row>)>,
     pub changes: Vec<Change>,
-    /// Only for a view, and only if it may have moved.
+    /// The index of the topic. Only a local view gets it, and only if it may have changed.
     pub topic_index: Option<TopicIndex>,
 }
 
 impl Batch {
-    /// True if it only moves the position of its reader.
+    /// True if the batch contains nothing, and only moves the reader's position forward.
     pub fn is_empty(&self) -> bool {
         self.snapshot.is_none() && self.changes.is_empty() && self.topic_index.is_none()
     }
@@ -217,13 +217,14 @@ impl Batch {
         self.snapshot.is_none() && answer_index > self.end.index
     }
 
-    /// What a batch that was read from `from` is to a reader at another position.
+    /// Decides whether a reader at the position `reader` can use this batch, which was read from
+    /// the position `from`.
     pub fn fit(&self, from: Position, reader: Position) -> Fit {
-        let has_begun = self
+        let reader_has_first_change = self
             .changes
             .first()
             .is_some_and(|first| reader.includes(first));
-        let is_other = self.end.scope != reader.scope
+        let is_incompatible = self.end.scope != reader.scope
             || self.end.epoch != reader.epoch
             || self.snapshot.is_some();
         let cluster = |position: Position| position.scope.map(|scope| scope.cluster);
@@ -231,7 +232,7 @@ impl Batch {
             Fit::Next
         } else if self.end.index <= reader.whole_index() && cluster(self.end) == cluster(reader) {
             Fit::Known
-        } else if is_other || from.index > reader.whole_index() || has_begun {
+        } else if is_incompatible || from.index > reader.whole_index() || reader_has_first_change {
             Fit::Gap
         } else {
             Fit::Next
@@ -239,29 +240,32 @@ impl Batch {
     }
 }
 
-/// What the batch of one reader is to another.
+/// Says whether a batch that was read for one reader is of use to another reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fit {
-    /// It has all of it.
+    /// The reader already has all changes in the batch.
     Known,
-    /// It has nothing of it, and all before it.
+    /// The batch continues where the reader has stopped, so the reader can apply it.
     Next,
-    /// It must read for itself.
+    /// The batch does not fit the reader's position, so the reader needs a read of its own.
     Gap,
 }
 
 /// Why a reader gets a snapshot. Variants are appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum ResetCause {
+    /// The reader has not given a position.
     Start,
-    /// The journal does not reach back to its position, or the cluster has lost that state.
+    /// The journal does not reach back to the reader's position, or the cluster has lost the state
+    /// at that position.
     TooOld,
+    /// The reader's permissions have changed.
     Rights,
     /// The reader's position is in another cluster, or is ahead of the leader.
     UnknownPosition,
 }
 
-/// The head of an answer to the queries of a topic.
+/// The metadata of the answer that a query of a topic would get.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct TopicIndex {
     pub index: Index,

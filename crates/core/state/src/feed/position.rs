@@ -1,7 +1,7 @@
-//! How far a reader has followed the feed, and whose rows it has.
+//! How far a reader has followed the feed, and with which cluster and permissions it has read.
 //!
 //! Servers that start from older disk images use their indexes again, so an index alone does not
-//! identify a state. A position therefore also names the epoch of its index (ADR 34).
+//! identify a state. A position therefore also records the epoch of its index (ADR 34).
 
 use serde::{Deserialize, Serialize};
 use tribune_positional::DeserializePositional;
@@ -9,16 +9,18 @@ use tribune_positional::DeserializePositional;
 use super::Change;
 use crate::ids::Index;
 
-/// A place in the feed.
+/// The point up to which a reader has received the changes in the feed.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(from = "EncodedPosition", into = "EncodedPosition")]
 pub struct Position {
     pub index: Index,
-    /// The last change of that index that the reader has; none if it has all.
+    /// The sequence number of the last change at `index` that the reader has received, or `None` if
+    /// it has received all changes at that index.
     pub place: Option<u32>,
-    /// None if the reader has the index from another read.
+    /// The cluster and permissions with which the reader got its rows, or `None` if the reader took
+    /// `index` from a read outside the feed.
     pub scope: Option<Scope>,
     /// A hash of the epoch in which the server answered. It means nothing without a scope.
     pub epoch: u16,
@@ -38,28 +40,33 @@ impl Position {
         }
     }
 
-    /// True if a reader at this position has a change.
+    /// True if a reader at this position has already received `change`.
     pub fn includes(&self, change: &Change) -> bool {
         (change.index, change.place) <= (self.index, self.place.unwrap_or(u32::MAX))
     }
 
-    /// The last index of which the reader has all changes.
+    /// Returns the last index for which the reader has received all changes.
     pub fn whole_index(&self) -> Index {
-        Index(self.index.0.saturating_sub(self.place.is_some().into()))
+        if self.place.is_some() {
+            Index(self.index.0.saturating_sub(1))
+        } else {
+            self.index
+        }
     }
 }
 
-/// Whose rows a reader has. Readers with the same scope get the same rows, whatever their tokens.
+/// The cluster and the permissions with which rows were read. Readers with the same scope get the
+/// same rows, whatever their tokens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Scope {
-    /// From the id of the cluster.
+    /// The first 16 bits of the cluster's id.
     pub cluster: u16,
-    /// From the hash of the rules; 0 without access control.
+    /// A fingerprint of the reader's ACL rules, or 0 if access control is disabled.
     pub rights: u64,
 }
 
-/// A position as it is sent, saved and shown. Earlier versions have the same form, and take a
-/// position in another epoch for a position in another cluster.
+/// A position as it is sent, saved and shown. Earlier versions of Tribune use the same form, and
+/// treat a position in another epoch as a position in another cluster.
 #[derive(Serialize, DeserializePositional)]
 pub struct EncodedPosition {
     pub index: Index,

@@ -17,7 +17,7 @@ use crate::query::Body;
 use crate::view::View;
 use crate::watch::Topic;
 
-/// The index and the rows of the answer; none if a snapshot is too large.
+/// Returns the index and the batch that answer `query`, or `None` if a snapshot would be too large.
 pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<(Index, Batch)> {
     let cluster_id = view.system().cluster_id;
     let [cluster, _] = halves(cluster_id.as_fields().0);
@@ -32,7 +32,7 @@ pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<
         scope: Some(scope),
         epoch,
     };
-    let reading = Reading {
+    let read = FeedRead {
         view,
         query,
         rights,
@@ -42,14 +42,17 @@ pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<
         expires_ms: rights.expires_ms(),
         ..Batch::default()
     };
+
     let Some(after) = query.after else {
-        return reading.snapshot(ResetCause::Start, batch);
+        return read.snapshot(ResetCause::Start, batch);
     };
     let is_ahead = after.index > end.index;
     let waking_index = Index(after.index.0.saturating_add(1));
+    let may_be_same_cluster = |known: Scope| known.cluster == scope.cluster || cluster_id.is_nil();
     let cause = match after.scope {
-        // This server may only lag, so it must not take the reader back to its own state.
-        Some(known) if is_ahead && (known.cluster == scope.cluster || cluster_id.is_nil()) => {
+        // The reader is ahead, but this server may only be lagging. So the reader keeps its
+        // position, instead of being reset to this server's older state.
+        Some(known) if is_ahead && may_be_same_cluster(known) => {
             return Some((
                 waking_index,
                 Batch {
@@ -63,15 +66,11 @@ pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<
         Some(_) if !has_passed_through(view, after) => ResetCause::TooOld,
         None if after.index > view.index() => ResetCause::UnknownPosition,
         _ if view.journal().reaches(after, end.index) => {
-            return Some(reading.changes(after, batch));
+            return Some(read.changes(after, batch));
         }
-        _ if query
-            .topics
-            .iter()
-            .all(|topic| reading.index(topic).index <= after.whole_index()) =>
-        {
-            let topic = query.topics.first().filter(|_| query.is_for_view);
-            let topic_index = topic.map(|topic| reading.index(topic));
+        // The journal is too short, but no topic has changed, so no snapshot is needed.
+        _ if read.are_topics_unchanged(after.whole_index()) => {
+            let topic_index = read.view_topic().map(|topic| read.index(topic));
             return Some((
                 view.journal().turned,
                 Batch {
@@ -82,7 +81,7 @@ pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<
         }
         _ => ResetCause::TooOld,
     };
-    let (index, batch) = reading.snapshot(cause, batch)?;
+    let (index, batch) = read.snapshot(cause, batch)?;
     Some((index.max(waking_index), batch))
 }
 
@@ -97,19 +96,25 @@ fn settled_index(view: &View) -> Index {
     Index(view.index().0.saturating_sub(u64::from(is_last_empty)))
 }
 
-/// True if the present state follows from the state at a position, with no write lost. A batch
-/// gives the epoch of its end to all its changes, so the epoch may be later than the index.
+/// True if the present state follows from the state at `position`, with no write lost. A batch
+/// labels all its changes with the epoch of its end, so the position's epoch may have begun after
+/// the position's index.
 fn has_passed_through(view: &View, position: Position) -> bool {
     epoch_hashes(view, position.index).any(|epoch| epoch == position.epoch)
 }
 
-/// The hashes of the epochs from an index on, newest first. The first epoch of a cluster gets the
-/// number that earlier versions put into all positions.
+/// Returns the hashes of the epochs from `since` on, newest first. The first epoch of a cluster
+/// hashes to the number that earlier versions of Tribune put into all positions.
 fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     let cluster_id = view.system().cluster_id;
     let [_, first_hash] = halves(cluster_id.as_fields().0);
     let (_, first_epoch) = cluster_id.as_u64_pair();
-    let implied_epoch = (!view.copies().has_begun()).then_some(first_epoch);
+    // A cluster that records no lineage yet is still in its first epoch.
+    let implied_epoch = if view.copies().has_begun() {
+        None
+    } else {
+        Some(first_epoch)
+    };
     view.copies()
         .epochs_since(since)
         .chain(implied_epoch)
@@ -122,26 +127,46 @@ fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
         })
 }
 
-/// What wakes a reader.
+/// Returns the topics of blocking queries whose changes wake a reader of the feed.
 pub(crate) fn topics(view: &View, query: &FeedQuery) -> Vec<Topic> {
     let mut all: Vec<_> = query
         .topics
         .iter()
-        .flat_map(|it| view.topics(&it.query()))
+        .flat_map(|topic| view.topics(&topic.query()))
         .collect();
-    all.extend((!query.topics.is_empty()).then_some(Topic::FeedJournal));
+    if !query.topics.is_empty() {
+        all.push(Topic::FeedJournal);
+    }
     all.order();
     all.dedup();
     all
 }
 
-struct Reading<'a> {
+/// One read of the feed: a query, the state that answers it, and the reader's permissions.
+struct FeedRead<'a> {
     view: &'a View,
     query: &'a FeedQuery,
     rights: &'a Rights,
 }
 
-impl Reading<'_> {
+impl FeedRead<'_> {
+    /// Returns the topic of a reader that is a local view. Only such a reader gets a `TopicIndex`.
+    fn view_topic(&self) -> Option<&FeedTopic> {
+        if self.query.is_for_view {
+            self.query.topics.first()
+        } else {
+            None
+        }
+    }
+
+    fn are_topics_unchanged(&self, since: Index) -> bool {
+        self.query
+            .topics
+            .iter()
+            .all(|topic| self.index(topic).index <= since)
+    }
+
+    /// Fills `batch` with all rows of the topics. A row that belongs to several appears only once.
     fn snapshot(&self, cause: ResetCause, batch: Batch) -> Option<(Index, Batch)> {
         let topics = &self.query.topics;
         let mut rows = Vec::new();
@@ -152,14 +177,15 @@ impl Reading<'_> {
             rows.extend(
                 rows_of(answer.body)?
                     .into_iter()
-                    .filter(|it| topic.has(it) && is_new(it)),
+                    .filter(|row| topic.has(row) && is_new(row)),
             );
-            topic_index = Some(TopicIndex {
-                index: answer.index,
-                is_filtered: answer.is_filtered,
-            });
+            if self.query.is_for_view {
+                topic_index = Some(TopicIndex {
+                    index: answer.index,
+                    is_filtered: answer.is_filtered,
+                });
+            }
         }
-        let topic_index = topic_index.filter(|_| self.query.is_for_view);
         Some((
             batch.end.index,
             Batch {
@@ -170,60 +196,61 @@ impl Reading<'_> {
         ))
     }
 
+    /// Fills `batch` with the changes that the journal contains after the position `after`.
     fn changes(&self, after: Position, batch: Batch) -> (Index, Batch) {
-        let (
-            FeedQuery {
-                topics,
-                is_for_view,
-                ..
-            },
-            journal,
-        ) = (self.query, self.view.journal());
+        let topics = &self.query.topics;
+        let is_for_view = self.query.is_for_view;
+        let journal = self.view.journal();
         let since = after.whole_index();
-        let is_quiet = |topic: &FeedTopic| {
-            self.view
-                .indexes(&topic.query())
-                .is_some_and(|indexes| indexes.answer <= since)
-        };
-        // Reaping may raise the index of a prefix to one that the reader has already passed.
-        let is_reaped = *is_for_view && journal.reaped > since;
-        if !is_reaped && topics.iter().all(is_quiet) {
+
+        // Reaping tombstones may raise the index of a prefix to one that the reader has already
+        // passed, so a local view cannot rely on the indexes then.
+        let is_reaped = is_for_view && journal.reaped > since;
+        if !is_reaped && topics.iter().all(|topic| self.is_quiet(topic, since)) {
             return (journal.turned, batch);
         }
+
         let filter = RowFilter::new(self.rights);
+        // A change counts here even if access control hides it from the reader.
         let mut has_changed = false;
-        let mut shown = |row: &Option<Row>| {
-            let row = row
-                .as_ref()
-                .filter(|row| topics.iter().any(|topic| topic.has(row)))?;
-            has_changed = true;
-            row.is_shown(&filter).then(|| row.clone())
-        };
-        let changes = journal.after(after, topics).filter_map(|change| {
-            let before = shown(&change.before);
-            let after = shown(&change.after);
-            let before = before.filter(|_| !is_for_view || after.is_none());
-            (before.is_some() || after.is_some()).then_some(Change {
-                before,
-                after,
+        let mut changes = Vec::new();
+        for change in journal.after(after, topics) {
+            let old_row = change.before.as_ref().filter(|row| self.follows(row));
+            let new_row = change.after.as_ref().filter(|row| self.follows(row));
+            has_changed |= old_row.is_some() || new_row.is_some();
+
+            let mut old_row = old_row.filter(|row| row.is_shown(&filter));
+            let new_row = new_row.filter(|row| row.is_shown(&filter));
+            if old_row.is_none() && new_row.is_none() {
+                continue;
+            }
+            if is_for_view && new_row.is_some() {
+                old_row = None;
+            }
+            let visible = Change {
+                before: old_row.cloned(),
+                after: new_row.cloned(),
                 ..*change
-            })
-        });
-        let mut changes: Vec<_> = changes
-            .filter_map(|it| self.without_old_value(it))
-            .collect();
+            };
+            if let Some(visible) = self.without_old_value(visible) {
+                changes.push(visible);
+            }
+        }
         changes.reverse();
-        let topic = topics.first().filter(|_| *is_for_view);
-        let topic = topic.filter(|topic| has_changed || self.moves_alone(topic, since));
-        let topic_index = topic.map(|topic| self.index(topic));
-        let indexes = [
-            changes.last().map(|it| it.index),
-            topic_index.map(|it| it.index),
-        ];
-        let index = indexes
-            .into_iter()
-            .flatten()
-            .fold(journal.turned, Index::max);
+
+        let topic_index = match self.view_topic() {
+            Some(topic) if has_changed || self.may_index_move_alone(topic, since) => {
+                Some(self.index(topic))
+            }
+            _ => None,
+        };
+        let mut index = journal.turned;
+        if let Some(last) = changes.last() {
+            index = index.max(last.index);
+        }
+        if let Some(topic_index) = topic_index {
+            index = index.max(topic_index.index);
+        }
         (
             index,
             Batch {
@@ -234,17 +261,29 @@ impl Reading<'_> {
         )
     }
 
-    /// A key without history shows only its present value. A change that is outdated already is
-    /// dropped: the batch also has the later one.
+    /// True if `row` belongs to one of the reader's topics.
+    fn follows(&self, row: &Row) -> bool {
+        self.query.topics.iter().any(|topic| topic.has(row))
+    }
+
+    /// True if the state's indexes alone show that `topic` has not changed after `since`.
+    fn is_quiet(&self, topic: &FeedTopic, since: Index) -> bool {
+        self.view
+            .indexes(&topic.query())
+            .is_some_and(|indexes| indexes.answer <= since)
+    }
+
+    /// Hides the old values of a key whose history is off. Returns `None` if the change wrote a
+    /// value that is already outdated, since the batch also contains the later change.
     fn without_old_value(&self, mut change: Change) -> Option<Change> {
         let history = self.view.history();
         if let Some(Row::Key(row)) = &change.after
             && history.is_off(row.key())
         {
-            self.view
-                .kv()
-                .get(&row.key_owned())
-                .filter(|now| now.value() == row.value())?;
+            let current = self.view.kv().get(&row.key_owned())?;
+            if current.value() != row.value() {
+                return None;
+            }
         }
         if let Some(Row::Key(row)) = &mut change.before
             && history.is_off(row.key())
@@ -255,14 +294,15 @@ impl Reading<'_> {
     }
 
     /// True if the index of a topic may have moved without a change of its rows.
-    fn moves_alone(&self, topic: &FeedTopic, since: Index) -> bool {
+    fn may_index_move_alone(&self, topic: &FeedTopic, since: Index) -> bool {
         let kv = self.view.kv();
         match topic {
             FeedTopic::Key(key) => kv.index > since && kv.get(key).is_none(),
             FeedTopic::Prefix(prefix) => {
-                let is_empty = || kv.under(prefix).next().is_none();
-                let has_all = prefix.is_empty() || is_empty();
-                self.view.journal().reaped > since || kv.index > since && has_all
+                // An empty prefix, or one without keys, may report the index of the whole table.
+                let may_have_table_index = prefix.is_empty() || kv.under(prefix).next().is_none();
+                let has_table_moved = may_have_table_index && kv.index > since;
+                self.view.journal().reaped > since || has_table_moved
             }
             _ => true,
         }

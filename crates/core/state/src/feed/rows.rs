@@ -1,4 +1,4 @@
-//! The rows of one topic at a reader. They answer the queries of that topic as the state does.
+//! A reader's copy of the rows of one topic, which answers that topic's queries as the state does.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use crate::kv::{self, KvBody, KvQuery};
 use crate::query::{Body, Query};
 use crate::table::HotTable;
 
-/// In the order of the state. A clone shares all of it.
+/// The rows of one topic, in the same order as in the state. Clones share their memory.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "Vec<Row>", into = "Vec<Row>")]
 pub struct TopicRows {
@@ -35,7 +35,8 @@ impl TopicRows {
         self.rows.insert(id(&row), row)
     }
 
-    /// The rows of the answer to a query of this topic.
+    /// Answers a query of this topic from these rows. Returns `None` if that kind of query is not
+    /// supported.
     pub fn answer(&self, query: &Query) -> Option<Body> {
         let rows = || self.rows.values();
         let keys = rows().filter_map(|row| {
@@ -69,7 +70,9 @@ impl TopicRows {
 impl From<Vec<Row>> for TopicRows {
     fn from(rows: Vec<Row>) -> TopicRows {
         let mut all = TopicRows::default();
-        rows.into_iter().for_each(|row| drop(all.put(row)));
+        for row in rows {
+            all.put(row);
+        }
         all
     }
 }

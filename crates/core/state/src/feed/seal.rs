@@ -1,5 +1,5 @@
-//! What a server says of the whole list of a service. With its signature, an agent can trust a list
-//! that comes from another agent.
+//! A seal is a server's statement about the complete list of instances of a service. With a signed
+//! seal, an agent can trust a list that it gets from another agent.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -12,17 +12,18 @@ use crate::view::View;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Seal {
-    /// In lower case.
+    /// The name of the service, in lower case.
     pub service: ServiceName,
-    /// That of an answer with these instances.
+    /// The index of a query answer that contains the sealed instances.
     pub index: Index,
-    /// When they were current, in milliseconds since 1970.
+    /// When the sealed instances were current, in milliseconds since 1970.
     pub at_ms: u64,
     digest: [u8; 32],
 }
 
 impl Seal {
-    /// None if the service has too many checks for an answer.
+    /// Seals the present instances of a service. Returns `None` if they have too many checks to fit
+    /// into an answer.
     pub fn of(view: &View, service: &ServiceName, at_ms: u64) -> Option<Seal> {
         let answer = view.answer(&FeedTopic::Service(service.clone()).query(), &Rights::All);
         let digest = digest(&rows_of(answer.body)?);
@@ -34,7 +35,7 @@ impl Seal {
         })
     }
 
-    /// True if these are all instances of the service, and no others.
+    /// True if `rows` are exactly the instances of `service` that this seal was made for.
     pub fn covers(&self, service: &ServiceName, rows: &[Row]) -> bool {
         self.service == service.folded() && self.digest == digest(&rows)
     }

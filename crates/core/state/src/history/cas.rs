@@ -1,12 +1,12 @@
-//! When the keys of a target last changed, for writes that must not overwrite a newer change.
+//! Finds out when keys last changed, for writes that must not overwrite a newer change.
 
 use super::rows::KeyOrPrefix;
 use crate::ids::Index;
 use crate::outcome::Refusal;
 use crate::store::Tables;
 
-/// The last changes of a target's keys; a key may appear twice. The history knows of deletions
-/// whose tombstones are gone.
+/// Returns each key of `target` with the index of its last change. A key may appear more than once.
+/// The history is included because it knows of deletions whose tombstones have been reaped.
 pub(crate) fn last_changes<'a>(
     target: &'a KeyOrPrefix,
     tables: &'a Tables,
@@ -14,11 +14,11 @@ pub(crate) fn last_changes<'a>(
     let Tables { kv, history, .. } = tables;
     let deleted = kv
         .tombstones_from(&target.key)
-        .take_while(|(key, _)| target.has(&key.0));
-    let deleted = deleted.map(|(key, tombstone)| (key.as_bytes(), tombstone.index));
+        .take_while(|(key, _)| target.has(&key.0))
+        .map(|(key, tombstone)| (key.as_bytes(), tombstone.index));
     let recorded = history
         .lists(target)
-        .filter_map(|it| Some((&*it.key, it.changes.last()?.index)));
+        .filter_map(|list| Some((&*list.key, list.changes.last()?.index)));
     target
         .rows(kv)
         .map(|row| (row.key(), row.modify_index))
@@ -26,24 +26,29 @@ pub(crate) fn last_changes<'a>(
         .chain(deleted)
 }
 
-/// The index of the newest change of the keys that count.
+/// Returns the index of the newest change among the keys that `is_relevant` accepts, or 0 if there
+/// is none.
 pub(crate) fn newest_change(
     target: &KeyOrPrefix,
     tables: &Tables,
-    counts: impl Fn(&[u8]) -> bool,
+    is_relevant: impl Fn(&[u8]) -> bool,
 ) -> Index {
-    let all = last_changes(target, tables).filter(|(key, _)| counts(key));
-    all.map(|(_, index)| index).max().unwrap_or_default()
+    last_changes(target, tables)
+        .filter(|(key, _)| is_relevant(key))
+        .map(|(_, index)| index)
+        .max()
+        .unwrap_or_default()
 }
 
-/// Refuses a write if one of the keys that count has changed after `cas`.
+/// Refuses a write if a key that `is_relevant` accepts has changed after `cas`. A full restore
+/// counts as a change of every key.
 pub(crate) fn require_unchanged(
     target: &KeyOrPrefix,
     tables: &Tables,
     cas: Index,
-    counts: impl Fn(&[u8]) -> bool,
+    is_relevant: impl Fn(&[u8]) -> bool,
 ) -> Result<(), Refusal> {
-    let newest = newest_change(target, tables, counts).max(tables.backup.history.restored);
+    let newest = newest_change(target, tables, is_relevant).max(tables.backup.history.restored);
     if newest > cas {
         let key = target.key.to_string();
         let newest = newest.0;

@@ -1,4 +1,4 @@
-//! Dry runs: they apply a write to a copy of the tables, so they follow the same rules.
+//! A dry run applies a write to a copy of the tables, so it follows the rules of the real write.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -10,7 +10,7 @@ use crate::level::LEVEL_SAFETY;
 use crate::store::{Tables, Writer};
 use crate::{Index, Key, Outcome, Refusal, push};
 
-/// Variants are appended, never reordered.
+/// An undo or a push to try out as a dry run. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum Trial {
     Undo {
@@ -18,7 +18,7 @@ pub enum Trial {
         index: Option<Index>,
         cas: Option<Index>,
     },
-    /// A push without its edits, which may be too large for a query.
+    /// Checks whether a push is allowed. Its edits are left out, as they may not fit into a query.
     Push { prefix: Key, cas: Option<Index> },
 }
 
@@ -42,7 +42,7 @@ impl Trial {
         let mut writer = Writer::new(&mut copy, Index(now.0 + 1));
         match self {
             Trial::Undo { target, index, cas } => {
-                _ = super::write::undo(&mut writer, target, *index, *cas)?
+                super::write::undo(&mut writer, target, *index, *cas)?;
             }
             Trial::Push { prefix, cas } => push::rules::allow_push(tables, prefix, *cas)?,
         }
@@ -59,7 +59,7 @@ pub(super) fn dry_run(
     let mut copy = tables.clone();
     let mut writer = Writer::new(&mut copy, Index(now.0 + 1));
     match (kv::apply(&mut writer, command), command) {
-        (Outcome::Refused(why), _) => return Err(DryRunError::Refused(why)),
+        (Outcome::Refused(refusal), _) => return Err(DryRunError::Refused(refusal)),
         (Outcome::Flag(false), KvCommand::Lock(..)) => {
             return Err(DryRunError::LockHeld);
         }

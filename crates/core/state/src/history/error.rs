@@ -1,4 +1,5 @@
-//! Why the history cannot answer, and why a dry run would not write. Answers carry the message.
+//! The reasons why the history cannot answer a query, and why a dry run would not write. Answers
+//! contain only the message of such an error.
 //!
 //! Invariant: the messages that refuse an undo are never reworded, since servers compare the hashes
 //! of refusals.

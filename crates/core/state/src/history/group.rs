@@ -1,8 +1,9 @@
-//! The histories of the keys of one rule, ordered by age.
+//! A group holds the histories of all keys that one rule covers, ordered by age.
 //!
-//! Many keys are written only once. Such a key needs no list of changes: its row has a note of its
-//! creation, and is in the group for as long as the history remembers that. Both forms count the
-//! same against the limits, and have the same encoding.
+//! Many keys are written only once. Such a key needs no list of changes. Instead, its row carries a
+//! *creation note* with the time and the author, and the group holds the row for as long as the
+//! history remembers the creation. Both forms count equally against the limits, and have the same
+//! encoding.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -14,18 +15,22 @@ use super::rows::{Before, Change, Rule};
 use crate::ids::Index;
 use crate::kv::KvRow;
 
-/// What a key with history counts besides its name and its changes.
+/// The fixed overhead that each key counts against the history's size limit, in addition to its
+/// name and its changes.
 const KEY_BYTES: u64 = 96;
 
+/// The histories of the keys that one rule covers.
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub rule: Rule,
+    /// The size of all histories in this group, as counted against the rule's limit.
     pub bytes: u64,
     changed: OldestFirst<ChangeList>,
+    /// The rows of the keys that were written only once, whose creation note is their history.
     created: OldestFirst<KvRow>,
 }
 
-/// The changes of a key, from old to new. There is at least one.
+/// The recorded changes of one key, oldest first. There is always at least one change.
 #[derive(Clone, Debug)]
 pub(super) struct KeyHistory<'a> {
     pub key: &'a [u8],
@@ -100,10 +105,14 @@ impl Group {
         changed.into_iter().chain(created).min()
     }
 
-    /// The row of the oldest key, if that was written only once.
+    /// Returns the row of the group's oldest key, if that key was written only once.
     pub fn oldest_created(&self) -> Option<Arc<KvRow>> {
         let (age, row) = self.created.first()?;
-        (Some(age) == self.oldest()).then(|| row.clone())
+        if Some(age) == self.oldest() {
+            Some(row.clone())
+        } else {
+            None
+        }
     }
 
     pub fn put(&mut self, new: Arc<ChangeList>, old: Option<Arc<ChangeList>>) {
@@ -146,12 +155,12 @@ impl Group {
     }
 }
 
-/// What the history of a key counts against the limits.
+/// Returns the size that the history of a key counts against the limits.
 fn history_bytes(key: &[u8], changes: &[Change]) -> u64 {
     KEY_BYTES + key.len() as u64 + changes.iter().map(Change::bytes).sum::<u64>()
 }
 
-/// The history that the note in a row stands for.
+/// Expands the creation note in a row into the history that it represents.
 pub(super) fn creation_of(row: &KvRow) -> KeyHistory<'_> {
     KeyHistory {
         key: row.key(),

@@ -1,6 +1,6 @@
 //! The history of keys: who changed a key, when and why, and what it was before.
 //!
-//! It is an undo log. Each change holds the row that it replaced, so a key that is written once
+//! The history is an undo log. Each change holds the row that it replaced, so a key written once
 //! costs no second copy of its value.
 //! Invariant: an answer about the past is exact, or it is refused.
 
@@ -28,5 +28,6 @@ pub(crate) use self::write::apply;
 pub use crate::authorship::{Author, Authorship};
 pub use crate::history::dry_run::Trial;
 
-/// Vault's default path. The history would keep the secrets that Vault destroys, so it starts off.
+/// The default prefix under which Vault stores its data. The history is off for it by default,
+/// because the history would keep the secrets that Vault destroys.
 pub const VAULT_PREFIX: &str = "vault/";

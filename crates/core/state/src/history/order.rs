@@ -1,5 +1,5 @@
-//! The order in which the history drops changes. It is that of their indexes, which no clock can
-//! upset. Below `LEVEL_EXPIRY` it is that of their dates, as on earlier servers.
+//! The order in which the history drops changes. Changes are ordered by index, which a wrong clock
+//! cannot disturb. Below `LEVEL_EXPIRY` they are ordered by date, as in earlier versions.
 
 use std::cmp::Ordering;
 use std::fmt::Debug;
@@ -13,12 +13,12 @@ use crate::table::{Order, RowSet, section};
 /// smaller value is older.
 pub(super) type Age<'a> = (u64, Index, &'a [u8]);
 
-/// The history of one key.
+/// Implemented by both forms of a key's history, so that either can be sorted by its `Age`.
 pub(super) trait HasAge: Clone + Debug {
     fn age(&self) -> Age<'_>;
 }
 
-/// Histories of keys, the oldest first.
+/// A set of key histories, sorted with the oldest first.
 #[derive(Clone, Debug)]
 pub(super) enum OldestFirst<T: HasAge> {
     ByDate(RowSet<ByDate<T>>),
@@ -42,7 +42,7 @@ impl<T: HasAge> OldestFirst<T> {
         *self = OldestFirst::ByIndex(by_index);
     }
 
-    /// The oldest history, with its place in the order. In the order by index, all dates are 0.
+    /// Returns the oldest history and its sort key. When sorted by index, the key's date is 0.
     pub fn first(&self) -> Option<(Age<'_>, &Arc<T>)> {
         match self {
             OldestFirst::ByDate(rows) => rows.first().map(|row| (row.age(), row)),
@@ -52,8 +52,8 @@ impl<T: HasAge> OldestFirst<T> {
 
     pub fn contains(&self, row: &T) -> bool {
         match self {
-            OldestFirst::ByDate(rows) => has(rows, row),
-            OldestFirst::ByIndex(rows) => has(rows, row),
+            OldestFirst::ByDate(rows) => contains_row(rows, row),
+            OldestFirst::ByIndex(rows) => contains_row(rows, row),
         }
     }
 
@@ -64,7 +64,7 @@ impl<T: HasAge> OldestFirst<T> {
         };
     }
 
-    /// Returns true if the history was there.
+    /// Removes a history, and returns true if the set contained it.
     pub fn remove(&mut self, row: &T) -> bool {
         let count = self.count();
         match self {
@@ -89,8 +89,9 @@ impl<T: HasAge> OldestFirst<T> {
     }
 }
 
-/// Most rows that are missing are older than the first one, which spares the search.
-fn has<O: Order>(rows: &RowSet<O>, row: &O::Row) -> bool {
+/// True if `rows` contains `row`. Most missing rows are older than the first one, so checking for
+/// that usually avoids the search.
+fn contains_row<O: Order>(rows: &RowSet<O>, row: &O::Row) -> bool {
     let is_in_range = rows
         .first()
         .is_some_and(|first| O::compare(O::key(row), first).is_ge());

@@ -1,5 +1,5 @@
-//! Finds the keys as they were at an index. A key was what its next change has replaced, unless a
-//! change between has left the history.
+//! Reconstructs the keys as they were at an index. The value of a key at that index is the one that
+//! its next change replaced, unless the history has dropped a change in between.
 
 use std::sync::Arc;
 
@@ -13,10 +13,11 @@ use crate::ids::{Index, Key};
 use crate::kv::KvRow;
 use crate::store::Tables;
 
-/// The keys that a caller may read. The others have no effect on an answer, nor on its error.
+/// Says which keys the caller may read. Other keys affect neither an answer nor its error.
 pub(super) type Visible<'a> = &'a dyn Fn(&[u8]) -> bool;
 
-/// The rows of a target at an index. Of keys without history, it has those that are unchanged.
+/// Returns the rows of `target` as they were at `index`. A key whose history is off is included
+/// only if it has not changed since then.
 pub(super) fn rows_at(
     tables: &Tables,
     target: &KeyOrPrefix,
@@ -24,52 +25,55 @@ pub(super) fn rows_at(
     is_visible: Visible<'_>,
 ) -> Result<Vec<Arc<KvRow>>, HistoryError> {
     let changed = changed_after(tables, target, index, is_visible)?;
-    let is_unchanged = |row: &&Arc<KvRow>| {
+    let mut rows = Vec::new();
+    for row in target.rows(&tables.kv) {
+        if !is_visible(row.key()) || changed.contains_key(row.key()) {
+            continue;
+        }
         let has_history = tables.history.rule_of(row.key()).limits.changes > 0;
-        is_visible(row.key())
-            && !changed.contains_key(row.key())
-            && (has_history || row.modify_index <= index)
-    };
-    let mut rows: Vec<_> = target
-        .rows(&tables.kv)
-        .filter(is_unchanged)
-        .cloned()
-        .collect();
+        if has_history || row.modify_index <= index {
+            rows.push(row.clone());
+        }
+    }
     rows.extend(changed.into_values().flatten());
     rows.order_by(|one, other| one.key().cmp(other.key()));
     Ok(rows)
 }
 
-/// The keys that differ between two indexes. Without `to`, that is now.
+/// Returns the keys that differ between the indexes `from` and `to`. Without `to`, the comparison
+/// is with the present state.
 pub(super) fn diff(
     tables: &Tables,
     target: &KeyOrPrefix,
-    (from, to): (Index, Option<Index>),
+    from: Index,
+    to: Option<Index>,
     is_visible: Visible<'_>,
 ) -> Result<Vec<KeyDiff>, HistoryError> {
     let earlier = changed_after(tables, target, from, is_visible)?;
-    let later = to
-        .map(|to| changed_after(tables, target, to, is_visible))
-        .transpose()?
-        .unwrap_or_default();
+    let later = match to {
+        Some(to) => changed_after(tables, target, to, is_visible)?,
+        None => SortedMap::new(),
+    };
+
     let keys = earlier
         .keys()
         .chain(later.keys().filter(|key| !earlier.contains_key(*key)));
-    let differences = keys.filter_map(|name| {
+    let mut differences = Vec::new();
+    for name in keys {
         let key = Key::from(*name);
-        let [before, after] = [&earlier, &later].map(|side| {
-            side.get(name)
-                .cloned()
-                .unwrap_or_else(|| tables.kv.get(&key).cloned())
-        });
-        (!is_same(before.as_ref(), after.as_ref())).then_some(KeyDiff { key, before, after })
-    });
-    let mut differences: Vec<KeyDiff> = differences.collect();
+        // A key that has not changed after an index had its present row at that index.
+        let present = || tables.kv.get(&key).cloned();
+        let before = earlier.get(name).cloned().unwrap_or_else(present);
+        let after = later.get(name).cloned().unwrap_or_else(present);
+        if !is_same(before.as_ref(), after.as_ref()) {
+            differences.push(KeyDiff { key, before, after });
+        }
+    }
     differences.order_by(|one, other| one.key.cmp(&other.key));
     Ok(differences)
 }
 
-/// The last change of a target.
+/// Returns the newest recorded change among the visible keys of `target`.
 pub(super) fn last_change(
     tables: &Tables,
     target: &KeyOrPrefix,
@@ -87,7 +91,8 @@ pub(super) fn last_change(
     })
 }
 
-/// The keys that have changed after an index, each with its row at that index.
+/// Returns the keys that have changed after `index`, each with the row that it had at that index.
+/// Fails if the history cannot tell that exactly.
 fn changed_after<'a>(
     Tables { history, kv, .. }: &'a Tables,
     target: &'a KeyOrPrefix,
@@ -109,12 +114,15 @@ fn changed_after<'a>(
             restored_at: *to,
         });
     }
+
     let floor = floor_of(history, target);
     let too_old = || HistoryError::TooOld {
         target: target.key.clone(),
         floor,
     };
     let mut changed = SortedMap::new();
+    // True once the state of some key at `index` is known. For a single key, that is enough even
+    // below the floor.
     let mut is_proven = false;
     for found in history.of(kv, target).filter(|found| is_visible(found.key)) {
         let next = found.changes.iter().find(|change| change.index > index);
@@ -142,17 +150,19 @@ fn changed_after<'a>(
         is_proven = true;
         changed.insert(found.key, row);
     }
+
     is_proven |= kv
         .get(&target.key)
         .is_some_and(|row| row.modify_index <= index);
-    // A key that was deleted since may have left the history altogether.
-    if index < floor && (target.is_prefix || !is_proven) {
+    // A key that was deleted below the floor may have been dropped from the history altogether.
+    let may_miss_keys = target.is_prefix || !is_proven;
+    if index < floor && may_miss_keys {
         return Err(too_old());
     }
     Ok(changed)
 }
 
-/// The index after which the history knows of every changed key of a target.
+/// Returns the index after which the history knows of every changed key of `target`.
 fn floor_of(history: &HistoryTables, target: &KeyOrPrefix) -> Index {
     let rules = history.groups.iter().map(|group| &group.rule);
     let below = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);

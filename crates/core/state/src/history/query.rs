@@ -13,7 +13,7 @@ use crate::kv::{KvCommand, KvRow};
 use crate::outcome::Refusal;
 use crate::session::{EndCause, SessionDeletion};
 
-/// Variants are appended, never reordered.
+/// A read of the history of keys, or a dry run. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum HistoryQuery {
     /// At most `limit` versions with an index below `before`, the newest first.
@@ -23,29 +23,30 @@ pub enum HistoryQuery {
         limit: usize,
         has_values: bool,
     },
-    /// The rows at an index.
+    /// Returns the rows of the target as they were at an index.
     At(KeyOrPrefix, Index),
-    /// What differs between two indexes. Without the first: before the last change. Without the
-    /// second: now.
+    /// Returns the keys that differ between two indexes. `from` defaults to just before the last
+    /// change, and `to` defaults to the present.
     Diff {
         target: KeyOrPrefix,
         from: Option<Index>,
         to: Option<Index>,
     },
-    /// The limits.
+    /// Returns the limits of the history for each prefix that has a rule.
     Rules,
-    /// What a write would change.
+    /// Returns what a write of keys would change, without applying it.
     DryRun(KvCommand),
-    /// The same for an undo or a push.
+    /// Checks an undo or a push without applying it, and returns what the undo would change.
     Trial(Trial),
-    /// As `Versions`, with an index above `after`.
+    /// Returns at most `limit` versions with an index above `after`, newest first.
     VersionsAfter {
         target: KeyOrPrefix,
         after: Index,
         limit: usize,
         has_values: bool,
     },
-    /// The keys that were deleted with sessions after a recent index, with or without history.
+    /// Returns the keys that were deleted after a recent index because their session ended. This
+    /// includes keys whose history is off.
     SessionDeletions { after: Index, cause: EndCause },
 }
 
@@ -56,19 +57,19 @@ pub enum HistoryBody {
     Rows(Result<Vec<Arc<KvRow>>, String>),
     /// For a dry run, the error says why the write would not happen.
     Diff(Result<Vec<KeyDiff>, String>),
-    /// With the bytes in use.
+    /// Each rule, with the number of bytes that the history uses under it.
     Rules(Vec<(Rule, u64)>),
     Trial(Result<Vec<KeyDiff>, Refusal>),
     SessionDeletions(Vec<SessionDeletion>),
 }
 
-/// A key from one change to the next.
+/// The state of a key from one of its changes until the next.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct Version {
     pub key: Key,
     pub index: Index,
-    /// The time and the author; none if only the value is known.
+    /// The time and the author of the change, or `None` if only the value is known.
     pub made: Option<(u64, Arc<Authorship>)>,
-    /// `Purged` also stands for a value that has left the history.
+    /// The key's value in this version. `Purged` also marks a value that the history has dropped.
     pub value: Before,
 }

@@ -1,17 +1,17 @@
-//! Queries of the history, and dry runs. None of them waits for a change.
+//! Answers queries of the history, and dry runs. None of these queries blocks.
 
 use super::dry_run::dry_run;
 use super::error::HistoryError;
-use super::point_in_time;
+use super::point_in_time::{self, Visible};
 use super::query::{HistoryBody, HistoryQuery};
-use super::rows::Rule;
+use super::rows::{KeyDiff, KeyOrPrefix, Rule};
 use super::versions::{Search, VERSIONS_MAX};
 use crate::acl::{Resource, RowFilter};
 use crate::feed::FeedJournal;
 use crate::ids::Index;
 use crate::store::Tables;
 
-/// `now` is the index of the state.
+/// Answers a query of the history. `now` is the index of the present state.
 pub(crate) fn answer(
     tables: &Tables,
     journal: &FeedJournal,
@@ -25,77 +25,104 @@ pub(crate) fn answer(
     | HistoryQuery::At(target, _)
     | HistoryQuery::Diff { target, .. } = query
     {
-        // This marks the answer as filtered by the permissions alone, whether hidden keys exist or
-        // not.
+        // This call marks the answer as filtered if the permissions could hide a key of the target.
+        // The mark thus does not reveal whether hidden keys exist.
         filter.shows_all_of(target);
     }
-    let versions = |target, (after, before), limit: usize, has_values| {
-        let search = Search {
-            tables,
-            target,
-            after,
-            before,
-            limit: limit.min(VERSIONS_MAX),
-            is_visible,
-        };
-        HistoryBody::Versions(search.versions(journal, now, has_values))
-    };
-    let past = |index: Index| {
-        if index > now {
-            Err(HistoryError::InFuture { index, newest: now })
-        } else {
-            Ok(index)
-        }
-    };
+
     match query {
         HistoryQuery::Versions {
             target,
             before,
             limit,
             has_values,
-        } => versions(target, (Index(0), *before), *limit, *has_values),
+        } => {
+            let search = Search {
+                tables,
+                target,
+                after: Index(0),
+                before: *before,
+                limit: VERSIONS_MAX.min(*limit),
+                is_visible,
+            };
+            HistoryBody::Versions(search.versions(journal, now, *has_values))
+        }
         HistoryQuery::VersionsAfter {
             target,
             after,
             limit,
             has_values,
-        } => versions(target, (*after, Index(u64::MAX)), *limit, *has_values),
-        HistoryQuery::At(target, index) => HistoryBody::Rows(
-            past(*index)
-                .and_then(|index| point_in_time::rows_at(tables, target, index, is_visible))
-                .map_err(|why| why.to_string()),
-        ),
+        } => {
+            let search = Search {
+                tables,
+                target,
+                after: *after,
+                before: Index(u64::MAX),
+                limit: VERSIONS_MAX.min(*limit),
+                is_visible,
+            };
+            HistoryBody::Versions(search.versions(journal, now, *has_values))
+        }
+        HistoryQuery::At(target, index) => {
+            let rows = require_past(*index, now)
+                .and_then(|()| point_in_time::rows_at(tables, target, *index, is_visible));
+            HistoryBody::Rows(rows.map_err(|error| error.to_string()))
+        }
         HistoryQuery::Diff { target, from, to } => {
-            let before_last =
-                || Ok(point_in_time::last_change(tables, target, is_visible)?.index_before());
-            let differences = from.map_or_else(before_last, past).and_then(|from| {
-                point_in_time::diff(
-                    tables,
-                    target,
-                    (from, to.map(past).transpose()?),
-                    is_visible,
-                )
-            });
-            HistoryBody::Diff(differences.map_err(|why| why.to_string()))
+            let differences = diff(tables, target, *from, *to, now, is_visible);
+            HistoryBody::Diff(differences.map_err(|error| error.to_string()))
         }
         HistoryQuery::Trial(trial) => HistoryBody::Trial(trial.run(tables, now)),
         HistoryQuery::SessionDeletions { after, cause } => {
             HistoryBody::SessionDeletions(journal.session_deletions.after(*after, cause, filter))
         }
-        HistoryQuery::Rules => {
-            let groups = tables.history.groups.iter();
-            let used = |rule: &Rule, bytes| {
-                if rule.prefix.is_empty() {
-                    tables.history.bytes()
-                } else {
-                    bytes
-                }
-            };
-            let rules = groups.map(|group| (group.rule.clone(), used(&group.rule, group.bytes)));
-            HistoryBody::Rules(rules.collect())
-        }
+        HistoryQuery::Rules => HistoryBody::Rules(rules_with_usage(tables)),
         HistoryQuery::DryRun(command) => {
-            HistoryBody::Diff(dry_run(tables, now, command).map_err(|why| why.to_string()))
+            HistoryBody::Diff(dry_run(tables, now, command).map_err(|error| error.to_string()))
         }
     }
+}
+
+/// Compares two indexes. Without `from`, the comparison starts just before the last change.
+fn diff(
+    tables: &Tables,
+    target: &KeyOrPrefix,
+    from: Option<Index>,
+    to: Option<Index>,
+    now: Index,
+    is_visible: Visible<'_>,
+) -> Result<Vec<KeyDiff>, HistoryError> {
+    let from = match from {
+        Some(from) => {
+            require_past(from, now)?;
+            from
+        }
+        None => point_in_time::last_change(tables, target, is_visible)?.index_before(),
+    };
+    if let Some(to) = to {
+        require_past(to, now)?;
+    }
+    point_in_time::diff(tables, target, from, to, is_visible)
+}
+
+fn require_past(index: Index, now: Index) -> Result<(), HistoryError> {
+    if index > now {
+        return Err(HistoryError::InFuture { index, newest: now });
+    }
+    Ok(())
+}
+
+/// Returns each rule with the bytes in use under it. The size limit of the empty prefix applies to
+/// the whole history, so that rule reports the total.
+fn rules_with_usage(tables: &Tables) -> Vec<(Rule, u64)> {
+    let mut rules = Vec::with_capacity(tables.history.groups.len());
+    for group in tables.history.groups.iter() {
+        let used_bytes = if group.rule.prefix.is_empty() {
+            tables.history.bytes()
+        } else {
+            group.bytes
+        };
+        rules.push((group.rule.clone(), used_bytes));
+    }
+    rules
 }

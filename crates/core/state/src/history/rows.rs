@@ -11,7 +11,7 @@ use crate::authorship::Authorship;
 use crate::ids::{Index, Key};
 use crate::kv::{KvRow, KvTables};
 
-/// One key, or all keys that begin with it.
+/// The target of a read or write: either one key, or all keys that begin with a prefix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct KeyOrPrefix {
     pub key: Key,
@@ -41,12 +41,12 @@ impl KeyOrPrefix {
         }
     }
 
-    /// True if a key with this prefix may be one of its keys.
+    /// True if some key that begins with `prefix` may belong to this target.
     pub fn overlaps(&self, prefix: &Key) -> bool {
         self.has(&prefix.0) || self.key.0.starts_with(&prefix.0)
     }
 
-    /// The right for all of its keys.
+    /// Returns the permission that is needed for this access to all keys of the target.
     pub fn need(&self, access: Access) -> Need<'_> {
         let need = Resource::Key.need(access, &self.key);
         if self.is_prefix {
@@ -65,17 +65,19 @@ impl KeyOrPrefix {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Change {
     pub index: Index,
-    /// The index of the key's change before it, which may have left the history; 0 if unknown.
+    /// The index of the key's previous change, or 0 if that is unknown. The history may have
+    /// dropped that change.
     pub previous: Index,
     pub wall_ms: u64,
     pub by: Arc<Authorship>,
     pub before: Before,
-    /// True if it came within a second of the previous one.
+    /// True if this change came within a second of the key's previous change.
     pub is_quick: bool,
 }
 
-/// The memory of a change, and of a row, besides their texts.
+/// An estimate of the memory that a change needs, apart from its reason and its row.
 const CHANGE_BYTES: u64 = 64;
+/// An estimate of the memory that a row needs, apart from its key and its value.
 const ROW_BYTES: u64 = 96;
 
 impl Change {
@@ -96,7 +98,7 @@ impl Change {
     }
 }
 
-/// What a change has replaced.
+/// The state of a key before a change: absent, a row, or a row whose value was purged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Before {
     Absent,
@@ -110,13 +112,13 @@ impl From<Option<Arc<KvRow>>> for Before {
     }
 }
 
-/// How much history is kept. The oldest changes go first.
+/// Limits how much history is kept. The oldest changes are dropped first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Limits {
-    /// For each key; 0 keeps none.
+    /// The number of changes that are kept for each key. Zero turns the history off.
     pub changes: u32,
     pub age_ms: u64,
-    /// For all keys of the prefix.
+    /// The size limit for the histories of all keys of the prefix together.
     pub bytes: u64,
 }
 
@@ -130,13 +132,14 @@ impl Default for Limits {
     }
 }
 
-/// The limits for the keys of a prefix. The longest prefix of a key counts.
+/// The history limits for the keys of a prefix. If several rules match a key, the one with the
+/// longest prefix applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "HistoryRule")]
 pub struct Rule {
     pub prefix: Key,
     pub limits: Limits,
-    /// Of each key that has changed after this index, the history has at least the last change.
+    /// For each key that has changed after this index, the history holds at least the last change.
     pub floor: Index,
 }
 
@@ -148,12 +151,12 @@ pub enum HistoryRow {
     /// The prefix and the floor of a rule that was removed.
     Gap(Key, Index),
     Change(Key, Change),
-    /// A restore at the second index has replaced all that happened after the first.
+    /// Records that a restore at the second index has undone everything after the first index.
     Restored(Index, Index),
 }
 
 impl HistoryRow {
-    /// Its highest index.
+    /// Returns the highest index that this row contains.
     pub(crate) fn index(&self) -> Index {
         match self {
             HistoryRow::Rule(Rule { floor, .. }) | HistoryRow::Gap(_, floor) => *floor,
@@ -163,7 +166,7 @@ impl HistoryRow {
     }
 }
 
-/// None stands for an absent key.
+/// A key's row in two different states. `None` means that the key is absent in that state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct KeyDiff {
     pub key: Key,

@@ -1,4 +1,4 @@
-//! Keeps the changes of keys within their limits.
+//! Stores the changes of keys, and keeps them within their limits.
 //!
 //! Invariant: what is dropped depends only on the rows and the entry, so all servers drop the same.
 
@@ -14,33 +14,40 @@ use crate::ids::{Index, Key};
 use crate::kv::{KeyChanges, KvRow, KvTables};
 use crate::table::{Tree, compare_by_key, section};
 
-/// Each write compares its key with all rules.
+/// Limits the number of rules, because each write compares its key with all of them.
 pub(super) const RULES_MAX: usize = 64;
-/// Each write of a key copies its list of changes.
+/// Limits the changes that a rule may keep per key, because each write copies the key's list.
 pub(super) const CHANGES_MAX: u32 = 1000;
-/// Of a series of changes within a second of each other, the first and the last few are kept.
+/// A change is *quick* if it follows the key's previous change by less than this time.
 const QUICK_MS: u64 = 1000;
+/// In a series of quick changes, only this many of the newest are kept, along with the change that
+/// began the series.
 const QUICK_KEPT: usize = 5;
-/// The most changes that one entry drops for their age.
+/// Limits how many changes one log entry drops because of their age.
 const EXPIRED_MAX: usize = 256;
-/// A note stays in memory as long as its row, beyond the history's limits, so it must be short.
+/// The longest reason that a creation note may hold. A note stays in memory as long as its row,
+/// outside the history's limits, so it must be short.
 const NOTE_REASON_BYTES_MAX: usize = 32;
 
-/// The history. It is empty until the cluster has the level for it.
+/// The history of all keys. It stays empty until the cluster's level allows a history.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HistoryTables {
-    /// Without the keys that were written only once: see the module `group`.
+    /// The lists of changes, by key. Keys that were written only once have a creation note in their
+    /// row instead: see the module `group`.
     keys: Tree<ByKey>,
-    /// By prefix; the first has the empty one.
+    /// One group for each rule, sorted by prefix. The first group has the empty prefix.
     pub(super) groups: Arc<Vec<Group>>,
+    /// The prefix and the floor of each rule that was removed.
     pub(super) gaps: Arc<Vec<(Key, Index)>>,
-    /// The indexes of a backup and of its restore. Nothing is known of those between.
+    /// For each restore, the index of its backup and its own index. The history knows nothing about
+    /// the indexes in between.
     pub(super) restores: Arc<Vec<(Index, Index)>>,
-    /// Changes of one author share this.
+    /// The authorship of the last change. Consecutive changes by one author share this allocation.
     last_by: Option<Arc<Authorship>>,
-    /// The notes in all current rows after this index still count, which spares a scan its lookups.
+    /// Every creation note in a current row above this index is still part of the history. For
+    /// such rows, a scan can skip the lookup in their group.
     notes_dropped_through: Index,
-    /// False below `LEVEL_EXPIRY`: see the module `order`.
+    /// True if changes are dropped by index and not by date, as they are from `LEVEL_EXPIRY` on.
     is_ordered_by_index: bool,
 }
 
@@ -49,7 +56,7 @@ impl HistoryTables {
         !self.groups.is_empty()
     }
 
-    /// An empty history, which knows nothing before `floor`, with the rules of this one.
+    /// Returns an empty history that has the rules of this one, and knows nothing before `floor`.
     pub fn emptied(&self, floor: Index) -> HistoryTables {
         let mut new = HistoryTables {
             notes_dropped_through: floor,
@@ -60,12 +67,12 @@ impl HistoryTables {
             floor,
             ..Rule::default()
         });
-        self.groups.iter().for_each(|group| {
+        for group in self.groups.iter() {
             new.load_rule(Rule {
                 floor,
                 ..group.rule.clone()
-            })
-        });
+            });
+        }
         new
     }
 
@@ -73,9 +80,9 @@ impl HistoryTables {
     pub fn order_by_index(&mut self) {
         if !self.is_ordered_by_index {
             self.is_ordered_by_index = true;
-            Arc::make_mut(&mut self.groups)
-                .iter_mut()
-                .for_each(Group::order_by_index);
+            for group in Arc::make_mut(&mut self.groups) {
+                group.order_by_index();
+            }
         }
     }
 
@@ -93,39 +100,37 @@ impl HistoryTables {
         by: Authorship,
         keys: &KeyChanges,
     ) {
-        let mut by = Some(by);
-        // A change dated in the future is not a recent one. Earlier versions took it for one, and
-        // below `LEVEL_EXPIRY` this server must reach the same state as they do.
+        // The authorship is moved into `last_by` with the first change that is recorded.
+        let mut pending_by = Some(by);
         let has_age_clock = ages.is_some();
-        let pause_ms = |last_ms: u64| {
-            if has_age_clock {
-                wall_ms.abs_diff(last_ms)
-            } else {
-                wall_ms.saturating_sub(last_ms)
-            }
-        };
         for (before, after) in keys {
             let Some(key) = before.as_ref().or(after.as_ref()).map(|row| row.key()) else {
                 continue;
             };
-            before.iter().for_each(|row| self.convert_to_list(row));
+            if let Some(row) = before {
+                self.convert_to_list(row);
+            }
             let changes_max = self.rule_of(key).limits.changes as usize;
             if changes_max == 0 || is_same(before.as_ref(), after.as_ref()) {
                 continue;
             }
+
             let row = kv.find(key);
             let old = self.get(key, row);
             let kept = old.as_ref().map_or(&[][..], |old| &old.changes);
             let last = kept.last();
+            // A key gets only one change per log entry, even if the entry writes it several times.
             if last.is_some_and(|last| last.index == index) {
                 continue;
             }
             let previous = last.map(|last| last.index).unwrap_or_default();
-            let is_quick = last.is_some_and(|last| pause_ms(last.wall_ms) < QUICK_MS);
+            let is_quick =
+                last.is_some_and(|last| pause_ms(last.wall_ms, wall_ms, has_age_clock) < QUICK_MS);
             let mut changes = Changes::with_capacity(kept.len() + 1);
             changes.extend(kept.iter().cloned());
-            if let Some(by) = by.take().filter(|by| self.last_by.as_deref() != Some(by)) {
-                self.last_by = Some(Arc::new(by));
+
+            if let Some(by) = pending_by.take() {
+                self.set_last_author(by);
             }
             let by = self.last_by.clone().unwrap_or_default();
             let before = before.clone().into();
@@ -137,52 +142,62 @@ impl HistoryTables {
                 before,
                 is_quick,
             });
-            if changes
-                .iter()
-                .rev()
-                .take_while(|change| change.is_quick)
-                .count()
-                > QUICK_KEPT
-            {
-                changes.remove(changes.len() - 1 - QUICK_KEPT);
-            }
-            changes.drain(..changes.len().saturating_sub(changes_max));
+            trim_changes(&mut changes, changes_max);
             self.store(key, row, changes);
         }
         self.drop_oldest(wall_ms, ages);
     }
 
+    /// Stores `by` in `last_by`, and keeps the existing allocation if the authorship is the same.
+    fn set_last_author(&mut self, by: Authorship) {
+        if self.last_by.as_deref() != Some(&by) {
+            self.last_by = Some(Arc::new(by));
+        }
+    }
+
+    /// Drops the oldest changes until each group is within its limits of size and age, and the
+    /// whole history is within the size limit of the empty prefix.
     fn drop_oldest(&mut self, wall_ms: u64, ages: Option<RowAges<'_>>) {
         let age_ms = |(date_ms, index, _): Age<'_>| match ages {
             Some(ages) => ages.age_ms(index),
             None => wall_ms.saturating_sub(date_ms),
         };
-        let mut expired = 0;
-        for place in 0..self.groups.len() {
-            while let Some(group @ Group { rule, bytes, .. }) = self.groups.get(place)
+        let mut dropped = 0;
+        for group_index in 0..self.groups.len() {
+            while let Some(group) = self.groups.get(group_index)
                 && let Some(oldest) = group.oldest()
-                && (*bytes > rule.limits.bytes
-                    || expired < EXPIRED_MAX && age_ms(oldest) > rule.limits.age_ms)
             {
-                expired += 1;
-                self.drop_first(place);
+                let limits = &group.rule.limits;
+                let is_too_large = group.bytes > limits.bytes;
+                let is_expired = || dropped < EXPIRED_MAX && age_ms(oldest) > limits.age_ms;
+                if !is_too_large && !is_expired() {
+                    break;
+                }
+                dropped += 1;
+                self.drop_first(group_index);
             }
         }
+
         while self.bytes() > self.rule_of(&[]).limits.bytes
-            && let Some((_, place)) = self
-                .groups
-                .iter()
-                .zip(0..)
-                .filter_map(|(it, place)| Some((it.oldest()?, place)))
-                .min()
+            && let Some(group_index) = self.group_with_oldest_change()
         {
-            self.drop_first(place);
+            self.drop_first(group_index);
         }
     }
 
+    fn group_with_oldest_change(&self) -> Option<usize> {
+        let (_, group_index) = self
+            .groups
+            .iter()
+            .enumerate()
+            .filter_map(|(group_index, group)| Some((group.oldest()?, group_index)))
+            .min()?;
+        Some(group_index)
+    }
+
     /// Drops the oldest change of a group.
-    fn drop_first(&mut self, place: usize) {
-        let Some(group) = Arc::make_mut(&mut self.groups).get_mut(place) else {
+    fn drop_first(&mut self, group_index: usize) {
+        let Some(group) = Arc::make_mut(&mut self.groups).get_mut(group_index) else {
             return;
         };
         let Some((_, index, key)) = group.oldest() else {
@@ -191,10 +206,14 @@ impl HistoryTables {
         if let Some(row) = group.oldest_created() {
             group.remove_created(&row);
             self.notes_dropped_through = self.notes_dropped_through.max(index);
-        } else if let Some(ByKey(list)) = self.keys.get(key).filter(|it| it.0.changes.len() > 1) {
+        } else if let Some(ByKey(list)) = self.keys.get(key)
+            && list.changes.len() > 1
+        {
             let mut list = ChangeList::clone(list);
             list.changes.remove(0);
-            return self.put(list);
+            self.put(list);
+            // The key's last change remains, so the floor does not rise.
+            return;
         } else if let Some(ByKey(list)) = self.keys.remove(key) {
             group.remove(list);
         }
@@ -206,17 +225,20 @@ impl HistoryTables {
             return;
         };
         let new = Arc::new(list);
-        group.put(new.clone(), self.keys.insert(ByKey(new)).map(|old| old.0));
+        let old = self.keys.insert(ByKey(new.clone())).map(|old| old.0);
+        group.put(new, old);
     }
 
-    /// Stores the changes of a key. `row` is its current one.
+    /// Stores the changes of a key, as a creation note if possible. `row` is the key's current row.
     fn store(&mut self, key: &[u8], row: Option<&Arc<KvRow>>, changes: Changes) {
-        if let (Some(row), [change]) = (row, &*changes)
-            && Self::note_creation(row, change)
-        {
-            return group_of(&mut self.groups, key)
-                .into_iter()
-                .for_each(|it| it.put_created(row));
+        if let (Some(row), [change]) = (row, &*changes) {
+            let is_noted = Self::note_creation(row, change);
+            if is_noted {
+                if let Some(group) = group_of(&mut self.groups, key) {
+                    group.put_created(row);
+                }
+                return;
+            }
         }
         if let Some(row) = row.filter(|row| row.creation.0.get().is_some()) {
             self.notes_dropped_through = self.notes_dropped_through.max(row.modify_index);
@@ -228,7 +250,8 @@ impl HistoryTables {
         });
     }
 
-    /// True if the row can stand for this change, because it was the key's first.
+    /// Tries to store `change` as the creation note of `row`, and returns true if that worked. Only
+    /// the change that created this very row, with a short reason, can be stored that way.
     fn note_creation(row: &KvRow, change: &Change) -> bool {
         let Change {
             index,
@@ -250,7 +273,8 @@ impl HistoryTables {
         *row.creation.0.get_or_init(|| creation.clone()) == creation
     }
 
-    /// Gives a key a list of changes, if this row stands for its history.
+    /// Replaces the creation note of `row` with a list of changes, if the note is still part of the
+    /// history.
     pub fn convert_to_list(&mut self, row: &Arc<KvRow>) {
         if self.is_created(row)
             && let Some(group) = group_of(&mut self.groups, row.key())
@@ -260,12 +284,15 @@ impl HistoryTables {
         }
     }
 
+    /// True if `row` has a creation note that is still part of the history.
     fn is_created(&self, row: &Arc<KvRow>) -> bool {
         row.creation.0.get().is_some()
-            && self.group(row.key()).is_some_and(|it| it.has_created(row))
+            && self
+                .group(row.key())
+                .is_some_and(|group| group.has_created(row))
     }
 
-    /// The history of a key. `row` is its current one.
+    /// Returns the history of a key. `row` is the key's current row, if the key exists.
     pub(super) fn get<'a>(
         &'a self,
         key: &[u8],
@@ -277,7 +304,7 @@ impl HistoryTables {
         }
     }
 
-    /// The histories of a target's keys, by name.
+    /// Returns the histories of the keys of `target`, sorted by key.
     pub(super) fn of<'a>(
         &'a self,
         kv: &'a KvTables,
@@ -288,15 +315,19 @@ impl HistoryTables {
         let mut created = noted
             .filter(|row| row.modify_index > self.notes_dropped_through || self.is_created(row))
             .peekable();
+        // Both iterators are sorted by key, so they are merged.
         std::iter::from_fn(move || {
-            match created.next_if(|row| lists.peek().is_none_or(|list| *row.key() < *list.key)) {
+            let next_created =
+                created.next_if(|row| lists.peek().is_none_or(|list| *row.key() < *list.key));
+            match next_created {
                 Some(row) => Some(creation_of(row)),
                 None => lists.next().map(ChangeList::history),
             }
         })
     }
 
-    /// The same without the keys that were written only once.
+    /// Returns the lists of changes for the keys of `target`, sorted by key. Keys that have only a
+    /// creation note are left out.
     pub(super) fn lists<'a>(
         &'a self,
         target: &'a KeyOrPrefix,
@@ -312,7 +343,8 @@ impl HistoryTables {
             .rfind(|group| key.starts_with(&group.rule.prefix.0))
     }
 
-    /// Before the history has begun, all keys have a rule that keeps nothing.
+    /// Returns the rule that applies to a key. Before the history has begun, that is a rule that
+    /// keeps nothing.
     pub(super) fn rule_of(&self, key: &[u8]) -> &Rule {
         static NONE: Rule = Rule {
             prefix: Key(bytes::Bytes::new()),
@@ -326,30 +358,31 @@ impl HistoryTables {
         self.group(key).map_or(&NONE, |group| &group.rule)
     }
 
-    /// True if a rule forbids the history of a key.
+    /// True if a rule turns the history off for this key.
     pub fn is_off(&self, key: &[u8]) -> bool {
         self.has_begun() && self.rule_of(key).limits.changes == 0
     }
 
-    /// The prefixes with such a rule.
+    /// Returns the prefixes whose rule turns the history off.
     pub fn prefixes_off(&self) -> impl Iterator<Item = &Key> {
         self.groups
             .iter()
-            .filter(|it| it.rule.limits.changes == 0)
-            .map(|it| &it.rule.prefix)
+            .filter(|group| group.rule.limits.changes == 0)
+            .map(|group| &group.rule.prefix)
     }
 
     /// Turns the history off wherever it is off in `earlier`.
     pub fn keep_off(&mut self, index: Index, earlier: &Self) {
-        let own: Vec<_> = self
+        let rule_prefixes: Vec<_> = self
             .groups
             .iter()
-            .map(|it| it.rule.prefix.clone())
+            .map(|group| group.rule.prefix.clone())
             .collect();
-        for prefix in earlier
-            .prefixes_off()
-            .chain(own.iter().filter(|it| earlier.is_off(&it.0)))
-        {
+        // A rule of this history could turn the history on again below a prefix that was off.
+        let overriding = rule_prefixes
+            .iter()
+            .filter(|prefix| earlier.is_off(&prefix.0));
+        for prefix in earlier.prefixes_off().chain(overriding) {
             self.turn_off(index, prefix);
         }
     }
@@ -377,29 +410,31 @@ impl HistoryTables {
             .any(Change::has_value)
     }
 
-    /// Forgets the old values of the chosen keys. Returns their number.
+    /// Forgets the old values of the keys that `is_chosen` accepts. Returns how many keys had any.
     pub(super) fn purge(
         &mut self,
         target: &KeyOrPrefix,
         is_chosen: impl Fn(&ChangeList) -> bool,
     ) -> usize {
-        let found = self
+        let found: Vec<ChangeList> = self
             .lists(target)
-            .filter(|it| is_chosen(it) && it.changes.iter().any(Change::has_value));
-        let found: Vec<ChangeList> = found.cloned().collect();
+            .filter(|list| is_chosen(list) && list.changes.iter().any(Change::has_value))
+            .cloned()
+            .collect();
         let count = found.len();
         for mut history in found {
-            let with_value = history
-                .changes
-                .iter_mut()
-                .filter(|change| change.has_value());
-            with_value.for_each(|change| change.before = Before::Purged);
+            for change in &mut history.changes {
+                if change.has_value() {
+                    change.before = Before::Purged;
+                }
+            }
             self.put(history);
         }
         count
     }
 
-    /// Sets or removes the rule of a prefix. The empty one returns to the defaults.
+    /// Sets the rule of a prefix, or removes it if `limits` is `None`. The rule of the empty prefix
+    /// cannot be removed, and returns to the default limits instead.
     pub(super) fn set_rule(&mut self, index: Index, prefix: &Key, limits: Option<Limits>) {
         let earlier = self.rule_of(&prefix.0).clone();
         let floor = if earlier.limits.changes == 0 {
@@ -407,6 +442,8 @@ impl HistoryTables {
         } else {
             earlier.floor
         };
+
+        // Take the affected histories out of their present group.
         let target = KeyOrPrefix::prefix(prefix.clone());
         let is_moved = |history: &&ChangeList| self.rule_of(&history.key).prefix == earlier.prefix;
         let moved: Vec<ChangeList> = self.lists(&target).filter(is_moved).cloned().collect();
@@ -419,9 +456,16 @@ impl HistoryTables {
         let mut created = Vec::new();
         if let Some(group) = group_of(&mut self.groups, &prefix.0) {
             created.extend(group.created().filter(|row| target.has(row.key())).cloned());
-            created.iter().for_each(|row| group.remove_created(row));
+            for row in &created {
+                group.remove_created(row);
+            }
         }
-        match limits.or(prefix.is_empty().then(Limits::default)) {
+
+        let limits = match limits {
+            None if prefix.is_empty() => Some(Limits::default()),
+            limits => limits,
+        };
+        match limits {
             Some(limits) => self.load_rule(Rule {
                 prefix: prefix.clone(),
                 limits,
@@ -433,14 +477,21 @@ impl HistoryTables {
             }
             None => {}
         }
+
+        // Put the histories into the group that covers them now, unless its rule keeps nothing.
         let changes_max = self.rule_of(&prefix.0).limits.changes as usize;
-        if let Some(group) = group_of(&mut self.groups, &prefix.0).filter(|_| changes_max > 0) {
-            created.iter().for_each(|row| group.put_created(row));
-        } else {
-            let dropped = created.iter().map(|row| row.modify_index);
-            self.notes_dropped_through = dropped.fold(self.notes_dropped_through, Index::max);
+        if changes_max == 0 {
+            for row in &created {
+                self.notes_dropped_through = self.notes_dropped_through.max(row.modify_index);
+            }
+            return;
         }
-        for mut history in moved.into_iter().filter(|_| changes_max > 0) {
+        if let Some(group) = group_of(&mut self.groups, &prefix.0) {
+            for row in &created {
+                group.put_created(row);
+            }
+        }
+        for mut history in moved {
             history
                 .changes
                 .drain(..history.changes.len().saturating_sub(changes_max));
@@ -448,48 +499,57 @@ impl HistoryTables {
         }
     }
 
-    /// Beyond the limit, the oldest gap holds for all keys.
+    /// Remembers the floor of a removed rule. If there are too many gaps, the two oldest are merged
+    /// into one that applies to all keys.
     fn add_gap(&mut self, prefix: Key, floor: Index) {
         let gaps = Arc::make_mut(&mut self.gaps);
         gaps.push((prefix, floor));
         if gaps.len() > RULES_MAX {
-            let oldest = gaps.remove(0).1.max(gaps.remove(0).1);
-            gaps.insert(0, (Key::default(), oldest));
+            let (_, oldest_floor) = gaps.remove(0);
+            let (_, next_floor) = gaps.remove(0);
+            gaps.insert(0, (Key::default(), oldest_floor.max(next_floor)));
         }
     }
 
-    /// Beyond the limit, the oldest two count as one.
+    /// Records that a restore at `to` has undone everything after `from`. If there are too many
+    /// such records, the two oldest are merged.
     pub fn add_restore(&mut self, from: Index, to: Index) {
         let restores = Arc::make_mut(&mut self.restores);
         restores.push((from, to));
         if restores.len() > RULES_MAX {
-            let [one, next] = [restores.remove(0), restores.remove(0)];
-            restores.insert(0, (one.0.min(next.0), one.1.max(next.1)));
+            let (oldest_from, oldest_to) = restores.remove(0);
+            let (next_from, next_to) = restores.remove(0);
+            restores.insert(0, (oldest_from.min(next_from), oldest_to.max(next_to)));
         }
     }
 
     fn load_rule(&mut self, rule: Rule) {
         let groups = Arc::make_mut(&mut self.groups);
         match groups.binary_search_by(|group| group.rule.prefix.cmp(&rule.prefix)) {
-            Ok(place) => groups
-                .get_mut(place)
-                .into_iter()
-                .for_each(|it| it.rule = rule.clone()),
-            Err(place) => {
+            Ok(position) => {
+                if let Some(group) = groups.get_mut(position) {
+                    group.rule = rule;
+                }
+            }
+            Err(position) => {
                 let mut group = Group::new(rule);
                 if self.is_ordered_by_index {
                     group.order_by_index();
                 }
-                groups.insert(place, group);
+                groups.insert(position, group);
             }
         }
     }
 
-    /// The number of [`HistoryTables::rows`].
+    /// Returns the number of rows that [`HistoryTables::rows`] yields.
     pub fn row_count(&self) -> usize {
-        let changes = self.keys.iter().map(|it| it.0.changes.len());
-        let of_groups = self.groups.iter().map(|it| 1 + it.created_count());
-        self.gaps.len() + self.restores.len() + changes.chain(of_groups).sum::<usize>()
+        let changes: usize = self.keys.iter().map(|ByKey(list)| list.changes.len()).sum();
+        let rules_and_notes: usize = self
+            .groups
+            .iter()
+            .map(|group| 1 + group.created_count())
+            .sum();
+        self.gaps.len() + self.restores.len() + changes + rules_and_notes
     }
 
     pub fn rows(&self) -> impl Iterator<Item = HistoryRow> {
@@ -506,7 +566,7 @@ impl HistoryTables {
             history
                 .changes
                 .iter()
-                .map(move |it| HistoryRow::Change(key.clone(), it.clone()))
+                .map(move |change| HistoryRow::Change(key.clone(), change.clone()))
         });
         let restores = self
             .restores
@@ -527,7 +587,8 @@ impl HistoryTables {
         sections.into_iter().flatten()
     }
 
-    /// Adds a row, after all keys; false if it is out of order or beyond a limit.
+    /// Adds a row from a snapshot or a backup, once all keys have been loaded into `kv`. Returns
+    /// false if the row is out of order or exceeds a limit.
     pub fn load(&mut self, kv: &KvTables, row: HistoryRow) -> bool {
         match row {
             HistoryRow::Rule(rule) => {
@@ -546,17 +607,19 @@ impl HistoryTables {
                 let old = self.get(&key.0, row);
                 let old = old.as_ref().map_or(&[][..], |old| &old.changes);
                 let is_full = old.len() >= self.rule_of(&key.0).limits.changes as usize;
-                let is_other = matches!(&change.before, Before::Row(row) if row.key() != key.0);
-                if is_full || is_other || old.last().is_some_and(|it| it.index >= change.index) {
+                let is_other_key = matches!(&change.before, Before::Row(row) if row.key() != key.0);
+                let is_out_of_order = old.last().is_some_and(|last| last.index >= change.index);
+                if is_full || is_other_key || is_out_of_order {
                     return false;
                 }
+
                 let mut changes = Changes::with_capacity(old.len() + 1);
                 changes.extend(old.iter().cloned());
-                change.by = self
-                    .last_by
-                    .take()
-                    .filter(|by| *by == change.by)
-                    .unwrap_or(change.by);
+                if let Some(last_by) = &self.last_by
+                    && *last_by == change.by
+                {
+                    change.by = last_by.clone();
+                }
                 self.last_by = Some(change.by.clone());
                 changes.push(change);
                 self.store(&key.0, row, changes);
@@ -566,6 +629,32 @@ impl HistoryTables {
     }
 }
 
+/// Returns the time between two changes of a key.
+///
+/// A previous change that is dated in the future is not a recent one. Earlier versions treated it
+/// as recent, and without the age clock this server must reach the same state as they do.
+fn pause_ms(last_ms: u64, now_ms: u64, has_age_clock: bool) -> u64 {
+    if has_age_clock {
+        now_ms.abs_diff(last_ms)
+    } else {
+        now_ms.saturating_sub(last_ms)
+    }
+}
+
+/// Thins out a series of quick changes at the end of the list, and then keeps only the newest
+/// `changes_max` changes.
+fn trim_changes(changes: &mut Changes, changes_max: usize) {
+    let quick_count = changes
+        .iter()
+        .rev()
+        .take_while(|change| change.is_quick)
+        .count();
+    if quick_count > QUICK_KEPT {
+        changes.remove(changes.len() - 1 - QUICK_KEPT);
+    }
+    changes.drain(..changes.len().saturating_sub(changes_max));
+}
+
 fn group_of<'a>(groups: &'a mut Arc<Vec<Group>>, key: &[u8]) -> Option<&'a mut Group> {
     Arc::make_mut(groups)
         .iter_mut()
@@ -573,7 +662,7 @@ fn group_of<'a>(groups: &'a mut Arc<Vec<Group>>, key: &[u8]) -> Option<&'a mut G
         .find(|group| key.starts_with(&group.rule.prefix.0))
 }
 
-/// True if both are absent, or have the same value and flags.
+/// True if both rows are absent, or if they have the same value and flags.
 pub(crate) fn is_same(one: Option<&Arc<KvRow>>, other: Option<&Arc<KvRow>>) -> bool {
     one.map(|row| (row.value(), row.flags())) == other.map(|row| (row.value(), row.flags()))
 }

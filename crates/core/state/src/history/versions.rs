@@ -16,10 +16,10 @@ use crate::store::Tables;
 
 /// The version limit for one response, enough for the largest push.
 pub const VERSIONS_MAX: usize = tribune_api::push::PUSH_KEYS_MAX;
-/// A list of versions ends when its values have so many bytes.
+/// A list of versions is cut off before the total size of its values exceeds this limit.
 const VALUES_BYTES_MAX: usize = 16 << 20;
 
-/// At most `limit` versions with an index between `after` and `before`.
+/// A search for at most `limit` versions whose index is between `after` and `before`, exclusive.
 pub(super) struct Search<'a> {
     pub tables: &'a Tables,
     pub target: &'a KeyOrPrefix,
@@ -30,7 +30,7 @@ pub(super) struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// `now` is the index of the state.
+    /// Returns the matching versions, newest first. `now` is the index of the present state.
     pub fn versions(&self, journal: &FeedJournal, now: Index, has_values: bool) -> Vec<Version> {
         let Search {
             tables,
@@ -43,22 +43,27 @@ impl<'a> Search<'a> {
         let keys = self
             .recent_keys(journal, now)
             .unwrap_or_else(|| self.newest_keys());
-        let mut versions: Vec<_> = keys.iter().flat_map(|it| versions_of(tables, it)).collect();
-        if !target.is_prefix && keys.is_empty() {
-            versions.extend(tables.kv.get(&target.key).map(|row| {
-                let key = target.key.clone();
-                let value = Before::Row(row.clone());
-                Version {
-                    key,
-                    index: row.modify_index,
-                    made: None,
-                    value,
-                }
-            }));
+        let mut versions: Vec<_> = keys
+            .iter()
+            .flat_map(|history| versions_of(tables, history))
+            .collect();
+        // A single key without a history still has its present version.
+        if !target.is_prefix
+            && keys.is_empty()
+            && let Some(row) = tables.kv.get(&target.key)
+        {
+            versions.push(Version {
+                key: target.key.clone(),
+                index: row.modify_index,
+                made: None,
+                value: Before::Row(row.clone()),
+            });
         }
+
         versions.retain(|version| after < version.index && version.index < before);
         versions.order_by(|a, b| (b.index, &a.key).cmp(&(a.index, &b.key)));
         versions.truncate(limit);
+
         let mut bytes = 0;
         versions.retain_mut(|version| {
             if let Before::Row(row) = &mut version.value {
@@ -72,12 +77,14 @@ impl<'a> Search<'a> {
         versions
     }
 
-    /// Finds the keys in the feed's journal, without a scan; none if that has too few.
+    /// Finds the recently changed keys in the feed's journal, which avoids a scan of the history.
+    /// Returns `None` if the journal does not reach back far enough, or does not suit the search.
     fn recent_keys(&self, journal: &FeedJournal, now: Index) -> Option<Vec<KeyHistory<'a>>> {
         let is_worthwhile = self.target.key.is_empty() || self.after.0 > 0;
         if !is_worthwhile || !self.target.is_prefix || self.before <= now {
             return None;
         }
+
         let position = Position::at(self.after);
         let mut found = SortedMap::new();
         let mut oldest = now;
@@ -85,28 +92,34 @@ impl<'a> Search<'a> {
             if found.len() >= self.limit && change.index < oldest {
                 return Some(found.into_values().collect());
             }
-            if let Some(Row::Key(row)) = change.after.as_ref().or(change.before.as_ref())
-                && self.target.has(row.key())
-                && (self.is_visible)(row.key())
-                && let Some(history) = self
-                    .tables
-                    .history
-                    .get(row.key(), self.tables.kv.find(row.key()))
-                && history
-                    .changes
-                    .last()
-                    .is_some_and(|last| last.index == change.index)
-            {
+            let Some(Row::Key(row)) = change.after.as_ref().or(change.before.as_ref()) else {
+                continue;
+            };
+            let key = row.key();
+            if !self.target.has(key) || !(self.is_visible)(key) {
+                continue;
+            }
+            let Some(history) = self.tables.history.get(key, self.tables.kv.find(key)) else {
+                continue;
+            };
+            let is_last_change = history
+                .changes
+                .last()
+                .is_some_and(|last| last.index == change.index);
+            if is_last_change {
                 found.insert(history.key, history);
                 oldest = change.index;
             }
         }
-        journal
-            .reaches(position, now)
-            .then(|| found.into_values().collect())
+
+        if !journal.reaches(position, now) {
+            return None;
+        }
+        Some(found.into_values().collect())
     }
 
-    /// Only the keys with the newest changes can have the newest versions.
+    /// Scans the history for the `limit` keys with the newest changes, since only those can have
+    /// the newest versions.
     fn newest_keys(&self) -> Vec<KeyHistory<'a>> {
         let Search {
             tables,
@@ -116,26 +129,13 @@ impl<'a> Search<'a> {
             is_visible,
             ..
         } = *self;
-        let newest = |found: &KeyHistory<'_>| {
-            let earlier = found
-                .changes
-                .iter()
-                .rev()
-                .find(|change| change.index < before);
-            let first = found
-                .changes
-                .first()
-                .and_then(replaced)
-                .map(|(index, _)| index);
-            earlier
-                .map(|change| change.index)
-                .or(first.filter(|index| *index < before))
-        };
         let keys = tables
             .history
             .of(&tables.kv, target)
             .filter(|found| is_visible(found.key));
-        let mut keys: Vec<_> = keys.map(|found| (Reverse(newest(&found)), found)).collect();
+        let mut keys: Vec<_> = keys
+            .map(|found| (Reverse(newest_version_before(&found, before)), found))
+            .collect();
         if keys.len() > limit {
             keys.select_nth_unstable_by(limit, |a, b| (a.0, &a.1.key).cmp(&(b.0, &b.1.key)));
         }
@@ -146,16 +146,31 @@ impl<'a> Search<'a> {
     }
 }
 
-/// The index and the value of the version that a change has replaced, if it was one.
+/// Returns the index of the key's newest version below `before`. That may be the version that its
+/// oldest recorded change has replaced.
+fn newest_version_before(history: &KeyHistory<'_>, before: Index) -> Option<Index> {
+    if let Some(change) = history.changes.iter().rfind(|change| change.index < before) {
+        return Some(change.index);
+    }
+    let (index, _) = replaced(history.changes.first()?)?;
+    if index < before { Some(index) } else { None }
+}
+
+/// Returns the index and the value of the version that `change` has replaced, or `None` if no
+/// earlier version is known.
 fn replaced(change: &Change) -> Option<(Index, Before)> {
-    let index = match &change.before {
-        _ if change.previous.0 > 0 => change.previous,
-        Before::Row(row) => row.modify_index,
-        Before::Absent | Before::Purged => return None,
+    let index = if change.previous.0 > 0 {
+        change.previous
+    } else if let Before::Row(row) = &change.before {
+        row.modify_index
+    } else {
+        return None;
     };
     Some((index, change.before.clone()))
 }
 
+/// Returns all known versions of a key, oldest first. A change stores the value that it replaced,
+/// so each version gets its value from the next change, and the last one from the present row.
 fn versions_of(tables: &Tables, history: &KeyHistory<'_>) -> Vec<Version> {
     let key = Key::from(history.key);
     let mut versions = Vec::<Version>::new();
@@ -181,9 +196,8 @@ fn versions_of(tables: &Tables, history: &KeyHistory<'_>) -> Vec<Version> {
             value: Before::Purged,
         });
     }
-    versions
-        .last_mut()
-        .into_iter()
-        .for_each(|it| it.value = tables.kv.get(&key).cloned().into());
+    if let Some(last) = versions.last_mut() {
+        last.value = tables.kv.get(&key).cloned().into();
+    }
     versions
 }

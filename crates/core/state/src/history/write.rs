@@ -5,7 +5,7 @@ use tribune_positional::DeserializePositional;
 
 use super::cas::require_unchanged;
 use super::point_in_time;
-use super::rows::{Change, KeyDiff, KeyOrPrefix, Limits};
+use super::rows::{KeyDiff, KeyOrPrefix, Limits};
 use super::tables::{CHANGES_MAX, RULES_MAX};
 use crate::ids::{Index, Key};
 use crate::kv;
@@ -13,17 +13,17 @@ use crate::outcome::{Outcome, Refusal};
 use crate::push::{errors, locks, rules};
 use crate::store::{Tables, Writer};
 
-/// Variants are appended, never reordered.
+/// A write that uses or changes the history of keys. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum HistoryCommand {
-    /// Writes keys as they were at `index`; without one, before their last change. With `cas`, none
-    /// of them may have changed after that index. It changes no held key.
+    /// Writes keys back as they were at `index`, or else as they were before the last change. With
+    /// `cas`, none of the keys may have changed after that index. Held locks are left unchanged.
     Undo {
         target: KeyOrPrefix,
         index: Option<Index>,
         cas: Option<Index>,
     },
-    /// Forgets the old values of keys. Their times and authors stay.
+    /// Forgets the old values of keys, but keeps the times and authors of their changes.
     Purge(KeyOrPrefix),
     /// Sets the limits of a prefix, or removes them.
     Limit(Key, Option<Limits>),
@@ -32,7 +32,7 @@ pub enum HistoryCommand {
 }
 
 impl HistoryCommand {
-    /// True if the feed must not replay the values from before it.
+    /// True if the feed must not replay values that were written before this command.
     pub(crate) fn forgets_values(&self) -> bool {
         !matches!(self, HistoryCommand::Undo { .. })
     }
@@ -44,11 +44,11 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Outcom
             index: writer.index,
             keys: keys as u64,
         },
-        Err(why) => Outcome::Refused(why),
+        Err(refusal) => Outcome::Refused(refusal),
     }
 }
 
-/// Returns the number of keys.
+/// Applies a command, and returns the number of keys that it has written or purged.
 fn try_apply(writer: &mut Writer<'_>, command: &HistoryCommand) -> Result<usize, Refusal> {
     let Tables { history, kv, .. } = &mut *writer.tables;
     match command {
@@ -91,25 +91,26 @@ pub(super) fn undo(
     if let Some(cas) = cas {
         require_unchanged(target, tables, cas, |key| !tables.history.is_off(key))?;
     }
-    let last = index
-        .is_none()
-        .then(|| point_in_time::last_change(tables, target, &|_| true));
-    let last = last.transpose()?;
-    let index = last
-        .as_ref()
-        .map(Change::index_before)
-        .or(index)
-        .unwrap_or_default();
+
+    let (index, last) = match index {
+        Some(index) => (index, None),
+        None => {
+            let last = point_in_time::last_change(tables, target, &|_| true)?;
+            (last.index_before(), Some(last))
+        }
+    };
     if index >= writer.index {
         return Err(Refusal::Invalid(format!(
             "index {} is in the future",
             index.0
         )));
     }
-    let mut differences = point_in_time::diff(tables, target, (index, None), &|_| true)?;
+
+    let mut differences = point_in_time::diff(tables, target, index, None, &|_| true)?;
     let is_held = |difference: &KeyDiff| locks::is_held(tables, &difference.key.0);
     if target.is_prefix {
-        // The key of a session that has ended must not return.
+        // A key that was held at the earlier index is skipped too, so that the key of an ended
+        // session does not return.
         let was_held = |difference: &KeyDiff| {
             difference
                 .before
@@ -123,6 +124,7 @@ pub(super) fn undo(
             "{key:?} is a held lock, which no undo changes"
         )));
     }
+
     if let Some(last) = last {
         rules::allow_undo_of_last(tables, target, &last, &differences)?;
     }

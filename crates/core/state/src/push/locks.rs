@@ -1,8 +1,8 @@
-//! The rule that protects locks from pushes, rollouts, undo and partial restores. These write keys
-//! from another time or place, so they know nothing of the programs that hold them now.
+//! The rule that protects locks from pushes, rollouts, undo and partial restores. These operations
+//! write keys from another time or place, so they cannot know which programs hold those keys now.
 //!
-//! Invariant: none of them writes or deletes a held key. A plain write still does: locks are
-//! advisory.
+//! Invariant: none of these operations writes or deletes a held key. A plain write still does,
+//! because locks are advisory.
 
 use std::sync::Arc;
 
@@ -16,34 +16,37 @@ pub(crate) fn is_held(tables: &Tables, key: &[u8]) -> bool {
     let Some(row) = tables.kv.find(key) else {
         return false;
     };
-    row.session().is_some() || tables.has_lock_rule() && is_semaphore_in_use(tables, row)
+    if row.session().is_some() {
+        return true;
+    }
+    tables.has_lock_rule() && is_semaphore_in_use(tables, row)
 }
 
-/// Each contender holds a key of its own, next to the list in `.lock`. Flags prove nothing: a
-/// semaphore that is built on the HTTP API has none.
+/// True if `row` is the `.lock` key of a semaphore, and a contender holds a key next to it. The
+/// flags of the key prove nothing, because a semaphore that is built on the HTTP API sets none.
 fn is_semaphore_in_use(tables: &Tables, row: &KvRow) -> bool {
-    let folder = row.key().strip_suffix(b".lock");
-    let Some(folder) = folder.filter(|folder| folder.last().is_none_or(|last| *last == b'/'))
-    else {
+    let Some(directory) = row.key().strip_suffix(b".lock") else {
         return false;
     };
-    let is_in_folder = |row: &KvRow| {
-        !row.key()
-            .iter()
-            .skip(folder.len())
-            .any(|byte| *byte == b'/')
-    };
+    if !directory.is_empty() && !directory.ends_with(b"/") {
+        return false;
+    }
     tables
         .kv
-        .under(&folder.into())
-        .any(|row| row.session().is_some() && is_in_folder(row))
+        .under(&directory.into())
+        .any(|row| row.session().is_some() && is_direct_child(row.key(), directory))
+}
+
+/// True if `key`, which begins with `directory`, is not in one of its subdirectories.
+fn is_direct_child(key: &[u8], directory: &[u8]) -> bool {
+    !key.iter().skip(directory.len()).any(|byte| *byte == b'/')
 }
 
 pub(super) fn allows(tables: &Tables, edit: &Edit) -> bool {
     !(tables.has_lock_rule() && is_held(tables, edit.row.key()))
 }
 
-/// The keys of a prefix that a push leaves alone.
+/// Returns the held keys below `prefix`, which a push leaves unchanged.
 pub(super) fn held_rows<'a>(
     tables: &'a Tables,
     prefix: &Key,

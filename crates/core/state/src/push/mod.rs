@@ -1,6 +1,7 @@
-//! Pushes: many keys at one index, at once or in steps, and the nodes that apply keys.
+//! A push writes many keys at one index, either at once or as a staged rollout. This module also
+//! tracks the nodes that apply keys.
 //!
-//! The values of a staged rollout wait next to the keys. Only the nodes of its steps so
+//! The values of a staged rollout are stored next to the keys, and only the nodes of the steps so
 //! far get them. The last step writes the keys. The leader decides when a step has passed.
 //! Invariant: a push writes all of its keys or none, apart from held locks.
 

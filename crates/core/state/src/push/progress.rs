@@ -1,5 +1,5 @@
-//! Compares the reports of nodes with what they should have. The reports are not in the state: the
-//! leader holds them. The state only knows which nodes owe one, so that a silent node is named.
+//! Compares what nodes report with the keys that they should have applied. Only the leader holds
+//! the reports. The state knows which nodes must send one, so that a silent node can be identified.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
 use crate::history::KeyOrPrefix;
 use crate::ids::{Index, Key, NodeName};
 
-/// All that one agent has applied, and the clients that follow keys there.
+/// An agent's report of the keys that it has applied, and of the clients that follow keys there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct NodeReport {
     pub node: NodeName,
@@ -22,61 +22,73 @@ pub struct NodeReport {
     pub listeners: Vec<Listener>,
 }
 
-/// A report at the leader.
+/// A node's report as the leader holds it in memory, together with its age.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct HeldReport {
     pub report: Arc<NodeReport>,
-    /// The time since its `syncs` last changed.
+    /// The time since the `syncs` of the report last changed.
     pub age_ms: u64,
 }
 
 impl HeldReport {
-    /// Leaves out what is not about a prefix, or is hidden. An error may show a value. False if
-    /// nothing is left.
+    /// Keeps only the parts of the report that concern `prefix` and that the caller may read.
+    /// Returns false if nothing remains. A sync is shown only if the caller may read all of its
+    /// keys, because its error may contain a value.
     pub fn keep(&mut self, prefix: &Key, filter: &RowFilter<'_>) -> bool {
         let NodeReport {
             node,
             syncs,
             listeners,
         } = &*self.report;
-        let syncs = syncs.iter().filter(|SyncStatus { prefix: own, .. }| {
-            let overlaps =
-                own.as_bytes().starts_with(&prefix.0) || prefix.0.starts_with(own.as_ref());
-            overlaps && filter.shows_all_of(&KeyOrPrefix::prefix(own.as_str()))
-        });
-        let listeners = listeners
+        let syncs: Vec<_> = syncs
             .iter()
-            .filter(|it| it.follows(&prefix.0, true) && filter.shows(Resource::Key, &it.key));
-        let syncs: Vec<_> = syncs.cloned().collect();
-        let listeners: Vec<_> = listeners.cloned().collect();
-        let is_kept = syncs.len() + listeners.len() > 0 && filter.shows(Resource::Node, node);
-        if is_kept {
-            self.report = Arc::new(NodeReport {
-                node: node.clone(),
-                syncs,
-                listeners,
-            });
+            .filter(|sync| {
+                let synced = sync.prefix.as_bytes();
+                let overlaps = synced.starts_with(&prefix.0) || prefix.0.starts_with(synced);
+                overlaps && filter.shows_all_of(&KeyOrPrefix::prefix(sync.prefix.as_str()))
+            })
+            .cloned()
+            .collect();
+        let listeners: Vec<_> = listeners
+            .iter()
+            .filter(|listener| {
+                listener.follows(&prefix.0, true) && filter.shows(Resource::Key, &listener.key)
+            })
+            .cloned()
+            .collect();
+
+        let is_empty = syncs.is_empty() && listeners.is_empty();
+        if is_empty || !filter.shows(Resource::Node, node) {
+            return false;
         }
-        is_kept
+        self.report = Arc::new(NodeReport {
+            node: node.clone(),
+            syncs,
+            listeners,
+        });
+        true
     }
 }
 
-/// A node that applies keys. One without a name stands for all that access control hides.
+/// A node that applies keys. A follower without a name is a placeholder for all nodes that access
+/// control hides from the caller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Follower {
     pub node: NodeName,
     pub is_down: bool,
-    /// True if one of its checks is critical. Only the query of followers sets it.
+    /// True if one of the node's checks is critical. Only `PushQuery::Followers` sets this field.
     pub is_critical: bool,
-    /// Its prefixes that overlap that of the query, each with the newest change of the shared keys.
+    /// The prefixes that the node applies and that overlap the queried prefix, each with the index
+    /// of the newest change among the keys that both cover.
     pub prefixes: SortedMap<Key, Index>,
-    /// The rollouts whose values it may have.
+    /// The ids of the running rollouts, whose values the node may have applied.
     pub running: Vec<Index>,
 }
 
 impl Follower {
     pub(super) fn new(
-        (catalog, pushes): (&CatalogTables, &PushTables),
+        catalog: &CatalogTables,
+        pushes: &PushTables,
         node: &NodeName,
         prefixes: SortedMap<Key, Index>,
     ) -> Follower {
@@ -97,19 +109,21 @@ impl Follower {
     }
 }
 
-/// What a node should have.
+/// The version of the keys that a node is expected to have applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Goal {
-    /// The changes up to this index.
+    /// The node should have applied all changes up to this index.
     Index(Index),
-    /// The values of the rollout with this id.
+    /// The node should have applied the values of the rollout with this id.
     Rollout(Index),
-    /// The keys as they were at this index, although later writes have replaced some.
+    /// The node should have applied the keys exactly as they were at this index, although later
+    /// writes have replaced some of them.
     Replaced(Index),
 }
 
 impl Goal {
-    /// For a push or an undo that wrote so many keys, of which `intact` are still that way.
+    /// Returns the goal for a push or an undo. `intact` says how many of the keys that it wrote are
+    /// still unchanged.
     pub fn written(Written { index, keys }: Written, intact: u64) -> Goal {
         if intact < keys {
             Goal::Replaced(Index(index))
@@ -117,31 +131,36 @@ impl Goal {
             Goal::Index(Index(index))
         }
     }
-}
 
-/// Whether a node has reached a goal with all that it applies.
-pub fn progress(follower: &Follower, held: Option<&HeldReport>, goal: Goal) -> NodeProgress {
-    let age_ms = held.map_or(0, |held| held.age_ms);
-    let node = follower.node.to_string();
-    let state = NodeState::Current;
-    let mut found = NodeProgress {
-        node,
-        state,
-        age_ms,
-        ..NodeProgress::default()
-    };
-    for (prefix, newest) in &follower.prefixes {
-        let reaches = |version: &KeysVersion| match goal {
+    /// True if a node that has applied `version` of a prefix meets this goal. `newest` is the index
+    /// of the prefix's newest change, and `running` lists the rollouts that are still running.
+    fn is_reached_by(self, version: &KeysVersion, newest: Index, running: &[Index]) -> bool {
+        match self {
             Goal::Index(index) => {
-                version.index >= index.min(*newest).0
+                version.index >= index.min(newest).0
                     && version
                         .pushes
                         .iter()
-                        .all(|id| follower.running.contains(&Index(*id)))
+                        .all(|id| running.contains(&Index(*id)))
             }
             Goal::Replaced(index) => version.index == index.0 && version.pushes.is_empty(),
             Goal::Rollout(id) => version.pushes.contains(&id.0),
-        };
+        }
+    }
+}
+
+/// Determines whether a node has reached `goal` for all prefixes that it applies. The result has
+/// the worst state among the node's syncs.
+pub fn progress(follower: &Follower, held: Option<&HeldReport>, goal: Goal) -> NodeProgress {
+    let mut found = NodeProgress {
+        node: follower.node.to_string(),
+        state: NodeState::Current,
+        age_ms: held.map_or(0, |held| held.age_ms),
+        ..NodeProgress::default()
+    };
+    for (prefix, newest) in &follower.prefixes {
+        let reaches =
+            |version: &KeysVersion| goal.is_reached_by(version, *newest, &follower.running);
         let syncs = held.iter().flat_map(|held| &held.report.syncs);
         let mut syncs = syncs
             .filter(|sync| sync.prefix.as_bytes() == prefix.0)
@@ -163,6 +182,7 @@ pub fn progress(follower: &Follower, held: Option<&HeldReport>, goal: Goal) -> N
             found.syncs.push(sync.clone());
         }
     }
+
     if follower.is_down && found.state != NodeState::Current {
         found.state = NodeState::Down;
         found.error = "the node is down".to_owned();

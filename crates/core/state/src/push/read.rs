@@ -16,21 +16,21 @@ use crate::ids::{Index, Key, NodeName};
 use crate::kv::KvRow;
 use crate::store::Tables;
 
-/// Each is about a prefix. Variants are appended, never reordered.
+/// A query about pushes to one prefix of keys. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum PushQuery {
-    /// The rollouts that overlap it, the newest first.
+    /// Returns the rollouts that overlap the prefix, newest first.
     Rollouts(Key),
-    /// What rollouts mean for its keys on one node.
+    /// Returns how rollouts affect the keys of the prefix on one node.
     Steps(Key, NodeName),
-    /// The nodes that apply some of its keys.
+    /// Returns the nodes that apply some keys of the prefix.
     Followers(Key),
-    /// How many of the keys that the entry with this index wrote or deleted are still that way, on
-    /// all nodes.
+    /// Counts the keys that the log entry with this index wrote or deleted, and that no later write
+    /// or running rollout has changed since.
     Intact(Key, Index),
-    /// The cluster that its keys come from.
+    /// Returns the cluster that the keys of the prefix come from.
     Origin(Key),
-    /// The keys that a push, an undo or a partial restore leaves alone.
+    /// Returns the held keys of the prefix, which a push, an undo or a partial restore skips.
     Held(Key),
 }
 
@@ -44,11 +44,12 @@ pub enum PushBody {
     Held(Vec<Arc<KvRow>>),
 }
 
-/// The origin of a prefix's keys. A node reads the keys apart, perhaps from an earlier cluster.
+/// Says which cluster the keys of a prefix come from. A node reads the keys in a separate query,
+/// possibly from an earlier cluster, so the proof includes a key to compare them with.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct OriginProof {
     origin: KeysOrigin,
-    /// The first key, with the index of its creation.
+    /// The first key of the prefix, with the index of its creation.
     first: Option<(Key, Index)>,
 }
 
@@ -69,7 +70,7 @@ impl OriginProof {
         }
     }
 
-    /// Unknown if these rows are from another state.
+    /// Returns the origin of `rows`, or an unknown origin if they were read from another state.
     pub fn of(&self, rows: &[Arc<KvRow>]) -> KeysOrigin {
         if rows.first().map(creation) == self.first {
             self.origin.clone()
@@ -83,18 +84,21 @@ fn creation(row: &Arc<KvRow>) -> (Key, Index) {
     (row.key_owned(), row.create_index)
 }
 
-/// What rollouts mean for the keys of a prefix on one node.
+/// Describes how rollouts affect the keys of a prefix on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct NodeSteps {
-    /// The rollouts that have selected the node and not written their keys, by id.
+    /// The id and the edits of each rollout that has selected the node, but not yet written its
+    /// keys.
     pending: Vec<(Index, Vec<Edit>)>,
-    /// A rollout has written keys at this index. Older ones would take the node back.
+    /// The last index at which a rollout has written its keys. Keys that were read at a lower index
+    /// would take the node back to values from before that rollout.
     pub keys_index_min: Index,
 }
 
 impl NodeSteps {
-    /// The keys that the node is to use. `rows` and their index come from another read, which may
-    /// be older or newer. None if they are too old.
+    /// Applies the pending rollouts to `rows`, and returns the keys that the node should use.
+    /// `rows` and `index` come from another read, which may be older or newer than this one.
+    /// Returns `None` if the rows are too old.
     pub fn apply(
         &self,
         index: Index,
@@ -106,18 +110,19 @@ impl NodeSteps {
         let mut keys: SortedMap<&[u8], _> = rows.iter().map(|row| (row.key(), row)).collect();
         let mut pushes = Vec::new();
         for (id, edits) in &self.pending {
-            // Otherwise the rollout has ended or will fail, or the rows are older than it.
-            if edits
+            // If an edit does not fit, the rollout has ended or will fail, or the rows predate it.
+            let fits = edits
                 .iter()
-                .all(|edit| edit.fits(keys.get(edit.row.key()).copied()))
-            {
-                pushes.push(id.0);
-                for edit in edits {
-                    match edit.after() {
-                        Some(row) => keys.insert(row.key(), row),
-                        None => keys.remove(edit.row.key()),
-                    };
-                }
+                .all(|edit| edit.fits(keys.get(edit.row.key()).copied()));
+            if !fits {
+                continue;
+            }
+            pushes.push(id.0);
+            for edit in edits {
+                match edit.after() {
+                    Some(row) => keys.insert(row.key(), row),
+                    None => keys.remove(edit.row.key()),
+                };
             }
         }
         Some((
@@ -135,77 +140,116 @@ pub(crate) fn answer(
     query: &PushQuery,
     filter: &RowFilter<'_>,
 ) -> (Index, PushBody) {
-    let pushes = &tables.pushes;
-    let mut index = tables.pushes.floor;
-    let last_index = |rollout: &Rollout| {
-        rollout
-            .end
-            .as_ref()
-            .map(|end| end.index)
-            .or(rollout.begun.last().copied())
-    };
-    let body = match query {
+    let floor = tables.pushes.floor;
+    match query {
         PushQuery::Rollouts(prefix) => {
-            let all = pushes.newest_first();
-            let found = all.filter(|rollout| longer(&rollout.prefix, prefix).is_some());
-            let shows = |prefix: &Key| filter.shows_all_of(&KeyOrPrefix::prefix(prefix.clone()));
-            // This marks the answer as filtered by the permissions alone.
-            shows(prefix);
-            let found = found.filter(|rollout| shows(&rollout.prefix));
-            let found: Vec<_> = found
-                .map(|it| Arc::new(errors::filtered(it, filter)))
-                .collect();
-            index = found
-                .iter()
-                .filter_map(|it| last_index(it))
-                .fold(index, Index::max);
-            PushBody::Rollouts(found)
+            let (index, rollouts) = visible_rollouts(tables, prefix, filter);
+            (index, PushBody::Rollouts(rollouts))
         }
         PushQuery::Steps(prefix, node) => {
-            let mut steps = NodeSteps::default();
-            let node = node.folded();
-            for rollout in pushes.rollouts.values().filter(|it| it.concerns(&prefix.0)) {
-                let Some(selected_at) = rollout.selected_at(&node) else {
-                    continue;
-                };
-                let left_at = rollout
-                    .written()
-                    .or(rollout.end.as_ref().map(|end| end.index));
-                index = index.max(left_at.unwrap_or(selected_at));
-                steps.keys_index_min = steps
-                    .keys_index_min
-                    .max(rollout.written().unwrap_or_default());
-                if left_at.is_none() {
-                    let edits = rollout.edits_under(&prefix.0);
-                    let edits = edits.filter(|edit| filter.shows(Resource::Key, edit.row.key()));
-                    steps.pending.push((rollout.id, edits.cloned().collect()));
-                }
-            }
-            PushBody::Steps(steps)
+            let (index, steps) = node_steps(tables, prefix, node, filter);
+            (index, PushBody::Steps(steps))
         }
-        PushQuery::Intact(prefix, written) => {
-            PushBody::Intact(intact(tables, prefix, *written, filter))
-        }
-        PushQuery::Origin(prefix) => PushBody::Origin(OriginProof::new(tables, prefix)),
+        PushQuery::Intact(prefix, written) => (
+            floor,
+            PushBody::Intact(intact(tables, prefix, *written, filter)),
+        ),
+        PushQuery::Origin(prefix) => (floor, PushBody::Origin(OriginProof::new(tables, prefix))),
         PushQuery::Held(prefix) => {
-            let rows = locks::held_rows(tables, prefix);
-            let shown = rows.filter(|row| filter.shows(Resource::Key, row.key()));
-            index = index.max(tables.kv.index);
-            PushBody::Held(shown.cloned().collect())
+            let rows = locks::held_rows(tables, prefix)
+                .filter(|row| filter.shows(Resource::Key, row.key()))
+                .cloned()
+                .collect();
+            (floor.max(tables.kv.index), PushBody::Held(rows))
         }
-        PushQuery::Followers(prefix) => {
-            let mut found = followers(tables, prefix);
-            let count = found.len();
-            found.retain(|Follower { node, prefixes, .. }| {
-                let shows =
-                    |prefix: &Key| filter.shows_all_of(&KeyOrPrefix::prefix(prefix.clone()));
-                filter.shows(Resource::Node, node) && prefixes.keys().all(shows)
-            });
-            found.extend((found.len() < count).then(Follower::default));
-            PushBody::Followers(found)
+        PushQuery::Followers(prefix) => (
+            floor,
+            PushBody::Followers(visible_followers(tables, prefix, filter)),
+        ),
+    }
+}
+
+/// Returns the index of the answer, and the rollouts that overlap `prefix`, newest first.
+fn visible_rollouts(
+    tables: &Tables,
+    prefix: &Key,
+    filter: &RowFilter<'_>,
+) -> (Index, Vec<Arc<Rollout>>) {
+    // This call marks the answer as filtered if the permissions could hide a key of the prefix,
+    // whether or not hidden rollouts exist.
+    shows_prefix(filter, prefix);
+
+    let mut index = tables.pushes.floor;
+    let mut rollouts = Vec::new();
+    for rollout in tables.pushes.newest_first() {
+        if shared_prefix(&rollout.prefix, prefix).is_none()
+            || !shows_prefix(filter, &rollout.prefix)
+        {
+            continue;
         }
-    };
-    (index, body)
+        if let Some(end) = &rollout.end {
+            index = index.max(end.index);
+        } else if let Some(step_index) = rollout.begun.last() {
+            index = index.max(*step_index);
+        }
+        rollouts.push(Arc::new(errors::filtered(rollout, filter)));
+    }
+    (index, rollouts)
+}
+
+/// Returns the index of the answer, and how rollouts affect the keys of `prefix` on `node`.
+fn node_steps(
+    tables: &Tables,
+    prefix: &Key,
+    node: &NodeName,
+    filter: &RowFilter<'_>,
+) -> (Index, NodeSteps) {
+    let node = node.folded();
+    let mut index = tables.pushes.floor;
+    let mut steps = NodeSteps::default();
+    for rollout in tables.pushes.rollouts.values() {
+        if !rollout.concerns(&prefix.0) {
+            continue;
+        }
+        let Some(selected_at) = rollout.selected_at(&node) else {
+            continue;
+        };
+
+        if let Some(written_at) = rollout.written() {
+            index = index.max(written_at);
+            steps.keys_index_min = steps.keys_index_min.max(written_at);
+        } else if let Some(end) = &rollout.end {
+            index = index.max(end.index);
+        } else {
+            index = index.max(selected_at);
+            let edits = rollout
+                .edits_under(&prefix.0)
+                .filter(|edit| filter.shows(Resource::Key, edit.row.key()))
+                .cloned()
+                .collect();
+            steps.pending.push((rollout.id, edits));
+        }
+    }
+    (index, steps)
+}
+
+/// Returns the followers of `prefix` that the caller may read. If any are hidden, the list ends
+/// with one follower without a name.
+fn visible_followers(tables: &Tables, prefix: &Key, filter: &RowFilter<'_>) -> Vec<Follower> {
+    let mut found = followers(tables, prefix);
+    let count = found.len();
+    found.retain(|Follower { node, prefixes, .. }| {
+        filter.shows(Resource::Node, node)
+            && prefixes.keys().all(|prefix| shows_prefix(filter, prefix))
+    });
+    if found.len() < count {
+        found.push(Follower::default());
+    }
+    found
+}
+
+fn shows_prefix(filter: &RowFilter<'_>, prefix: &Key) -> bool {
+    filter.shows_all_of(&KeyOrPrefix::prefix(prefix.clone()))
 }
 
 fn intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>) -> u64 {
@@ -217,9 +261,9 @@ fn intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>)
         .running()
         .filter(|rollout| rollout.id > written)
     {
-        rollout
-            .edits_under(&prefix.0)
-            .for_each(|edit| _ = keys.remove(edit.row.key()));
+        for edit in rollout.edits_under(&prefix.0) {
+            keys.remove(edit.row.key());
+        }
     }
     keys.into_iter()
         .filter(|key| filter.shows(Resource::Key, key))
@@ -227,26 +271,29 @@ fn intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>)
 }
 
 fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
-    let mut newest: SortedMap<&Key, Index> = SortedMap::new();
+    // Many nodes apply the same prefix, so its newest change is looked up only once.
+    let mut newest_by_prefix: SortedMap<&Key, Index> = SortedMap::new();
     let critical: SortedSet<_> = critical_checks(&tables.catalog)
         .map(|(node, _)| node)
         .collect();
     let mut found = Vec::new();
-    for (node, all) in tables.pushes.follows.iter() {
+    for (node, applied_prefixes) in tables.pushes.follows.iter() {
         let Some(row) = tables.catalog.node(node) else {
             continue;
         };
-        let prefixes = all.iter().filter_map(|own| {
-            let shared = longer(own, prefix)?;
-            let find = || {
+        let mut prefixes = SortedMap::new();
+        for applied in applied_prefixes.iter() {
+            let Some(shared) = shared_prefix(applied, prefix) else {
+                continue;
+            };
+            let newest = newest_by_prefix.entry(shared).or_insert_with(|| {
                 newest_change(&KeyOrPrefix::prefix(shared.clone()), tables, |_| true)
                     .max(tables.index_min())
-            };
-            Some((own.clone(), *newest.entry(shared).or_insert_with(find)))
-        });
-        let prefixes: SortedMap<Key, Index> = prefixes.collect();
+            });
+            prefixes.insert(applied.clone(), *newest);
+        }
         if !prefixes.is_empty() {
-            let follower = Follower::new((&tables.catalog, &tables.pushes), &row.node, prefixes);
+            let follower = Follower::new(&tables.catalog, &tables.pushes, &row.node, prefixes);
             found.push(Follower {
                 is_critical: critical.contains(node),
                 ..follower
@@ -256,10 +303,14 @@ fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
     found
 }
 
-/// The longer of two prefixes, if it begins with the other.
-fn longer<'a>(one: &'a Key, other: &'a Key) -> Option<&'a Key> {
-    [(one, other), (other, one)]
-        .into_iter()
-        .find(|(a, b)| a.0.starts_with(&b.0))
-        .map(|it| it.0)
+/// Returns the prefix of the keys that both prefixes cover, which is the longer one. Returns `None`
+/// if they do not overlap.
+fn shared_prefix<'a>(one: &'a Key, other: &'a Key) -> Option<&'a Key> {
+    if one.0.starts_with(&other.0) {
+        Some(one)
+    } else if other.0.starts_with(&one.0) {
+        Some(other)
+    } else {
+        None
+    }
 }

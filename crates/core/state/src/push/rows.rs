@@ -15,34 +15,39 @@ use crate::ids::{CheckId, Index, Key, NodeName, ServiceName};
 use crate::kv::{KvRow, KvTables};
 use crate::table::{Table, section};
 
-/// The new state of one key.
+/// One write or deletion of a key in a push.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Edit {
-    /// Only its key, value and flags count.
+    /// The row to write. Only its key, value and flags are used.
     pub row: Arc<KvRow>,
     pub is_delete: bool,
-    /// The modify index that the key must have; 0 if it must be absent.
+    /// The modify index that the key must have, or 0 if the key must be absent.
     pub expected: Option<Index>,
 }
 
 impl Edit {
     pub(super) fn after(&self) -> Option<&Arc<KvRow>> {
-        (!self.is_delete).then_some(&self.row)
+        if self.is_delete {
+            None
+        } else {
+            Some(&self.row)
+        }
     }
 
-    /// False if the key has an index other than expected.
+    /// True if `row`, the key's present row, has the expected index, or if no index is expected.
     pub(super) fn fits(&self, row: Option<&Arc<KvRow>>) -> bool {
         self.expected
             .is_none_or(|index| index == row.map_or(Index(0), |row| row.modify_index))
     }
 }
 
-/// How a push goes in steps.
+/// The steps and the timing of a staged rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct RolloutPlan {
-    /// The nodes that each step adds, in lower case. One more step writes the keys.
+    /// The lower-case names of the nodes that each step adds. After these steps, a final step
+    /// writes the keys.
     pub steps: Vec<BTreeSet<NodeName>>,
-    /// The time from the last report of a step to the look at the health checks.
+    /// How long to wait after the last report of a step before the health checks are examined.
     pub hold_ms: u64,
     /// The longest wait for the reports of a step.
     pub timeout_ms: u64,
@@ -51,7 +56,7 @@ pub struct RolloutPlan {
 /// A staged rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {
-    /// The index at which it began.
+    /// The index at which the rollout began, which also identifies it.
     pub id: Index,
     pub prefix: Key,
     pub plan: Arc<RolloutPlan>,
@@ -61,40 +66,45 @@ pub struct Rollout {
     /// The index at which each step so far began.
     pub begun: Vec<Index>,
     pub end: Option<End>,
-    /// The checks that were critical before it began.
+    /// The checks that were already critical when the rollout began.
     #[serde(skip)]
     pub critical: Arc<SortedSet<(NodeName, CheckId)>>,
-    /// By key. Once the keys are written, these undo that. After the end they have no values.
+    /// The edits, sorted by key. Once the keys are written, this holds the edits that undo the
+    /// write. When the rollout ends, their values are removed.
     #[serde(skip)]
     pub edits: Arc<Vec<Edit>>,
-    /// By their names in lower case. Empty after the end.
+    /// The nodes that have received the rollout's values, by lower-case name, each with the
+    /// services that it had at that moment. The map is emptied when the rollout ends.
     #[serde(skip)]
     pub witnesses: Arc<SortedMap<NodeName, Instances>>,
-    /// The shortest prefix by which a node applies its keys; none if that is unknown.
+    /// The shortest prefix through which any node applies the rollout's keys, or `None` if that is
+    /// unknown. The rollout's error may contain any value below this prefix.
     #[serde(skip)]
     pub scope: Option<Key>,
 }
 
+/// Records when and how a rollout has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct End {
     pub index: Index,
-    /// Empty if all steps have passed.
+    /// Why the rollout has ended early. The string is empty if all steps have passed.
     pub error: String,
     pub is_undone: bool,
 }
 
 impl Rollout {
-    /// The index at which its last step has written the keys.
+    /// Returns the index at which the final step has written the keys, if that has happened.
     pub fn written(&self) -> Option<Index> {
         self.begun.get(self.plan.steps.len()).copied()
     }
 
-    /// The nodes of its steps so far.
+    /// Returns the nodes of all steps that have begun so far.
     pub fn selected(&self) -> impl Iterator<Item = &NodeName> {
         self.plan.steps.iter().take(self.begun.len()).flatten()
     }
 
-    /// The index of the step that has added a node, which is in lower case.
+    /// Returns the index at which the step that includes `node` began, if it has begun. The name
+    /// must be in lower case.
     pub(super) fn selected_at(&self, node: &NodeName) -> Option<Index> {
         let mut steps = self.plan.steps.iter().zip(&self.begun);
         steps
@@ -110,67 +120,82 @@ impl Rollout {
             .take_while(|edit| edit.row.key().starts_with(prefix))
     }
 
-    /// True if it changes a key with this prefix.
+    /// True if the rollout changes a key with this prefix.
     pub fn concerns(&self, prefix: &[u8]) -> bool {
         self.edits_under(prefix).next().is_some()
     }
 
-    /// True if it changes a key of a target.
+    /// True if the rollout changes a key of `target`.
     pub(super) fn changes(&self, target: &KeyOrPrefix) -> bool {
         self.edits_under(&target.key.0)
             .next()
             .is_some_and(|edit| target.has(edit.row.key()))
     }
 
-    /// Names one of its keys that somebody else has changed.
+    /// Returns an error message if another write has changed one of the rollout's keys.
     pub fn conflict(&self, kv: &KvTables) -> Option<String> {
         conflict(&self.edits, |key| kv.get(key))
     }
 
-    /// The nodes whose reports its step waits for. In the last step these are all that apply its
-    /// keys, unless they were down before it began.
+    /// Returns the nodes whose reports the present step waits for. In the final step, these are all
+    /// nodes that apply the rollout's keys, except those that have been down since before it began.
     pub fn followers(&self, catalog: &CatalogTables, pushes: &PushTables) -> Vec<Follower> {
-        let index = self.written().unwrap_or(self.id);
-        let follower = |node: &NodeName, fallback: Option<&Key>| {
-            let own = pushes
-                .follows(node)
-                .filter(|prefix| self.concerns(&prefix.0));
-            let mut own = own.peekable();
-            let fallback = fallback.filter(|_| own.peek().is_none());
-            let prefixes = own
-                .chain(fallback)
-                .map(|prefix| (prefix.clone(), index))
-                .collect();
-            Follower::new((catalog, pushes), node, prefixes)
-        };
+        let mut followers = Vec::new();
         if self.written().is_none() {
-            return self
-                .selected()
-                .map(|node| follower(node, Some(&self.prefix)))
-                .collect();
+            for node in self.selected() {
+                followers.push(self.follower(catalog, pushes, node, Some(&self.prefix)));
+            }
+            return followers;
         }
-        let others = pushes
-            .follows
-            .keys()
-            .filter(|node| catalog.node(node).is_some() && !self.witnesses.contains_key(*node));
-        let was_down = |it: &Follower| {
-            it.is_down
-                && self
-                    .critical
-                    .contains(&(it.node.clone(), SERF_HEALTH.into()))
-        };
-        others
-            .map(|node| follower(node, None))
-            .filter(|it| !it.prefixes.is_empty() && !was_down(it))
-            .chain(
-                self.witnesses
-                    .keys()
-                    .map(|node| follower(node, Some(&self.prefix))),
-            )
-            .collect()
+
+        for node in pushes.follows.keys() {
+            if catalog.node(node).is_none() || self.witnesses.contains_key(node) {
+                continue;
+            }
+            let follower = self.follower(catalog, pushes, node, None);
+            if !follower.prefixes.is_empty() && !self.was_already_down(&follower) {
+                followers.push(follower);
+            }
+        }
+        for node in self.witnesses.keys() {
+            followers.push(self.follower(catalog, pushes, node, Some(&self.prefix)));
+        }
+        followers
     }
 
-    /// Names a check of these nodes that has turned critical since it began.
+    /// Describes `node` as a follower of this rollout. If the node applies no prefix that the
+    /// rollout changes, it is expected to apply `fallback`.
+    fn follower(
+        &self,
+        catalog: &CatalogTables,
+        pushes: &PushTables,
+        node: &NodeName,
+        fallback: Option<&Key>,
+    ) -> Follower {
+        let index = self.written().unwrap_or(self.id);
+        let mut prefixes: SortedMap<Key, Index> = pushes
+            .follows(node)
+            .filter(|prefix| self.concerns(&prefix.0))
+            .map(|prefix| (prefix.clone(), index))
+            .collect();
+        if prefixes.is_empty()
+            && let Some(fallback) = fallback
+        {
+            prefixes.insert(fallback.clone(), index);
+        }
+        Follower::new(catalog, pushes, node, prefixes)
+    }
+
+    /// True if the node is down, and was down when the rollout began.
+    fn was_already_down(&self, follower: &Follower) -> bool {
+        follower.is_down
+            && self
+                .critical
+                .contains(&(follower.node.clone(), SERF_HEALTH.into()))
+    }
+
+    /// Returns an error message if a check of one of these nodes has turned critical since the
+    /// rollout began.
     pub fn new_critical(&self, catalog: &CatalogTables, followers: &[Follower]) -> Option<String> {
         let nodes: SortedSet<_> = followers.iter().map(|follower| &follower.node).collect();
         let (node, check) = critical_checks(catalog).find(|(node, check)| {
@@ -180,7 +205,8 @@ impl Rollout {
     }
 }
 
-/// With their nodes in lower case. Maintenance says nothing about a push.
+/// Returns the critical checks, each with the lower-case name of its node. Maintenance checks are
+/// left out, because they say nothing about the effect of a push.
 pub(super) fn critical_checks(
     catalog: &CatalogTables,
 ) -> impl Iterator<Item = (&NodeName, &CheckId)> {
@@ -190,6 +216,7 @@ pub(super) fn critical_checks(
     critical.map(|(node, check)| (node, &check.id))
 }
 
+/// Returns an error message for the first edit whose key does not have the expected index.
 pub(super) fn conflict<'a>(
     edits: &[Edit],
     row_of: impl Fn(&Key) -> Option<&'a Arc<KvRow>>,
@@ -207,7 +234,7 @@ pub(super) fn conflict<'a>(
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Staged {
     pub prefix: Key,
-    /// The time of the last part, as [`crate::system::System::running_ms`].
+    /// When the last part arrived, on the clock of [`crate::system::System::running_ms`].
     pub wall_ms: u64,
     pub bytes: u64,
     #[serde(skip)]
@@ -216,17 +243,18 @@ pub(crate) struct Staged {
 
 #[derive(Clone, Debug, Default)]
 pub struct PushTables {
-    /// By their random ids.
+    /// The pushes whose parts are still arriving, by their random ids.
     pub(super) staged: Table<u64, Staged>,
-    /// Those that run, and the last that have ended.
+    /// The running rollouts and the most recently ended ones, by id.
     pub(super) rollouts: Table<Index, Arc<Rollout>>,
-    /// The end of the last rollout that was dropped.
+    /// The index at which the last rollout that was dropped from `rollouts` had ended. No answer
+    /// about pushes has a lower index.
     pub(super) floor: Index,
     /// The prefixes that each node applies. Names are in lower case.
     pub(super) follows: Table<NodeName, Arc<BTreeSet<Key>>>,
 }
 
-/// A part of the tables in a snapshot. Variants are appended, never reordered.
+/// One piece of `PushTables` in a snapshot. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) enum PushRecord {
     Floor(Index),
@@ -251,7 +279,7 @@ impl PushTables {
         self.rollouts.descending().map(|(_, rollout)| rollout)
     }
 
-    /// The prefixes of a node, which is in lower case.
+    /// Returns the prefixes that a node applies. The name must be in lower case.
     pub fn follows(&self, node: &NodeName) -> impl Iterator<Item = &Key> {
         self.follows
             .get(node)
@@ -263,14 +291,15 @@ impl PushTables {
         self.follows.remove(&node.folded());
     }
 
-    /// None until there was a push: earlier versions do not know these records.
+    /// Returns the records for a snapshot. Tables that were never used yield none, because earlier
+    /// versions of Tribune cannot decode these records.
     pub(crate) fn records(&self) -> impl Iterator<Item = PushRecord> {
         use PushRecord as Record;
         let floor = (self.floor.0 > 0).then_some(Record::Floor(self.floor));
         let follows = self
             .follows
             .iter()
-            .map(|(node, all)| Record::Follows(node.clone(), all.clone()));
+            .map(|(node, prefixes)| Record::Follows(node.clone(), prefixes.clone()));
         let staged = self.staged.iter().flat_map(|(id, staged)| {
             let edits = staged
                 .edits
@@ -290,7 +319,7 @@ impl PushTables {
             let witnesses = rollout
                 .witnesses
                 .iter()
-                .map(|(node, all)| Record::Witness(*id, node.clone(), all.clone()));
+                .map(|(node, instances)| Record::Witness(*id, node.clone(), instances.clone()));
             let scope = rollout
                 .scope
                 .clone()
@@ -311,33 +340,43 @@ impl PushTables {
     pub(crate) fn load(&mut self, record: PushRecord) {
         match record {
             PushRecord::Floor(floor) => self.floor = floor,
-            PushRecord::Follows(node, prefixes) => drop(self.follows.insert(node, prefixes)),
-            PushRecord::Staged(id, staged) => drop(self.staged.insert(id, staged)),
-            PushRecord::Rollout(rollout) => drop(self.rollouts.insert(rollout.id, rollout)),
+            PushRecord::Follows(node, prefixes) => {
+                self.follows.insert(node, prefixes);
+            }
+            PushRecord::Staged(id, staged) => {
+                self.staged.insert(id, staged);
+            }
+            PushRecord::Rollout(rollout) => {
+                self.rollouts.insert(rollout.id, rollout);
+            }
             PushRecord::StagedEdit(id, edit) => {
                 self.staged
                     .update(&id, |staged| Arc::make_mut(&mut staged.edits).push(edit));
             }
             PushRecord::RolloutEdit(id, edit) => {
-                self.change(id, |it| Arc::make_mut(&mut it.edits).push(edit))
+                self.update_rollout(id, |rollout| Arc::make_mut(&mut rollout.edits).push(edit));
             }
-            PushRecord::Critical(id, node, check) => self.change(id, |it| {
-                _ = Arc::make_mut(&mut it.critical).insert((node, check))
+            PushRecord::Critical(id, node, check) => self.update_rollout(id, |rollout| {
+                Arc::make_mut(&mut rollout.critical).insert((node, check));
             }),
-            PushRecord::Witness(id, node, all) => self.change(id, |it| {
-                _ = Arc::make_mut(&mut it.witnesses).insert(node, all)
+            PushRecord::Witness(id, node, instances) => self.update_rollout(id, |rollout| {
+                Arc::make_mut(&mut rollout.witnesses).insert(node, instances);
             }),
-            PushRecord::Scope(id, prefix) => self.change(id, |it| it.scope = Some(prefix)),
+            PushRecord::Scope(id, prefix) => {
+                self.update_rollout(id, |rollout| rollout.scope = Some(prefix))
+            }
         }
     }
 
-    fn change(&mut self, id: Index, change: impl FnOnce(&mut Rollout)) {
+    fn update_rollout(&mut self, id: Index, change: impl FnOnce(&mut Rollout)) {
         self.rollouts
             .update(&id, |rollout| change(Arc::make_mut(rollout)));
     }
 }
 
+/// The start of the error that reports a key that another write has changed.
 pub(super) const CONFLICT: &str = "another write has changed";
 
-/// The number of instances of each service. Their ids may change when a program restarts.
+/// The number of instances of each service on a node. Instances are counted instead of listed,
+/// because their ids may change when a program restarts.
 pub type Instances = SortedMap<ServiceName, u32>;

@@ -1,5 +1,5 @@
-//! The rules that keep pushes, undo, purges and restores from mixing. They run when an entry is
-//! applied: admission does not see the entries that are still in the log.
+//! The rules that keep pushes, undo, purges and restores from interfering with each other. They run
+//! when an entry is applied, because admission cannot see the entries that are not yet applied.
 
 use super::locks;
 use super::rows::Rollout;
@@ -7,25 +7,23 @@ use crate::history::{Change, KeyDiff, KeyOrPrefix, require_unchanged};
 use crate::store::Tables;
 use crate::{Index, Key, Refusal};
 
-/// The start of the reason with which a failed rollout writes the old values back.
-pub(super) const UNDO_REASON: &str = "undo of push ";
-
-/// With `cas`, no key of the prefix may have changed after that index, except for held locks.
+/// Refuses a push while a rollout overlaps `prefix`. With `cas`, also refuses it if a key of the
+/// prefix has changed after that index. Held locks are exempt from that check.
 pub(crate) fn allow_push(tables: &Tables, prefix: &Key, cas: Option<Index>) -> Result<(), Refusal> {
     let target = KeyOrPrefix::prefix(prefix.clone());
     require_no_rollout(tables, &target)?;
-    let is_free = |key: &[u8]| !locks::is_held(tables, key);
-    cas.map_or(Ok(()), |cas| {
-        require_unchanged(&target, tables, cas, is_free)
-    })
+    let Some(cas) = cas else { return Ok(()) };
+    require_unchanged(&target, tables, cas, |key| !locks::is_held(tables, key))
 }
 
-/// A rollout would write its keys on top of the caller's.
+/// Refuses a write while a running rollout overlaps `target`, because the rollout would later
+/// overwrite the caller's keys.
 pub(crate) fn require_no_rollout(tables: &Tables, target: &KeyOrPrefix) -> Result<(), Refusal> {
     refuse_running(tables, |rollout| target.overlaps(&rollout.prefix))
 }
 
-/// A rollout that has written its keys holds their old values, and may write them back.
+/// Refuses a purge while a running rollout has written keys of `target`. That rollout holds their
+/// old values, and may write them back.
 pub(crate) fn allow_purge(tables: &Tables, target: &KeyOrPrefix) -> Result<(), Refusal> {
     refuse_running(tables, |rollout| {
         rollout.written().is_some() && rollout.changes(target)
@@ -36,10 +34,13 @@ fn refuse_running(
     tables: &Tables,
     is_in_the_way: impl Fn(&Rollout) -> bool,
 ) -> Result<(), Refusal> {
+    if !tables.has_safety_rules() {
+        return Ok(());
+    }
     let found = tables
         .pushes
         .running()
-        .find(|it| tables.has_safety_rules() && is_in_the_way(it));
+        .find(|rollout| is_in_the_way(rollout));
     let Some(rollout) = found else { return Ok(()) };
     let prefix = &rollout.prefix;
     Err(Refusal::Conflict(format!(
@@ -48,47 +49,82 @@ fn refuse_running(
     )))
 }
 
-/// For an undo without an index: `kv push || kv undo` must neither take back the last good change,
-/// nor bring the bad one back.
+/// Checks an undo that has no index, and so reverts the change `last`. A failed rollout undoes
+/// itself. A script such as `kv push || kv undo` must then neither revert the last good change nor
+/// bring the failed values back.
 pub(crate) fn allow_undo_of_last(
     tables: &Tables,
     target: &KeyOrPrefix,
     last: &Change,
     differences: &[KeyDiff],
 ) -> Result<(), Refusal> {
-    let why = |rollout: &Rollout| {
-        let end = rollout
-            .end
-            .as_ref()
-            .filter(|end| !end.error.is_empty() && rollout.changes(target))?;
-        let mut restored = differences.iter().flat_map(|it| &it.before);
-        if end.is_undone && (last.index < rollout.id || last.index == end.index) {
-            return Some((rollout.id.0, UNDONE));
-        }
-        restored
-            .any(|row| Some(row.modify_index) == rollout.written())
-            .then_some((rollout.id.0, RETURNS))
-    };
-    // The history outlives the list of ended rollouts.
-    let of_reason = || {
-        Some((
-            last.by.reason.strip_prefix(UNDO_REASON)?.parse().ok()?,
-            UNDONE,
-        ))
-    };
-    let found = tables
-        .pushes
-        .newest_first()
-        .find_map(|it| why(it))
-        .or_else(of_reason);
-    let Some((id, why)) = found.filter(|_| tables.has_safety_rules()) else {
+    if !tables.has_safety_rules() {
         return Ok(());
-    };
-    Err(Refusal::Conflict(format!(
-        "staged rollout {id} {why}. To undo the last change anyway, pass -index={}",
-        last.index_before().0
-    )))
+    }
+    for rollout in tables.pushes.newest_first() {
+        if let Some(obstacle) = undo_obstacle(rollout, target, last, differences) {
+            return Err(undo_refusal(rollout.id, obstacle, last));
+        }
+    }
+    // Only a few ended rollouts are kept. For older ones, the reason in the history is the only
+    // record that the last change was a rollout undoing itself.
+    if let Some(id) = parse_undo_reason(&last.by.reason) {
+        return Err(undo_refusal(id, ALREADY_UNDONE, last));
+    }
+    Ok(())
 }
 
-const UNDONE: &str = "has already undone itself";
-const RETURNS: &str = "has failed, and this would bring its values back";
+/// If `rollout` has failed and makes the undo of `last` unsafe, returns the explanation.
+fn undo_obstacle(
+    rollout: &Rollout,
+    target: &KeyOrPrefix,
+    last: &Change,
+    differences: &[KeyDiff],
+) -> Option<&'static str> {
+    let end = rollout.end.as_ref()?;
+    if end.error.is_empty() || !rollout.changes(target) {
+        return None;
+    }
+
+    // The last change either predates the rollout, or is the rollout's own undo.
+    let is_unchanged_since = last.index < rollout.id || last.index == end.index;
+    if end.is_undone && is_unchanged_since {
+        return Some(ALREADY_UNDONE);
+    }
+
+    let written_at = rollout.written()?;
+    let restores_failed_values = differences
+        .iter()
+        .filter_map(|difference| difference.before.as_ref())
+        .any(|row| row.modify_index == written_at);
+    if restores_failed_values {
+        return Some(RESTORES_FAILED_VALUES);
+    }
+    None
+}
+
+fn undo_refusal(rollout_id: Index, obstacle: &str, last: &Change) -> Refusal {
+    Refusal::Conflict(format!(
+        "staged rollout {} {obstacle}. To undo the last change anyway, pass -index={}",
+        rollout_id.0,
+        last.index_before().0
+    ))
+}
+
+/// Returns the reason that the history records when a stopped rollout writes the old values back.
+///
+/// A change in the history has no field for a rollout, and snapshots and backups fix its format. So
+/// the id is stored in the reason, from which `parse_undo_reason` reads it back.
+pub(super) fn undo_reason(rollout_id: Index) -> String {
+    format!("{UNDO_REASON_PREFIX}{}", rollout_id.0)
+}
+
+/// Returns the id of the rollout if `reason` has the form that `undo_reason` writes.
+fn parse_undo_reason(reason: &str) -> Option<Index> {
+    let id = reason.strip_prefix(UNDO_REASON_PREFIX)?;
+    id.parse().ok().map(Index)
+}
+
+const UNDO_REASON_PREFIX: &str = "undo of push ";
+const ALREADY_UNDONE: &str = "has already undone itself";
+const RESTORES_FAILED_VALUES: &str = "has failed, and this would bring its values back";

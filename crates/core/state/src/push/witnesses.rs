@@ -1,5 +1,6 @@
-//! The witnesses of a rollout: the nodes that have got its values, each with the services that it
-//! had at that moment. A node or service that disappears has no critical check, but proves nothing.
+//! The witnesses of a rollout are the nodes that have received its values, each with the services
+//! that it had at that moment. A node or service that disappears leaves no critical check behind,
+//! so the rollout compares against this record to notice the loss.
 
 use std::sync::Arc;
 
@@ -8,46 +9,47 @@ use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
 use crate::ids::NodeName;
 use crate::store::Tables;
 
-/// Adds the nodes of the step that has just begun.
+/// Adds the nodes of the step that has just begun to the rollout's witnesses. The final step adds
+/// every live node that applies the rollout's keys.
 pub(super) fn add(tables: &Tables, rollout: &mut Rollout) {
     let Tables {
         catalog, pushes, ..
     } = tables;
-    let applies = |node: &&NodeName| {
-        let health = catalog.check(node, &SERF_HEALTH.into());
-        catalog.node(node).is_some()
-            && health.is_none_or(|check| check.status != CheckStatus::Critical)
-            && pushes
-                .follows(node)
-                .any(|prefix| rollout.concerns(&prefix.0))
-    };
-    let others = pushes
-        .follows
-        .keys()
-        .filter(|_| rollout.written().is_some())
-        .filter(applies);
-    for node in rollout
-        .selected()
-        .chain(others)
-        .cloned()
-        .collect::<Vec<_>>()
-    {
+    let mut nodes: Vec<NodeName> = rollout.selected().cloned().collect();
+    if rollout.written().is_some() {
+        for node in pushes.follows.keys() {
+            if is_alive(catalog, node)
+                && pushes
+                    .follows(node)
+                    .any(|prefix| rollout.concerns(&prefix.0))
+            {
+                nodes.push(node.clone());
+            }
+        }
+    }
+
+    for node in nodes {
         Arc::make_mut(&mut rollout.witnesses)
             .entry(node)
             .or_insert_with_key(|node| instances(catalog, node));
     }
 }
 
-/// Names a node of the steps so far that has left the catalog.
-pub fn lost_node(rollout: &Rollout, catalog: &CatalogTables) -> Option<String> {
-    let mut nodes = rollout.selected().chain(rollout.witnesses.keys());
-    Some(format!(
-        "{}: the node has left",
-        nodes.find(|node| catalog.node(node).is_none())?
-    ))
+/// True if the node is in the catalog, and gossip does not report it as failed.
+fn is_alive(catalog: &CatalogTables, node: &NodeName) -> bool {
+    let health = catalog.check(node, &SERF_HEALTH.into());
+    catalog.node(node).is_some() && health.is_none_or(|check| check.status != CheckStatus::Critical)
 }
 
-/// Names a service of which a witness has lost an instance.
+/// Returns an error message if a node of the rollout's steps so far has left the catalog.
+pub fn lost_node(rollout: &Rollout, catalog: &CatalogTables) -> Option<String> {
+    let mut nodes = rollout.selected().chain(rollout.witnesses.keys());
+    let node = nodes.find(|node| catalog.node(node).is_none())?;
+    Some(format!("{node}: the node has left"))
+}
+
+/// Returns an error message if a node has lost a service instance since it received the rollout's
+/// values.
 pub fn lost_service(rollout: &Rollout, catalog: &CatalogTables) -> Option<String> {
     rollout.witnesses.iter().find_map(|(node, before)| {
         let now = instances(catalog, node);
@@ -60,8 +62,8 @@ pub fn lost_service(rollout: &Rollout, catalog: &CatalogTables) -> Option<String
 
 fn instances(catalog: &CatalogTables, node: &NodeName) -> Instances {
     let mut counts = Instances::new();
-    catalog
-        .services_on(node)
-        .for_each(|row| *counts.entry(row.service.clone()).or_default() += 1);
+    for row in catalog.services_on(node) {
+        *counts.entry(row.service.clone()).or_default() += 1;
+    }
     counts
 }

@@ -9,7 +9,6 @@ use tribune_ordering::Order;
 use tribune_positional::DeserializePositional;
 
 use super::rows::{Edit, End, Rollout, RolloutPlan, conflict, critical_checks};
-use super::rules::UNDO_REASON;
 use super::{errors, locks, rules, witnesses};
 use crate::codec::encoded_bytes;
 use crate::event::Event;
@@ -20,26 +19,30 @@ use crate::kv::KvRow;
 use crate::outcome::{Outcome, Refusal};
 use crate::store::{Tables, Writer};
 
-/// The parts of a push are dropped this long after the last one.
+/// The parts of an unfinished push are dropped if no further part arrives within this time.
 const PAUSE_MS_MAX: u64 = 60_000;
-/// The most pushes whose parts wait, and their bytes: four of the largest with long keys.
+/// Limits the number of unfinished pushes whose parts are stored.
 const STAGED_MAX: usize = 64;
+/// Limits the total size of all unfinished pushes. It fits four of the largest, with long keys.
 const STAGED_BYTES_MAX: u64 = 6 * PUSH_BYTES_MAX as u64;
-/// The most rollouts at a time, and the number of ended ones that are kept.
+/// Limits the number of rollouts that run at the same time.
 const RUNNING_MAX: usize = 8;
+/// How many ended rollouts are remembered.
 const ENDED_MAX: usize = 16;
 
-/// Variants are appended, never reordered.
+/// A write that belongs to a push or a staged rollout. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PushCommand {
-    /// The edits from `offset` on of the push with this random id. It may be repeated.
+    /// Stores the edits from `offset` on for the push with this random id. Repeating a part has no
+    /// effect.
     Part {
         id: u64,
         prefix: Key,
         offset: u64,
         edits: Vec<Edit>,
     },
-    /// Writes the `staged` edits of the parts and these, or with a plan begins a rollout of them.
+    /// Completes a push, which consists of `staged` edits from earlier parts and of `edits`.
+    /// Without a plan it writes the keys, and with a plan it begins a rollout.
     Finish {
         id: u64,
         prefix: Key,
@@ -47,9 +50,9 @@ pub enum PushCommand {
         edits: Vec<Edit>,
         plan: Option<Arc<RolloutPlan>>,
     },
-    /// This step of a rollout, counted from 1, has passed.
+    /// Records that a step of a rollout has passed. Steps are counted from 1.
     Pass { id: Index, step: u64 },
-    /// Undoes the rollout of a prefix; with an id, only that one.
+    /// Stops and undoes the running rollout of a prefix. If `id` is given, it must match too.
     Stop {
         prefix: Key,
         id: Option<Index>,
@@ -57,7 +60,7 @@ pub enum PushCommand {
     },
     /// Sets the prefixes that nodes apply.
     Follow(Vec<(NodeName, BTreeSet<Key>)>),
-    /// As `Finish`, unless a key of the prefix has changed after the index `cas`.
+    /// Works like `Finish`, but is refused if a key of the prefix has changed after `cas`.
     FinishIf {
         id: u64,
         prefix: Key,
@@ -103,13 +106,29 @@ impl PushCommand {
     }
 }
 
-/// `by` is the author of the entry. It becomes that of a rollout whose keys the entry writes.
+/// Applies a command. `by` is the authorship that the history records for this entry. If the entry
+/// writes the keys of a rollout, `by` is replaced by the authorship of that rollout.
 pub(crate) fn apply(
     writer: &mut Writer<'_>,
     command: &PushCommand,
     by: &mut Authorship,
 ) -> Outcome {
-    let keys = match command {
+    match try_apply(writer, command, by) {
+        Ok(keys) => Outcome::Written {
+            index: writer.index,
+            keys: keys as u64,
+        },
+        Err(refusal) => Outcome::Refused(refusal),
+    }
+}
+
+/// Applies a command, and returns the number of keys that its outcome reports.
+fn try_apply(
+    writer: &mut Writer<'_>,
+    command: &PushCommand,
+    by: &mut Authorship,
+) -> Result<usize, Refusal> {
+    match command {
         PushCommand::Part {
             id,
             prefix,
@@ -131,29 +150,31 @@ pub(crate) fn apply(
             plan,
             ..
         } => {
-            let all = take_edits(writer.tables, *id, prefix, *staged, edits);
+            // The staged parts are removed even if the push is then refused.
+            let edits = take_edits(writer.tables, *id, prefix, *staged, edits)?;
             let allowed = rules::allow_push(writer.tables, prefix, command.cas());
-            all.and_then(|edits| {
-                allowed?;
-                match plan {
-                    Some(plan) if !edits.is_empty() => begin(writer, prefix, edits, plan, by),
-                    _ => Ok(write(writer, &edits).len()),
-                }
-            })
+            allowed?;
+            match plan {
+                Some(plan) if !edits.is_empty() => begin(writer, prefix, edits, plan, by),
+                _ => Ok(write_edits(writer, &edits).len()),
+            }
         }
         PushCommand::Pass { id, step } => {
             let is_at_step =
                 |rollout: &Rollout| rollout.id == *id && rollout.begun.len() as u64 == *step;
-            let found = find_running(writer.tables, is_at_step);
-            Ok(found.map_or(0, |rollout| pass(writer, rollout, by)))
+            match find_running(writer.tables, is_at_step) {
+                Some(rollout) => Ok(advance(writer, rollout, by)),
+                None => Ok(0),
+            }
         }
         PushCommand::Stop { prefix, id, why } => {
             let is_named = |rollout: &Rollout| {
                 rollout.prefix == *prefix && id.is_none_or(|id| id == rollout.id)
             };
             if let Some(rollout) = find_running(writer.tables, is_named) {
-                // The reason leaves out `why`: it may show a value, and more tokens read reasons.
-                by.reason = format!("{UNDO_REASON}{}", rollout.id.0);
+                // The reason leaves out `why`, which may contain a value. More tokens may read a
+                // reason in the history than may read the rollout's error.
+                by.reason = rules::undo_reason(rollout.id);
                 Ok(stop(writer, rollout, why))
             } else {
                 by.reason.clear();
@@ -174,21 +195,16 @@ pub(crate) fn apply(
             }
             Ok(0)
         }
-    };
-    let written = |keys| Outcome::Written {
-        index: writer.index,
-        keys: keys as u64,
-    };
-    keys.map_or_else(Outcome::Refused, written)
+    }
 }
 
-/// A copy of the first running rollout that matches.
+/// Returns a copy of the first running rollout that `is_wanted` accepts.
 fn find_running(tables: &Tables, is_wanted: impl Fn(&Rollout) -> bool) -> Option<Rollout> {
     let found = tables.pushes.running().find(|rollout| is_wanted(rollout))?;
     Some(Rollout::clone(found))
 }
 
-/// Drops the parts of pushes whose agent has gone. To be called for each entry.
+/// Drops the parts of pushes that their agent has abandoned. Call this for every log entry.
 pub(crate) fn drop_abandoned(tables: &mut Tables) {
     if tables.pushes.staged.is_empty() {
         return;
@@ -202,7 +218,7 @@ pub(crate) fn drop_abandoned(tables: &mut Tables) {
     }
 }
 
-/// Ends all rollouts without a write: a backup has replaced their keys.
+/// Ends all running rollouts without writing any key, because a restore replaces their keys.
 pub(crate) fn stop_all(writer: &mut Writer<'_>) {
     let running: Vec<_> = writer.tables.pushes.running().cloned().collect();
     for rollout in running {
@@ -215,6 +231,7 @@ pub(crate) fn stop_all(writer: &mut Writer<'_>) {
     }
 }
 
+/// Stores one part of a push until its last command arrives.
 fn stage(
     tables: &mut Tables,
     id: u64,
@@ -224,14 +241,15 @@ fn stage(
 ) -> Result<usize, Refusal> {
     let all = &mut tables.pushes.staged;
     let known = all.get(&id).filter(|staged| staged.prefix == *prefix);
-    let have = known.map_or(0, |staged| staged.edits.len() as u64);
-    if offset < have {
+    let arrived = known.map_or(0, |staged| staged.edits.len() as u64);
+    if offset < arrived {
         return Ok(0);
     }
     let is_id_of_other_push = known.is_none() && all.contains_key(&id);
-    if offset > have || is_id_of_other_push {
+    if offset > arrived || is_id_of_other_push {
         return Err(Refusal::Invalid(INCOMPLETE.to_owned()));
     }
+
     let mut staged = all.remove(&id).unwrap_or_default();
     staged.prefix = prefix.clone();
     staged.wall_ms = tables.system.running_ms();
@@ -259,7 +277,8 @@ fn check_size(edits: &[Edit]) -> Result<(), Refusal> {
     Err(Refusal::Invalid(format!("a push has at most {limits}")))
 }
 
-/// The checked edits of all parts, without the edits to held keys.
+/// Removes the staged parts of a push, and returns their edits followed by `last`. The edits are
+/// checked, and those that would change a held key are left out.
 fn take_edits(
     tables: &mut Tables,
     id: u64,
@@ -268,8 +287,8 @@ fn take_edits(
     last: &[Edit],
 ) -> Result<Vec<Edit>, Refusal> {
     let all = &mut tables.pushes.staged;
-    let is_own = all.get(&id).is_some_and(|staged| staged.prefix == *prefix);
-    let staged = if is_own { all.remove(&id) } else { None };
+    let is_staged = all.get(&id).is_some_and(|staged| staged.prefix == *prefix);
+    let staged = if is_staged { all.remove(&id) } else { None };
     let mut edits = staged
         .map(|staged| Arc::unwrap_or_clone(staged.edits))
         .unwrap_or_default();
@@ -282,10 +301,11 @@ fn take_edits(
     Ok(edits)
 }
 
-/// The edits that change a key, in the order of the keys.
+/// Validates the edits of a push, and returns those that change a key, sorted by key. Each returned
+/// edit expects the present index of its key.
 ///
 /// # Errors
-/// If they are too large or invalid, or a key has an index other than expected.
+/// If the edits are too large or invalid, or a key does not have the expected index.
 pub fn check_edits<'a>(
     prefix: &Key,
     mut edits: Vec<Edit>,
@@ -295,7 +315,7 @@ pub fn check_edits<'a>(
     edits.order_by(|one, other| one.row.key().cmp(other.row.key()));
     let mut previous: &[u8] = &[];
     for key in edits.iter().map(|edit| edit.row.key()) {
-        let why = if !key.starts_with(&prefix.0) {
+        let problem = if !key.starts_with(&prefix.0) {
             "does not begin with the prefix"
         } else if key.is_empty() {
             "is no key"
@@ -306,13 +326,14 @@ pub fn check_edits<'a>(
             continue;
         };
         return Err(Refusal::Invalid(format!(
-            "{:?} {why}",
+            "{:?} {problem}",
             String::from_utf8_lossy(key)
         )));
     }
-    if let Some(why) = conflict(&edits, &row_of) {
-        return Err(Refusal::Conflict(why));
+    if let Some(message) = conflict(&edits, &row_of) {
+        return Err(Refusal::Conflict(message));
     }
+
     edits.retain_mut(|edit| {
         let row = row_of(&edit.row.key_owned());
         edit.expected = Some(row.map_or(Index(0), |row| row.modify_index));
@@ -321,14 +342,17 @@ pub fn check_edits<'a>(
     Ok(edits)
 }
 
-/// Returns the edits that undo it.
-fn write(writer: &mut Writer<'_>, edits: &[Edit]) -> Vec<Edit> {
-    // A rollout may have begun before the cluster had the rule.
+/// Writes the edits to the keys, and returns the edits that would undo that.
+fn write_edits(writer: &mut Writer<'_>, edits: &[Edit]) -> Vec<Edit> {
+    // Held keys are filtered out again, because a rollout may have begun before the cluster's level
+    // protected locks.
     let edits: Vec<&Edit> = edits
         .iter()
         .filter(|edit| locks::allows(writer.tables, edit))
         .collect();
-    let undo = |edit: &Edit| {
+
+    let mut undo_edits = Vec::with_capacity(edits.len());
+    for edit in edits {
         let key = edit.row.key_owned();
         let before = writer.tables.kv.get(&key).cloned();
         kv::replace(writer, &key, edit.after().map(Arc::as_ref));
@@ -337,15 +361,16 @@ fn write(writer: &mut Writer<'_>, edits: &[Edit]) -> Vec<Edit> {
         } else {
             writer.index
         });
-        Edit {
+        undo_edits.push(Edit {
             is_delete: before.is_none(),
             row: before.unwrap_or(edit.row.clone()),
             expected,
-        }
-    };
-    edits.into_iter().map(undo).collect()
+        });
+    }
+    undo_edits
 }
 
+/// Begins a rollout with its first step, and returns the number of keys that it changes.
 fn begin(
     writer: &mut Writer<'_>,
     prefix: &Key,
@@ -373,7 +398,13 @@ fn begin(
             "{RUNNING_MAX} pushes in steps run already"
         )));
     }
+
     let critical = critical_checks(catalog).filter(|(node, _)| pushes.follows.contains_key(*node));
+    let scope = if writer.tables.has_safety_rules() {
+        Some(prefix.clone())
+    } else {
+        None
+    };
     let keys = edits.len();
     let rollout = Rollout {
         id: writer.index,
@@ -391,25 +422,26 @@ fn begin(
         ),
         edits: Arc::new(edits),
         witnesses: Arc::default(),
-        scope: writer.tables.has_safety_rules().then(|| prefix.clone()),
+        scope,
     };
-    pass(writer, rollout, &mut by.clone());
+    advance(writer, rollout, &mut by.clone());
     Ok(keys)
 }
 
 /// Begins the next step, or ends the rollout after its last one.
-fn pass(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -> usize {
+fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -> usize {
     if rollout.written().is_some() {
         end(writer, rollout, String::new(), false);
         return 0;
     }
-    if let Some(why) = rollout.conflict(&writer.tables.kv) {
-        return stop(writer, rollout, &why);
+    if let Some(conflict) = rollout.conflict(&writer.tables.kv) {
+        return stop(writer, rollout, &conflict);
     }
+
     rollout.begun.push(writer.index);
     if rollout.written().is_some() {
         by.clone_from(&rollout.by);
-        rollout.edits = Arc::new(write(writer, &rollout.edits));
+        rollout.edits = Arc::new(write_edits(writer, &rollout.edits));
     }
     if writer.tables.has_safety_rules() {
         witnesses::add(writer.tables, &mut rollout);
@@ -418,35 +450,46 @@ fn pass(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -> u
     0
 }
 
-/// Returns the number of keys that it has written back.
-fn stop(writer: &mut Writer<'_>, rollout: Rollout, why: &str) -> usize {
-    let (error, is_undone, keys) = match (rollout.written(), rollout.conflict(&writer.tables.kv)) {
-        (None, _) => (why.to_owned(), true, 0),
-        (Some(_), None) => (why.to_owned(), true, write(writer, &rollout.edits).len()),
-        (Some(_), Some(conflict)) if conflict == why && writer.tables.has_safety_rules() => {
-            (format!("{why}, so it is not undone"), false, 0)
-        }
-        (Some(_), Some(conflict)) => (format!("{why}. It is not undone: {conflict}"), false, 0),
-    };
-    end(writer, rollout, error, is_undone);
+/// Ends a rollout early. If it has written its keys, the old values are written back, unless
+/// another write has changed one of the keys since. Returns the number of keys written back.
+fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
+    if rollout.written().is_none() {
+        end(writer, rollout, cause.to_owned(), true);
+        return 0;
+    }
+
+    if let Some(conflict) = rollout.conflict(&writer.tables.kv) {
+        let error = if conflict == cause && writer.tables.has_safety_rules() {
+            format!("{cause}, so it is not undone")
+        } else {
+            format!("{cause}. It is not undone: {conflict}")
+        };
+        end(writer, rollout, error, false);
+        return 0;
+    }
+
+    let keys = write_edits(writer, &rollout.edits).len();
+    end(writer, rollout, cause.to_owned(), true);
     keys
 }
 
+/// Records the end of a rollout, and forgets the oldest ended rollout if there are too many.
 fn end(writer: &mut Writer<'_>, mut rollout: Rollout, error: String, is_undone: bool) {
     rollout.end = Some(End {
         index: writer.index,
         error,
         is_undone,
     });
-    let bare = |edit: &Edit| Edit {
+    let without_value = |edit: &Edit| Edit {
         row: Arc::new(edit.row.without_value()),
         ..*edit
     };
-    rollout.edits = Arc::new(rollout.edits.iter().map(bare).collect());
+    rollout.edits = Arc::new(rollout.edits.iter().map(without_value).collect());
     rollout.critical = Arc::default();
     rollout.witnesses = Arc::default();
     put(writer, rollout);
     errors::purge(writer.tables, None);
+
     let pushes = &mut writer.tables.pushes;
     let ended = pushes
         .rollouts
@@ -461,6 +504,7 @@ fn end(writer: &mut Writer<'_>, mut rollout: Rollout, error: String, is_undone: 
     }
 }
 
+/// Stores a rollout, and widens its scope to the shortest prefix through which a node applies it.
 fn put(writer: &mut Writer<'_>, mut rollout: Rollout) {
     if let Some(scope) = &mut rollout.scope {
         let applied = writer
