@@ -2,8 +2,8 @@
 //! it from the first entry would take ever longer. So a server starts from a snapshot, and needs
 //! only the entries after it.
 //!
-//! `server` and the simulator share this code, so that both restart a server in the same way. The
-//! caller opens the log.
+//! The `server` crate and the simulator share this code, so that both restart a server in the same
+//! way. The caller opens the log.
 
 use std::time::Duration;
 
@@ -48,15 +48,17 @@ const SNAPSHOT_CHUNK_BYTES: usize = 64 << 10;
 /// Creates a replica from the recovered log.
 ///
 /// # Errors
-/// If the snapshot cannot be read or loaded, the log belongs to another server, or the replica
-/// rejects the recovered data.
+/// Fails if the snapshot cannot be read or loaded, the log belongs to another server, or the
+/// replica rejects the recovered data.
 pub fn boot(
     disk: &dyn Disk,
     recovered: RecoveredLog,
     config: ReplicaConfig,
     now: Duration,
 ) -> Result<Replica, BootError> {
-    let voted = recovered.hard_state.vote;
+    let voted_for = recovered.hard_state.vote;
+    let voted_for_unknown_server =
+        voted_for != 0 && voted_for != config.id && !config.voters.contains(&voted_for);
     let has_snapshot = recovered.snapshot.is_some();
     let restored = match recovered.snapshot {
         Some((meta, reader)) => {
@@ -66,30 +68,37 @@ pub fn boot(
             }
             restored
         }
-        None if voted != 0 && voted != config.id && !config.voters.contains(&voted) => {
+        // Without a snapshot, only the recorded vote can show that the log is another server's.
+        None if voted_for_unknown_server => {
             return Err(BootError::OtherServer(config.id));
         }
         None => RestoredState::default(),
     };
     let hard_state = recovered.hard_state;
     let mut entries = recovered.entries;
-    upgrade(has_snapshot.then_some(restored.format), &mut entries)?;
+    let snapshot_format = has_snapshot.then_some(restored.format);
+    upgrade(snapshot_format, &mut entries)?;
     Ok(Replica::new(config, now, restored, hard_state, entries)?)
 }
 
 /// The Raft id of the server that wrote this log, if it is the only member of its cluster.
 pub fn writer(recovered: &RecoveredLog) -> Option<u64> {
     match &recovered.snapshot {
-        Some((meta, _)) => Members::decode(&meta.extra)?.1.only(),
-        None => Some(recovered.hard_state.vote).filter(|id| *id != 0),
+        Some((meta, _)) => {
+            let (_, members) = Members::decode(&meta.extra)?;
+            members.only()
+        }
+        None if recovered.hard_state.vote == 0 => None,
+        None => Some(recovered.hard_state.vote),
     }
 }
 
-/// Writes a snapshot and returns the replica's next input. If the replica will retry, also returns
-/// the error. This may run with any handle of the directory while the log is being written.
+/// Writes a snapshot and returns the input that tells the replica the result. After a failure that
+/// the replica will retry, the error is returned too. `disk` may be any handle of the data
+/// directory, and the log may be written at the same time.
 ///
 /// # Errors
-/// If the process must stop, because earlier writes may be lost.
+/// Fails if earlier writes may have been lost. The process must then stop.
 pub fn write_snapshot(
     disk: &mut dyn Disk,
     order: &SnapshotOrder,
@@ -116,7 +125,7 @@ pub fn write_snapshot(
 /// Loads a snapshot chunk by chunk, so that memory never holds the whole file and the state.
 ///
 /// # Errors
-/// If the snapshot cannot be read or loaded.
+/// Fails if the snapshot cannot be read or loaded.
 pub fn load_snapshot(
     disk: &dyn Disk,
     meta: &SnapshotMeta,
@@ -142,7 +151,7 @@ pub fn load_snapshot(
 fn chunks(view: &View) -> impl Iterator<Item = Vec<u8>> {
     let mut records = view.records();
     std::iter::from_fn(move || {
-        // The last record goes beyond the size.
+        // Leave some spare capacity, because the last record overshoots the chunk size.
         let mut chunk = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES + SNAPSHOT_CHUNK_BYTES / 8);
         for record in records.by_ref() {
             record.put(&mut chunk);

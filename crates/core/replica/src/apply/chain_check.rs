@@ -1,9 +1,10 @@
 //! Detects that the state of a server differs from that of the others.
 //!
-//! The heartbeats of the leader name one of its states: an entry, and the chain hash after it. The
-//! answers have the follower's hash after the same entry. A majority decides which one is right. A
-//! server with another state has damaged memory or met a bug, and must stop. If no majority
-//! answers in time, the leader's state counts: two states must not stay in use.
+//! Each heartbeat of the leader carries the index of an entry and the leader's chain hash after
+//! that entry. A follower responds with its own hash after the same entry, and a majority decides
+//! which hash is right. A server with a different state has damaged memory or has hit a bug, and
+//! must stop. If no majority responds in time, the leader's state is taken as right, because two
+//! different states must not stay in use.
 
 use std::time::Duration;
 
@@ -14,29 +15,29 @@ use crate::consensus::message::{MessageKind, RaftMessage, StateHash};
 use crate::fatal::Fatal;
 use crate::message::{MessageBody, ServerMessage};
 
-/// The time for which the leader compares one state.
+/// How long the leader keeps comparing the hashes after one entry before it picks a newer entry.
 const ROUND: Duration = Duration::from_secs(10);
-/// The time after which the leader's state counts without a majority.
+/// How long the leader waits for a majority before it declares its own state to be the right one.
 const DECIDE_AFTER: Duration = Duration::from_secs(5);
 
-/// What this server knows of the state that is compared.
+/// The chain hashes that this server has collected for the entry that is being compared.
 #[derive(Debug, Default)]
 pub(crate) struct ChainCheck {
-    /// As a follower: the leader's state.
+    /// On a follower, the hash from the leader's latest heartbeat.
     leader: Option<StateHash>,
-    /// The state of this server after the same entry.
+    /// On a follower, this server's hash after the entry that the leader's heartbeat refers to.
     own: Option<StateHash>,
-    /// As the leader: the state to compare, and when it was chosen.
+    /// On the leader, the hash that is being compared, and the time at which it was chosen.
     round: Option<(StateHash, Duration)>,
-    /// The chain hashes of the others after the same entry, by Raft id.
+    /// On the leader, the chain hash that each follower has reported in this round, by Raft id.
     answers: SortedMap<u64, u64>,
 }
 
 impl ChainCheck {
-    /// To be called with the state of this server after each entry.
+    /// Compares this server's state with the leader's. Call this after each applied entry.
     ///
     /// # Errors
-    /// If another state is the right one.
+    /// Fails if the leader's hash is known to be right, and this server's hash differs from it.
     pub fn verify(&mut self, own_hash: StateHash) -> Result<(), Fatal> {
         let Some(leader) = self.leader else {
             return Ok(());
@@ -54,10 +55,10 @@ impl ChainCheck {
         }
     }
 
-    /// Processes the state in a heartbeat or its answer.
+    /// Records the state hash that a heartbeat or a heartbeat response carries.
     ///
     /// # Errors
-    /// If this server leads, and a majority has another state.
+    /// Fails if this server is the leader, and a majority of the voters agrees on a different hash.
     pub fn receive(
         &mut self,
         from: u64,
@@ -83,7 +84,8 @@ impl ChainCheck {
         Ok(())
     }
 
-    /// Adds the compared state to heartbeats and their answers. `own_hash` is the newest state.
+    /// Adds the hash that is being compared to outgoing heartbeats and heartbeat responses.
+    /// `own_hash` identifies this server's newest state.
     pub fn add_state(
         &mut self,
         messages: &mut [ServerMessage],
@@ -96,34 +98,46 @@ impl ChainCheck {
                 continue;
             };
             match raft.kind {
-                MessageKind::Heartbeat => raft.state = Some(self.compared(own_hash, members, now)),
+                MessageKind::Heartbeat => {
+                    raft.state = Some(self.heartbeat_hash(own_hash, members, now))
+                }
                 MessageKind::HeartbeatResponse => raft.state = self.own,
                 _ => {}
             }
         }
     }
 
-    /// The state that this leader compares now.
-    fn compared(&mut self, own_hash: StateHash, members: &Members, now: Duration) -> StateHash {
-        if self.round.is_none_or(|(_, at)| now >= at + ROUND) {
+    /// Returns the hash for the leader's next heartbeat, and starts a new round if one is due.
+    fn heartbeat_hash(
+        &mut self,
+        own_hash: StateHash,
+        members: &Members,
+        now: Duration,
+    ) -> StateHash {
+        if self
+            .round
+            .is_none_or(|(_, started_at)| now >= started_at + ROUND)
+        {
             self.answers.clear();
             self.round = None;
         }
-        let (state, at) = *self.round.get_or_insert((own_hash, now));
-        let is_decided = now >= at + DECIDE_AFTER || self.is_majority(state.chain, 1, members);
+        let (state, started_at) = *self.round.get_or_insert((own_hash, now));
+        let is_decided =
+            now >= started_at + DECIDE_AFTER || self.is_majority(state.chain, 1, members);
         StateHash {
             is_decided,
             ..state
         }
     }
 
-    /// True if a majority of the voters has this chain hash: those that answered, and `others`.
-    fn is_majority(&self, chain: u64, others: usize, members: &Members) -> bool {
-        let same = members
+    /// True if a majority of the voters has this chain hash. `extra_votes` is added to the number
+    /// of followers that reported the hash, which lets the leader count itself.
+    fn is_majority(&self, chain: u64, extra_votes: usize, members: &Members) -> bool {
+        let agreeing = members
             .voters
             .iter()
             .filter(|id| self.answers.get(id) == Some(&chain));
-        same.count() + others > members.voters.len() / 2
+        agreeing.count() + extra_votes > members.voters.len() / 2
     }
 }
 

@@ -1,10 +1,11 @@
 //! Decides when to write a snapshot, and how much of the log to drop after it.
 //!
-//! A snapshot costs as much as the whole state, and saves the next start the log before it. So one
-//! is due when the log has grown by half the size of the last one, within limits. A start replays
-//! the write of a key about as fast as it loads one, but other changes take much longer. After the
-//! configured number of those, or more if the state is large, a snapshot is due however short the
-//! log is. On a full disk it is due at once, because it allows to drop the log before it.
+//! Writing a snapshot costs as much as the whole state, and spares the next start from replaying
+//! the log before it. So a snapshot is due when the log has grown by half the size of the last
+//! snapshot, within limits. A start replays the write of a key about as fast as it loads a key, but
+//! other changes, called slow changes here, take much longer. After the configured number of slow
+//! changes, or more if the state is large, a snapshot is due however short the log is. On a full
+//! disk a snapshot is due at once, because the log before it can then be dropped.
 
 use std::time::Duration;
 
@@ -20,32 +21,38 @@ pub(crate) struct Compaction {
     snapshot_index: u64,
     /// The length of the last snapshot, which is about the size of the state.
     snapshot_bytes: u64,
-    /// The log may have dropped the entries up to here.
+    /// The index up to which the log has been allowed to drop its entries.
     compacted_index: u64,
     /// The bytes of the entries since the last snapshot, or since the one being written.
     bytes: u64,
     /// The bytes of the entries that the snapshot being written contains.
     covered_bytes: u64,
-    /// The changes of other rows than keys in the entries of `bytes`, and of `covered_bytes`.
+    /// The number of changes to rows other than keys in the entries that `bytes` counts. Such
+    /// changes are slow to replay.
     slow_changes: u64,
+    /// The number of slow changes in the entries that the snapshot being written contains.
     covered_slow_changes: u64,
+    /// True while a snapshot is being written.
     is_running: bool,
-    /// The entries of a restore are its rows, so a snapshot of them saves the next start nothing.
+    /// True while a backup is being restored. The entries of a restore consist of the restored
+    /// rows, so loading them from a snapshot would be no faster than replaying them.
     pub is_restoring: bool,
     /// After a failure, no snapshot is due before this time.
     not_before: Duration,
 }
 
-/// The log may always grow by this much, however small the state is. To write snapshots more often
-/// would cost more than to read this much log at the next start.
+/// The log may always grow by this much, however small the state is. Writing snapshots more often
+/// would cost more than reading this much log at the next start.
 pub const LOG_BYTES_MIN: u64 = 16 << 20;
 
-/// A large state waits for one change of other rows than keys per this many bytes of its snapshot.
-/// With a fixed number of changes, the cost of each would grow with the state.
+/// A large state allows one slow change (a change to a row other than a key) per this many bytes of
+/// its snapshot before the next snapshot is due. With a fixed number of changes, the snapshot cost
+/// per change would grow with the state.
 const SLOW_CHANGE_BYTES: u64 = 2 << 10;
 
-/// During a restore, the log may be so many times longer, and as long as the last snapshot. With a
-/// fixed length, the time for snapshots would grow with the square of the archive's size.
+/// During a restore, the log may grow to this multiple of its usual limit, or to the size of the
+/// last snapshot if that is larger. With a fixed limit, the time spent on snapshots would grow with
+/// the square of the archive's size.
 const RESTORE_FACTOR: u64 = 4;
 
 /// The minimum time between two snapshots after a failure or on a full disk. Without it, the disk
@@ -67,9 +74,9 @@ impl Compaction {
         self.bytes += bytes as u64;
     }
 
-    /// Counts the changes of applied entries.
+    /// Counts the slow changes among the `events` that a batch of `entries` entries produced.
     pub fn changed(&mut self, entries: usize, events: &[Event]) {
-        // An entry that changes nothing may take as long as one that does.
+        // An entry that produces no event may take as long to replay as one that does.
         self.slow_changes += entries.saturating_sub(events.len()) as u64;
         for event in events {
             self.slow_changes += match event {
@@ -80,8 +87,8 @@ impl Compaction {
         }
     }
 
-    /// True if the caller must write a snapshot now. It then counts as running. `is_wanted` is true
-    /// if a follower needs one.
+    /// True if the caller must write a snapshot now, which then counts as being written.
+    /// `is_wanted` is true if a follower needs a snapshot.
     pub fn due(
         &mut self,
         now: Duration,
@@ -90,11 +97,12 @@ impl Compaction {
         disk: DiskSpace,
         is_wanted: bool,
     ) -> bool {
-        let grown = applied.saturating_sub(self.snapshot_index);
-        let cannot = self.is_running || disk == DiskSpace::Unwritable;
-        if cannot || now < self.not_before || grown == 0 {
+        let new_entries = applied.saturating_sub(self.snapshot_index);
+        let cannot_write = self.is_running || disk == DiskSpace::Unwritable;
+        if cannot_write || now < self.not_before || new_entries == 0 {
             return false;
         }
+
         let bytes_max = if self.is_restoring {
             config
                 .snapshot_bytes
@@ -110,10 +118,9 @@ impl Compaction {
             .max(self.snapshot_bytes / SLOW_CHANGE_BYTES);
         let saves_time =
             self.bytes >= self.snapshot_bytes / 2 || self.slow_changes >= slow_changes_max;
-        let is_due = is_wanted
-            || disk.is_short()
-            || (grown >= config.snapshot_entries && saves_time)
-            || self.bytes >= bytes_max;
+        let is_worthwhile = new_entries >= config.snapshot_entries && saves_time;
+        let is_due = is_wanted || disk.is_short() || is_worthwhile || self.bytes >= bytes_max;
+
         if is_due {
             self.is_running = true;
             self.covered_slow_changes = std::mem::take(&mut self.slow_changes);
@@ -122,22 +129,22 @@ impl Compaction {
         is_due
     }
 
-    /// To be called when a snapshot up to `index` is durable. Returns the index up to which the log
-    /// may be dropped. This is the end of the snapshot before, which must remain usable in case the
-    /// new one turns out to be damaged. On a full disk it is the end of the new one.
+    /// Records that a snapshot up to `index` is durable, and returns the index up to which the log
+    /// may be dropped. That is normally the end of the previous snapshot, which must remain usable
+    /// in case the new one turns out to be damaged. On a full disk it is the end of the new one.
     pub fn saved(&mut self, now: Duration, index: u64, bytes: u64, disk: DiskSpace) -> Option<u64> {
         self.is_running = false;
         self.snapshot_bytes = bytes;
-        let before = std::mem::replace(&mut self.snapshot_index, index);
+        let previous_index = std::mem::replace(&mut self.snapshot_index, index);
         if disk == DiskSpace::Ample {
-            return self.compact(before);
+            return self.compact(previous_index);
         }
         self.not_before = now + RETRY_AFTER;
         self.compact(index)
     }
 
-    /// To be called when a snapshot failed. If the disk was full, returns the index up to which the
-    /// log may be dropped to free space.
+    /// Records that writing a snapshot failed. If the disk was full, returns the index up to which
+    /// the log may be dropped to free space.
     pub fn failed(&mut self, now: Duration, is_disk_full: bool) -> Option<u64> {
         self.is_running = false;
         self.bytes += self.covered_bytes;
@@ -155,9 +162,11 @@ impl Compaction {
     }
 
     fn compact(&mut self, through: u64) -> Option<u64> {
-        let is_more = through > self.compacted_index;
-        self.compacted_index = self.compacted_index.max(through);
-        is_more.then_some(through)
+        if through <= self.compacted_index {
+            return None;
+        }
+        self.compacted_index = through;
+        Some(through)
     }
 }
 

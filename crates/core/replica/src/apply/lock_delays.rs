@@ -1,10 +1,10 @@
 //! A client may go on working before it notices that its session has ended. A lock delay gives it
 //! time to stop: for a while, nobody else may lock the keys that the session held.
 //!
-//! Every server records them when it applies the end of a session, on its own clock. The leader
-//! enforces them. It also sends them with the offer of a snapshot. After a restart, a server finds
-//! them in its snapshot and its log, and enforces what was left of them at the last entry. Below
-//! `LEVEL_EXPIRY`, it takes their age from the wall clock.
+//! Every server records the lock delays on its own clock when it applies the end of a session. The
+//! leader enforces them, and sends them along when it offers a snapshot. After a restart, a server
+//! finds them in its snapshot and its log, and enforces the time that remained at the last entry.
+//! Below `LEVEL_EXPIRY`, the server takes their age from the wall clock instead.
 
 use std::time::Duration;
 
@@ -13,33 +13,35 @@ use tribune_positional::DeserializePositional;
 use tribune_state::deadlines::Deadlines;
 use tribune_state::{Event, Key, View};
 
-/// The maximum bytes of the keys in an offer of a snapshot. Only the longest lock delays are sent
-/// if there are more.
+/// The maximum total size of the keys whose lock delays are sent with a snapshot offer. If there
+/// are more keys, only the delays that expire last are sent.
 const OFFER_BYTES_MAX: usize = 256 << 10;
 
-/// The rest of a lock delay, for another server.
+/// A running lock delay, in the form in which it is sent to another server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct LockDelay {
     /// The key that nobody may lock.
     pub key: Key,
-    /// The time until its end, in milliseconds.
+    /// The time until the lock delay expires, in milliseconds.
     pub left_ms: u64,
 }
 
-/// The ends of the lock delays.
+/// The time at which the lock delay of each key expires.
 #[derive(Debug, Default)]
 pub(crate) struct LockDelays(Deadlines<Key>);
 
 impl LockDelays {
-    /// What is left of the lock delays of a snapshot at the start.
+    /// Loads the lock delays that a snapshot contains, with the time that remains at `now_ms`.
     pub fn saved(view: &View, now_ms: u64) -> LockDelays {
         let mut delays = LockDelays::default();
         let remaining = view.sessions().lock_delays.remaining(now_ms);
-        remaining.for_each(|(key, left_ms)| delays.0.set(key, Duration::from_millis(left_ms)));
+        for (key, left_ms) in remaining {
+            delays.0.set(key, Duration::from_millis(left_ms));
+        }
         delays
     }
 
-    /// Records the keys that sessions released by their end.
+    /// Starts a lock delay for each key that was released because its session ended.
     pub fn apply_events(&mut self, now: Duration, events: &[Event]) {
         for event in events {
             if let Event::Session {
@@ -50,12 +52,15 @@ impl LockDelays {
             } = event
             {
                 let end = now + Duration::from_millis(*lock_delay_ms);
-                released.iter().for_each(|key| self.0.set(key.clone(), end));
+                for key in released.iter() {
+                    self.0.set(key.clone(), end);
+                }
             }
         }
     }
 
-    /// Records what is left of the lock delays that began this long before the start.
+    /// Records the remaining time of the lock delays that a replayed entry started. `age_ms` is
+    /// the age of that entry when the server starts.
     pub fn replay_events(&mut self, age_ms: u64, events: Vec<Event>) {
         for event in events {
             if let Event::Session {
@@ -67,28 +72,33 @@ impl LockDelays {
                 && let Some(left_ms) = lock_delay_ms.checked_sub(age_ms)
             {
                 let end = Duration::from_millis(left_ms);
-                released.into_iter().for_each(|key| self.0.set(key, end));
+                for key in released {
+                    self.0.set(key, end);
+                }
             }
         }
     }
 
-    /// The lock delays for a server that gets a snapshot.
+    /// Returns the running lock delays, to be sent to a follower along with a snapshot offer.
     pub fn for_offer(&self, now: Duration) -> Vec<LockDelay> {
         let mut bytes = 0;
-        let delays = self.0.latest().take_while(|(end, key)| {
+        let mut delays = Vec::new();
+        for (end, key) in self.0.latest() {
             bytes += key.as_bytes().len();
-            *end > now && bytes <= OFFER_BYTES_MAX
-        });
-        let left_ms = |end: Duration| u64::try_from((end - now).as_millis()).unwrap_or(u64::MAX);
-        delays
-            .map(|(end, key)| LockDelay {
+            if *end <= now || bytes > OFFER_BYTES_MAX {
+                break;
+            }
+            let left_ms = u64::try_from((*end - now).as_millis()).unwrap_or(u64::MAX);
+            delays.push(LockDelay {
                 key: key.clone(),
-                left_ms: left_ms(*end) + 1,
-            })
-            .collect()
+                // Round up, so that the delay does not expire earlier on the other server.
+                left_ms: left_ms + 1,
+            });
+        }
+        delays
     }
 
-    /// Adds the lock delays that the leader knows.
+    /// Adds the lock delays that the leader sent. A delay that is already known is never shortened.
     pub fn add(&mut self, now: Duration, delays: Vec<LockDelay>) {
         for LockDelay { key, left_ms } in delays {
             let end = now + Duration::from_millis(left_ms);

@@ -34,7 +34,8 @@ pub(crate) struct Apply {
     view: View,
     pub lock_delays: LockDelays,
     pub chain_check: ChainCheck,
-    /// The last entry in the log at the start. Clients may have seen the state up to it.
+    /// The index of the last entry that was in the log when the server started. Clients may
+    /// already have seen the state up to this index.
     pub recovered_index: u64,
 }
 
@@ -50,7 +51,7 @@ impl Apply {
         }
     }
 
-    /// The state, to continue without this replica.
+    /// Consumes this value and returns the store, so that the state can outlive the replica.
     pub fn into_store(self) -> Store {
         self.store
     }
@@ -78,8 +79,8 @@ impl Apply {
     /// Passes the outcome of each command to `answer`, with the origin of its write.
     ///
     /// # Errors
-    /// If an entry cannot be decoded or needs a newer version, or if the state differs from that of
-    /// the others. The process must stop.
+    /// Fails if an entry cannot be decoded or needs a newer version, or if the state differs from
+    /// that of the other servers. The process must then stop.
     pub fn run(
         &mut self,
         now: Duration,
@@ -104,14 +105,16 @@ impl Apply {
 /// Applies an entry that was committed before a restart, and returns its events.
 ///
 /// # Errors
-/// As [`Apply::run`].
+/// Fails if the entry cannot be decoded or needs a newer version.
 pub(crate) fn replay(store: &mut Store, entry: &LogEntry) -> Result<Vec<Event>, Fatal> {
-    Ok(decode(store, entry)?
-        .map(|entry| store.replay(&entry))
-        .unwrap_or_default())
+    match decode(store, entry)? {
+        Some(decoded) => Ok(store.replay(&decoded)),
+        None => Ok(Vec::new()),
+    }
 }
 
-/// Decodes an entry; none if it contains no command or is already applied.
+/// Decodes an entry and adds its bytes to the chain hash. Returns `None` if the entry contains no
+/// command or has already been applied.
 fn decode(store: &mut Store, entry: &LogEntry) -> Result<Option<Entry>, Fatal> {
     let at = LogIndex(entry.index);
     if at <= store.at() {
@@ -124,9 +127,9 @@ fn decode(store: &mut Store, entry: &LogEntry) -> Result<Option<Entry>, Fatal> {
     let (stamp, command) = decode_entry(&entry.data).map_err(|error| undecodable(at, &error))?;
     store.fold_data(crc32c::crc32c(&entry.data));
     if let Command::System(SystemCommand::Level(level)) = &command {
-        level::known(*level).map_err(|why| Fatal::Level {
+        level::known(*level).map_err(|error| Fatal::Level {
             index: entry.index,
-            why,
+            why: error,
         })?;
     }
     Ok(Some(Entry { at, stamp, command }))
@@ -136,8 +139,8 @@ fn decode(store: &mut Store, entry: &LogEntry) -> Result<Option<Entry>, Fatal> {
 #[derive(Debug, Default)]
 struct Changes {
     events: Vec<Event>,
-    /// True after the limit was exceeded. A reset event then replaces all events except session and
-    /// restore events, which the leader needs for its timers.
+    /// True once there were more than `EVENTS_MAX` events. One `Event::Reset` then replaces all
+    /// events except those of sessions and restores, which the leader needs for its timers.
     is_reset: bool,
 }
 

@@ -2,7 +2,7 @@
 //! memory at the start, so that the rest of the replica knows only one format.
 //!
 //! The files keep the old entries until a snapshot replaces them, so each start does this again.
-//! Other servers only get the result.
+//! Other servers only receive the converted entries.
 
 use tribune_state::codec::{DataFormat, decode_entry, is_since_format_2};
 use tribune_state::format1::upgrade_entry;
@@ -11,25 +11,29 @@ use tribune_storage::LogEntry;
 use crate::consensus::entry::KIND_COMMAND;
 use crate::fatal::Fatal;
 
-/// Converts the entries of format 1 among those after the snapshot.
+/// Converts the entries after the snapshot that are in format 1. `snapshot` is the format of the
+/// snapshot, if there is one.
 ///
-/// Format 2 has the same mark as format 1. But each start of a server begins a new term, and only
-/// since format 2 it writes itself into the state. So its first such entry separates the terms.
+/// Entries of formats 1 and 2 carry the same format marker, so they are told apart by their term.
+/// Each start of a server begins a new term, and only since format 2 does a server record itself in
+/// the state. The terms before the first such entry are therefore the ones in format 1.
 ///
 /// # Errors
-/// If an entry has neither format.
+/// Fails if an entry is in neither format.
 pub(crate) fn upgrade(snapshot: Option<DataFormat>, entries: &mut [LogEntry]) -> Result<(), Fatal> {
     if snapshot == Some(DataFormat::Two) {
         return Ok(());
     }
-    let commands = entries
+    let mut commands: Vec<&mut LogEntry> = entries
         .iter_mut()
-        .filter(|entry| entry.kind == KIND_COMMAND);
-    let mut commands: Vec<&mut LogEntry> = commands.collect();
-    let first = commands.iter().find(|entry| is_since_format_2(&entry.data));
-    let term = first.map_or(u64::MAX, |entry| entry.term);
-    commands.retain(|entry| entry.term < term);
-    // A new server may have stopped before it wrote itself.
+        .filter(|entry| entry.kind == KIND_COMMAND)
+        .collect();
+    let first_new_entry = commands.iter().find(|entry| is_since_format_2(&entry.data));
+    let first_new_term = first_new_entry.map_or(u64::MAX, |entry| entry.term);
+    commands.retain(|entry| entry.term < first_new_term);
+
+    // A new server may have stopped before it recorded itself in the state. Its entries are
+    // already in format 2, so a log that decodes without errors is left alone.
     let is_old = |entry: &&mut LogEntry| decode_entry(&entry.data).is_err();
     if snapshot.is_none() && !commands.iter().any(is_old) {
         return Ok(());

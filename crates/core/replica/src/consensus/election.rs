@@ -1,5 +1,5 @@
 //! Decides when a server starts an election. Followers lose their leader at the same moment, and
-//! would divide the votes if all became candidates at once. So they take turns, in the order of
+//! would split the vote if all became candidates at once. So they take turns, in the order of
 //! their ids. The timeouts of the `raft` crate are not used: they come from the system's random
 //! numbers, and are the same for every role.
 //!
@@ -16,27 +16,28 @@ use super::tail::Tail;
 /// The time until a server starts an election, or starts it again.
 #[derive(Debug, Default)]
 pub(super) struct ElectionTimeout {
-    /// The term in which this server is a candidate, or was one.
+    /// The latest term in which this server was a candidate.
     term: u64,
-    /// The number of ticks that it waits for missing votes, and after a refusal.
+    /// The number of ticks that this candidate waits for missing votes.
     vote_ticks: u32,
+    /// The number of ticks that this candidate waits once a voter has refused its vote.
     refused_ticks: u32,
-    /// The number of elections that it has started since there was a leader.
+    /// The number of elections that this server has started since it last knew a leader.
     candidacies: u32,
 }
 
 impl ElectionTimeout {
-    /// True if an election is due. To be called after each tick.
+    /// True if this server should start an election now. Call this after each tick.
     pub fn is_over(&mut self, raft: &Raft<Tail>, entropy: &mut ChaCha12Rng) -> bool {
         if raft.leader_id != 0 {
             self.candidacies = 0;
         }
         let ticks = match raft.state {
             StateRole::Leader => return false,
-            // One after the other, so that they do not divide the votes.
+            // Followers time out one after the other, so that they do not split the vote.
             StateRole::Follower => ELECTION_TICKS + position(raft),
-            // The others ignore this question while their leader may hold a lease. It changes
-            // nothing, so it can be repeated often.
+            // Other servers ignore a pre-vote while their leader may still hold a lease. A
+            // pre-vote changes no state, so it can be repeated at every tick.
             StateRole::PreCandidate => 1,
             StateRole::Candidate => self.candidate_ticks(raft, entropy),
         };
@@ -67,10 +68,11 @@ fn position(raft: &Raft<Tail>) -> u32 {
     u32::try_from(earlier.count()).unwrap_or(u32::MAX)
 }
 
-/// If candidates have divided the votes, they try again within this number of ticks.
+/// After a split vote, a candidate tries again within this number of ticks.
 const REFUSED_TICKS: u32 = 4;
-/// The minimum number of ticks that a candidate waits for missing votes the first time: a second.
-/// The voters have just agreed to the election, so they only have to write their votes.
+/// The minimum number of ticks (one second) that a candidate waits for votes in its first election.
+/// The voters have just granted their pre-votes, so they only need time to write their votes.
 const VOTE_TICKS: u32 = 10;
-/// A candidate waits twice as long each time, up to this often: a slow disk may need seconds.
+/// How many times a candidate doubles its wait for votes, once per failed election. The wait grows
+/// because a voter with a slow disk may need seconds to write its vote.
 const DOUBLINGS_MAX: u32 = 3;

@@ -1,4 +1,4 @@
-//! Entries as the log stores them and as the `raft` crate has them.
+//! Converts entries between the form that the log stores and the form that the `raft` crate uses.
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType};
@@ -43,10 +43,10 @@ pub(super) fn raft_entry(entry: &LogEntry) -> Entry {
 /// The bytes of the entries that are not durable yet, by their position on the way to the disk.
 #[derive(Default)]
 pub(super) struct UnsyncedBytes {
-    /// Proposed to the `raft` crate.
+    /// Bytes that were proposed to the `raft` crate since the last poll.
     pub proposed_bytes: usize,
-    /// In the next batch.
+    /// Bytes in the batch that the disk will write next.
     pub pending_bytes: usize,
-    /// In the batch that the disk is writing.
+    /// Bytes in the batch that the disk is writing.
     pub in_flight_bytes: usize,
 }

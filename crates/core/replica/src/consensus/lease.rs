@@ -1,22 +1,23 @@
 //! A leader may have been replaced without knowing it, but asking the followers for each read is
-//! slow. After a heartbeat they elect nobody else for an election timeout. So for a part of that
-//! time, the lease, the leader answers default reads alone.
+//! slow. After a heartbeat, the followers elect nobody else for an election timeout. So for a part
+//! of that time, called the lease, the leader answers default reads on its own.
 //!
-//! It counts from the sending of a heartbeat that a majority acknowledged, on a clock that includes
-//! suspension. The only voter is a majority. A gap in time ends every lease, so that the replica
-//! makes a step before it answers reads after a suspension.
-//! Invariant: a lease ends before the followers elect another leader. They also wait for an
-//! election timeout after their own start, when they know no leader.
+//! The lease starts when a heartbeat is sent that a majority later acknowledges, and runs on a
+//! clock that includes suspension. A sole voter is its own majority. A jump of the clock revokes
+//! the lease, so that after a suspension the replica takes a step before it answers reads.
+//!
+//! Invariant: a lease expires before the followers elect another leader. A follower that has just
+//! started, and so knows no leader, also waits for an election timeout.
 
 use std::time::Duration;
 
 /// The lease of this server while it leads.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lease {
-    /// The rest of the election timeout covers clocks that run apart.
+    /// The lease lasts half of the election timeout. The other half is a margin for clock drift.
     length: Duration,
     until: Duration,
-    /// The number of the heartbeat that is to renew it, and when that was sent.
+    /// The number of the heartbeat that will renew the lease, and the time at which it was sent.
     renewal: Option<(u64, Duration)>,
 }
 
@@ -34,12 +35,13 @@ impl Lease {
         self.renewal.is_none() && self.until < now + self.length / 2
     }
 
-    /// The heartbeat with this number is sent to renew the lease.
+    /// Records that the heartbeat with this number is being sent to renew the lease.
     pub fn renew(&mut self, number: u64, now: Duration) {
         self.renewal = Some((number, now));
     }
 
-    /// A majority acknowledged the heartbeat with this number. True if it was for the lease.
+    /// Records that a majority acknowledged the heartbeat with this number. Returns true if that
+    /// heartbeat was sent to renew the lease.
     pub fn acknowledge(&mut self, number: u64) -> bool {
         let renewal = self.renewal.take_if(|(pending, _)| *pending == number);
         if let Some((_, sent)) = renewal {
@@ -48,7 +50,7 @@ impl Lease {
         renewal.is_some()
     }
 
-    /// Ends the lease, when leadership is lost or after a gap in time.
+    /// Revokes the lease, because leadership was lost or the clock has jumped.
     pub fn revoke(&mut self) {
         self.until = Duration::ZERO;
         self.renewal = None;

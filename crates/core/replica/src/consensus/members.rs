@@ -12,17 +12,17 @@ pub struct Members {
     pub voters: Vec<u64>,
     /// Servers that get every entry, but have no vote.
     pub learners: Vec<u64>,
-    /// During a change: the voters before it.
+    /// While the voters change (joint consensus), the voters from before the change.
     pub old_voters: Vec<u64>,
-    /// During a change: old voters that will be learners.
+    /// While the voters change, the old voters that will become learners.
     pub next_learners: Vec<u64>,
-    /// True if the leader ends the change by itself.
+    /// True if the leader leaves joint consensus automatically (`auto_leave` in the `raft` crate).
     pub ends_by_itself: bool,
 }
 
-/// The format of snapshots with voters only: each is a big-endian integer.
+/// The older format of snapshot metadata, which lists only the voters, as big-endian integers.
 const FORMAT_VOTERS: u8 = DataFormat::One as u8;
-/// The format that this program writes.
+/// The format of the snapshot metadata that this version writes.
 const FORMAT: u8 = DataFormat::Two as u8;
 
 /// A change of one member.
@@ -35,18 +35,25 @@ pub(crate) enum MemberChange {
     Remove,
 }
 
-/// The entry that changes the members.
-pub(super) fn change_entry(changes: &[(u64, MemberChange)]) -> ConfChangeV2 {
-    let single = |(id, change): &(u64, MemberChange)| ConfChangeSingle {
-        node_id: *id,
-        change_type: match change {
-            MemberChange::AddLearner => ConfChangeType::AddLearnerNode,
-            MemberChange::Promote => ConfChangeType::AddNode,
-            MemberChange::Remove => ConfChangeType::RemoveNode,
-        },
-        ..ConfChangeSingle::default()
+fn single_change(node_id: u64, change: MemberChange) -> ConfChangeSingle {
+    let change_type = match change {
+        MemberChange::AddLearner => ConfChangeType::AddLearnerNode,
+        MemberChange::Promote => ConfChangeType::AddNode,
+        MemberChange::Remove => ConfChangeType::RemoveNode,
     };
-    let changes: Vec<_> = changes.iter().map(single).collect();
+    ConfChangeSingle {
+        node_id,
+        change_type,
+        ..ConfChangeSingle::default()
+    }
+}
+
+/// Builds the content of a log entry that makes these membership changes together.
+pub(super) fn change_entry(changes: &[(u64, MemberChange)]) -> ConfChangeV2 {
+    let changes: Vec<_> = changes
+        .iter()
+        .map(|&(id, change)| single_change(id, change))
+        .collect();
     ConfChangeV2 {
         changes: changes.into(),
         ..ConfChangeV2::default()
@@ -68,7 +75,7 @@ impl Members {
         self.voters.is_empty() && *self == Members::default()
     }
 
-    /// True if this server is a member.
+    /// True if the server with this Raft id is a voter or a learner.
     pub fn contains(&self, id: u64) -> bool {
         self.voters.contains(&id) || self.learners.contains(&id) || self.old_voters.contains(&id)
     }
@@ -78,12 +85,13 @@ impl Members {
         !self.old_voters.is_empty()
     }
 
-    /// True if this server has a vote, and the others can rely on it.
+    /// True if the server with this Raft id is a voter. While the voters change, it must be a voter
+    /// both before and after the change.
     pub fn is_voter(&self, id: u64) -> bool {
         self.voters.contains(&id) && (!self.is_changing() || self.old_voters.contains(&id))
     }
 
-    /// The only member, if there is one.
+    /// The Raft id of the only member, if the cluster has exactly one.
     pub fn only(&self) -> Option<u64> {
         match (
             self.voters.as_slice(),
@@ -95,24 +103,27 @@ impl Members {
         }
     }
 
-    /// The bytes for the metadata of a snapshot.
+    /// Encodes the members as the metadata of a snapshot.
     pub fn encode(&self) -> Vec<u8> {
         tribune_state::codec::append(self, vec![FORMAT])
     }
 
-    /// Reads the metadata of a snapshot, with the format of its records; none if the format is
-    /// unknown or the metadata is invalid.
+    /// Decodes the metadata of a snapshot into the format of its records and its members. Returns
+    /// `None` if the format is unknown or the metadata is invalid.
     pub fn decode(bytes: &[u8]) -> Option<(DataFormat, Members)> {
         match bytes.split_first()? {
             (&FORMAT, rest) => Some((DataFormat::Two, postcard::from_bytes(rest).ok()?)),
             (&FORMAT_VOTERS, rest) => {
                 let (voters, rest) = rest.as_chunks();
+                if !rest.is_empty() {
+                    return None;
+                }
                 let voters = voters.iter().copied().map(u64::from_be_bytes).collect();
                 let members = Members {
                     voters,
                     ..Members::default()
                 };
-                rest.is_empty().then_some((DataFormat::One, members))
+                Some((DataFormat::One, members))
             }
             _ => None,
         }

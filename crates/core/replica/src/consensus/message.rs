@@ -1,7 +1,7 @@
 //! The messages between the servers of a cluster, and their form in the `raft` crate.
 //!
-//! The fields mean what they mean in the `raft` crate. An offer of a snapshot does not contain it:
-//! the follower fetches its file.
+//! The fields have the same meaning as in the `raft` crate. A snapshot offer does not contain the
+//! snapshot itself: the follower fetches the file separately.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use super::entry::{log_entry, raft_entry};
 use super::members::Members;
 use crate::message::{MessageBody, ServerMessage, SnapshotOffer};
 
-/// A message of consensus.
+/// A Raft message, in the form in which it travels between servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct RaftMessage {
     pub kind: MessageKind,
@@ -23,7 +23,8 @@ pub struct RaftMessage {
     pub term: u64,
     /// The term of the entry at `index`.
     pub log_term: u64,
-    /// An index of the log: of the entry before `entries`, or the last that the sender has.
+    /// In an append, the index of the entry before `entries`. Otherwise usually the last index in
+    /// the sender's log.
     pub index: u64,
     /// The commit index of the sender.
     pub commit: u64,
@@ -31,13 +32,14 @@ pub struct RaftMessage {
     pub commit_term: u64,
     /// True if the sender refuses a request.
     pub reject: bool,
-    /// Where the logs may agree, if the sender refused entries.
+    /// If the sender refused entries, an index at which the two logs may still agree.
     pub reject_hint: u64,
     /// The entries to append.
     pub entries: Vec<LogEntry>,
     /// The number of a read to confirm, or the reason of an election.
     pub context: Bytes,
-    /// A state that the servers compare. Heartbeats and their answers have one.
+    /// The state hash that the servers compare to detect diverging states. Only heartbeats and
+    /// heartbeat responses carry one.
     pub state: Option<StateHash>,
 }
 
@@ -46,9 +48,9 @@ pub struct RaftMessage {
 pub struct StateHash {
     /// The index of the last entry applied.
     pub index: u64,
-    /// The chain hash after it.
+    /// The chain hash after the entry at `index`.
     pub chain: u64,
-    /// True if it is the right one: a server with another must stop.
+    /// True if this hash is settled as the right one, so a server with a different hash must stop.
     pub is_decided: bool,
 }
 
@@ -57,16 +59,16 @@ pub struct StateHash {
 pub enum MessageKind {
     /// The leader sends entries.
     Append,
-    /// A follower has them on its disk, or refuses them.
+    /// A follower confirms that appended entries are on its disk, or refuses them.
     AppendResponse,
     /// The leader is alive.
     #[default]
     Heartbeat,
-    /// So is a follower.
+    /// A follower answers a heartbeat.
     HeartbeatResponse,
     /// A server asks whether it would win an election.
     PreVote,
-    /// The answer.
+    /// A server tells whether it would vote for the sender of a pre-vote.
     PreVoteResponse,
     /// A candidate asks for a vote.
     Vote,
@@ -75,15 +77,15 @@ pub enum MessageKind {
     TimeoutNow,
     /// A follower asks for the index that a read must see.
     ReadIndex,
-    /// The index, once a quorum has confirmed the leader.
+    /// The leader returns the index that a read must see, once a quorum has confirmed the leader.
     ReadIndexResponse,
-    /// The leader offers its snapshot that ends with the entry at `index`. The context has the
-    /// members.
+    /// The leader offers its snapshot, which ends with the entry at `index`. The message's
+    /// `context` contains the encoded members.
     Snapshot,
 }
 
 impl MessageKind {
-    /// True if the sender stands for election, or would.
+    /// True if the sender asks for a vote or a pre-vote.
     pub fn is_vote_request(self) -> bool {
         matches!(self, MessageKind::Vote | MessageKind::PreVote)
     }
@@ -105,7 +107,7 @@ impl MessageKind {
     }
 }
 
-/// Each kind with its name in the `raft` crate.
+/// Maps each `MessageKind` to the corresponding message type of the `raft` crate.
 const KINDS: [(MessageKind, MessageType); 12] = [
     (MessageKind::Append, MessageType::MsgAppend),
     (MessageKind::AppendResponse, MessageType::MsgAppendResponse),
@@ -134,9 +136,12 @@ const KINDS: [(MessageKind, MessageType); 12] = [
 ];
 
 impl RaftMessage {
-    /// A message of the `raft` crate; none if it is of a kind that servers do not exchange.
+    /// Converts a message of the `raft` crate. Returns `None` for the kinds of message that servers
+    /// do not exchange.
     pub(super) fn from_raft(message: &Message) -> Option<ServerMessage> {
-        let &(kind, _) = KINDS.iter().find(|(_, name)| *name == message.msg_type)?;
+        let &(kind, _) = KINDS
+            .iter()
+            .find(|(_, raft_type)| *raft_type == message.msg_type)?;
         let mut entries = Vec::with_capacity(message.entries.len());
         for entry in message.entries.as_slice() {
             entries.push(log_entry(entry));
@@ -167,22 +172,20 @@ impl RaftMessage {
             })),
             _ => MessageBody::Raft(raft),
         };
-        let from = message.from;
-        let to = message.to;
-        // The replica sets the process.
         Some(ServerMessage {
-            from,
+            from: message.from,
+            // The replica fills in the id of its process before it sends the message.
             process: 0,
-            to,
+            to: message.to,
             body,
         })
     }
 
-    /// The same for the `raft` crate.
+    /// Converts this message into the form that the `raft` crate processes.
     pub(super) fn into_raft(self, from: u64, to: u64) -> Message {
-        let name = KINDS.iter().find(|(kind, _)| *kind == self.kind);
+        let mapping = KINDS.iter().find(|(kind, _)| *kind == self.kind);
         let mut message = Message {
-            msg_type: name.map_or(MessageType::MsgHeartbeat, |(_, name)| *name),
+            msg_type: mapping.map_or(MessageType::MsgHeartbeat, |(_, raft_type)| *raft_type),
             from,
             to,
             term: self.term,
@@ -216,23 +219,25 @@ impl RaftMessage {
 /// The entries that this server has sent or acknowledged since the last tick.
 ///
 /// A follower that was paused answers many heartbeats at once, and each answer makes the leader
-/// send the same entries again. Lost ones are sent again after the next heartbeat.
+/// send the same entries again. Such repeats are dropped until the next tick, so entries that were
+/// really lost are still resent after the next heartbeat.
 #[derive(Debug, Default)]
 pub(super) struct SentEntries {
+    /// The recipient, term, preceding index and number of entries of each append that was sent.
     appends: BTreeSet<(u64, u64, u64, usize)>,
-    /// The term and index that this follower has last acknowledged. It would repeat that each time
-    /// the leader announces a commit.
+    /// The term and index that this follower last acknowledged. Raft would repeat the
+    /// acknowledgement each time the leader announces a commit.
     acknowledged: Option<(u64, u64)>,
 }
 
 impl SentEntries {
-    /// To be called at each tick.
+    /// Forgets what was sent, so that it may be sent again. Call this at each tick.
     pub fn tick(&mut self) {
         *self = SentEntries::default();
     }
 
-    /// Removes messages that repeat others. Of the ones without entries, the last has the newest
-    /// commit index.
+    /// Removes the messages that repeat others. Among equal appends the last one is kept, because
+    /// it carries the newest commit index.
     pub fn without_repeated(&mut self, mut messages: Vec<ServerMessage>) -> Vec<ServerMessage> {
         if !messages.iter().any(is_about_entries) {
             return messages;
@@ -242,12 +247,15 @@ impl SentEntries {
         messages.reverse();
         messages.retain(|message| match &message.body {
             MessageBody::Raft(raft) if raft.kind == MessageKind::Append => {
-                let entries = (message.to, raft.term, raft.index, raft.entries.len());
-                sending.insert(entries) && !self.appends.contains(&entries)
+                let append = (message.to, raft.term, raft.index, raft.entries.len());
+                let is_first_in_batch = sending.insert(append);
+                is_first_in_batch && !self.appends.contains(&append)
             }
             _ => true,
         });
         messages.reverse();
+
+        // Appends without entries are not remembered, since a later one may announce a new commit.
         self.appends
             .extend(sending.into_iter().filter(|(.., count)| *count > 0));
         messages
@@ -257,10 +265,17 @@ impl SentEntries {
         let MessageBody::Raft(raft) = &message.body else {
             return false;
         };
-        let position = (!raft.reject).then_some((raft.term, raft.index));
-        raft.kind == MessageKind::AppendResponse
-            && std::mem::replace(&mut self.acknowledged, position) == position
-            && !raft.reject
+        if raft.kind != MessageKind::AppendResponse {
+            return false;
+        }
+        if raft.reject {
+            self.acknowledged = None;
+            return false;
+        }
+        let position = Some((raft.term, raft.index));
+        let is_repeat = self.acknowledged == position;
+        self.acknowledged = position;
+        is_repeat
     }
 }
 

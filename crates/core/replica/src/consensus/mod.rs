@@ -1,7 +1,8 @@
 //! Wraps the `raft` crate, which no other module uses. Raft must not stop while the disk syncs, so
-//! new entries gather for the next batch, and only messages that depend on the disk wait. It keeps
-//! the end of the log in memory, and decodes no protobuf messages from the network.
-//! Invariant: a vote or an acknowledgement leaves only after its batch is durable.
+//! new entries gather for the next batch, and only messages that depend on the disk wait. This
+//! module keeps the end of the log in memory, and decodes no protobuf messages from the network.
+//!
+//! Invariant: a vote or an acknowledgement is sent only after its batch is durable.
 
 mod election;
 pub(crate) mod entry;
@@ -37,14 +38,14 @@ pub(crate) const ELECTION_TICKS: u32 = 5;
 const HEARTBEAT_TICKS: usize = 1;
 /// The maximum size of a message with entries to a follower.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
-/// The maximum number of such messages to one follower that are not acknowledged yet. While the
-/// follower writes one, the next is on its way, and further entries gather for a third. More
-/// messages would have fewer entries each, and cost more CPU time and syncs.
+/// The maximum number of unacknowledged append messages to one follower. While the follower writes
+/// one message, the next is on its way, and further entries gather for a third. With a higher
+/// limit, each message would carry fewer entries, which costs more CPU time and more syncs.
 const MESSAGES_INFLIGHT_MAX: usize = 2;
 /// After this number of ticks, a snapshot is offered again to a follower that has not loaded it.
 const OFFER_TICKS: u32 = 2 * ELECTION_TICKS;
 
-/// A disk that needs this number of ticks for a batch is stalled: two seconds.
+/// A disk counts as stalled once one batch has taken this many ticks (two seconds).
 const STALLED_TICKS: u32 = 4 * ELECTION_TICKS;
 
 /// The state from which consensus starts.
@@ -63,7 +64,7 @@ pub(crate) struct ConsensusStart {
 /// The result of [`Consensus::poll`].
 #[derive(Default)]
 pub(crate) struct ConsensusOutput {
-    /// A batch to make durable; none while the disk is busy with another.
+    /// A batch to make durable. This is `None` while the disk is still writing another batch.
     pub append: Option<Batch>,
     /// Entries to apply.
     pub committed: Vec<LogEntry>,
@@ -83,11 +84,13 @@ pub(crate) struct Consensus {
     sent_entries: SentEntries,
     /// Messages to send once the `Ready` with this number is durable.
     after_sync: VecDeque<(u64, ServerMessage)>,
-    /// The term that is on the disk, and that of the batch that the disk is writing.
+    /// The term that is durable on the disk.
     durable_term: u64,
+    /// The term in the batch that the disk is writing.
     in_flight_term: u64,
-    /// The next batch for the disk, and the number of the last `Ready` in it.
+    /// The next batch for the disk.
     pending: Batch,
+    /// The number of the last `Ready` in the `pending` batch.
     pending_number: u64,
     /// The number of the last `Ready` in the batch that the disk is writing.
     in_flight: Option<u64>,
@@ -103,7 +106,8 @@ impl Consensus {
         let config = raft::Config {
             id: start.id,
             election_tick: ELECTION_TICKS as usize,
-            // Never: see the module `election`.
+            // The `raft` crate's own election timeout must never fire, because the `election`
+            // module decides when to campaign.
             min_election_tick: usize::MAX - 1,
             max_election_tick: usize::MAX,
             heartbeat_tick: HEARTBEAT_TICKS,
@@ -137,7 +141,7 @@ impl Consensus {
     /// Elects the only server of a cluster at once.
     ///
     /// # Errors
-    /// Of the `raft` crate.
+    /// Fails if the `raft` crate refuses to start the election.
     pub fn begin(&mut self) -> Result<(), Fatal> {
         if self.members().only() == Some(self.node.raft.id) {
             self.node.campaign().map_err(failed)?;
@@ -145,8 +149,8 @@ impl Consensus {
         Ok(())
     }
 
-    /// True if a majority has elected this server. It leads once it has applied an entry of its
-    /// term.
+    /// True if a majority has elected this server. The server acts as the leader only once it has
+    /// applied an entry of its own term.
     pub fn is_elected(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
@@ -167,10 +171,13 @@ impl Consensus {
         self.node.raft.raft_log.last_index()
     }
 
-    /// The last index in the log of a member, as the leader knows it; others only know their own.
+    /// The last index in the log of a member. Only the leader tracks the logs of other servers, so
+    /// any other server returns its own last index.
     pub fn last_index_of(&self, id: u64) -> u64 {
-        let progress = self.node.raft.prs().get(id).filter(|_| self.is_elected());
-        progress.map_or_else(|| self.last_index(), |progress| progress.matched)
+        match self.node.raft.prs().get(id) {
+            Some(progress) if self.is_elected() => progress.matched,
+            _ => self.last_index(),
+        }
     }
 
     /// The members after the last applied entry.
@@ -181,7 +188,7 @@ impl Consensus {
     /// Applies an entry that changes the members.
     ///
     /// # Errors
-    /// If the entry is invalid.
+    /// Fails if the entry is invalid.
     pub fn apply_members(&mut self, data: &[u8]) -> Result<(), Fatal> {
         let mut change = ConfChangeV2::default();
         change
@@ -201,17 +208,19 @@ impl Consensus {
         self.sent_entries.tick();
         self.node.tick();
         if self.is_writing() && self.leader() == 0 {
-            // The votes leave after the sync. Only then the time counts in which they may arrive.
+            // Vote requests and votes are sent only after the sync, so the election timer must
+            // not run while the disk is writing.
             self.node.raft.election_elapsed = 0;
         }
-        if self
+        let is_election_due = self
             .election_timeout
-            .is_over(&self.node.raft, &mut self.entropy)
-        {
+            .is_over(&self.node.raft, &mut self.entropy);
+        if is_election_due {
             self.node.raft.election_elapsed = 0;
-            // The crate refuses while a change of the members is not applied.
+            // The `raft` crate refuses to campaign while a membership change is not yet applied.
             let _ = self.node.campaign();
         }
+
         self.ticks += 1;
         self.writing_ticks = if self.is_writing() {
             self.writing_ticks + 1
@@ -219,16 +228,26 @@ impl Consensus {
             0
         };
         if self.is_elected() {
-            let progress = self.node.raft.prs().iter();
-            let waits = progress.filter(|(_, progress)| progress.state == ProgressState::Snapshot);
-            let waiting: Vec<u64> = waits.map(|(id, _)| *id).collect();
-            self.node.mut_store().is_sending_snapshot = !waiting.is_empty();
-            if self.ticks.is_multiple_of(OFFER_TICKS) {
-                // The offer may be lost, or the snapshot may be gone. The next one is made when the
-                // follower answers a heartbeat.
-                for id in waiting {
-                    self.node.report_snapshot(id, SnapshotStatus::Failure);
-                }
+            self.tick_snapshot_offers();
+        }
+    }
+
+    /// Notes whether any follower is waiting for a snapshot, and repeats offers from time to time.
+    fn tick_snapshot_offers(&mut self) {
+        let waiting: Vec<u64> = self
+            .node
+            .raft
+            .prs()
+            .iter()
+            .filter(|(_, progress)| progress.state == ProgressState::Snapshot)
+            .map(|(id, _)| *id)
+            .collect();
+        self.node.mut_store().is_sending_snapshot = !waiting.is_empty();
+        if self.ticks.is_multiple_of(OFFER_TICKS) {
+            // The offer may have been lost, or the snapshot may be gone. Reporting a failure
+            // makes Raft send a new offer when the follower next answers a heartbeat.
+            for id in waiting {
+                self.node.report_snapshot(id, SnapshotStatus::Failure);
             }
         }
     }
@@ -238,14 +257,15 @@ impl Consensus {
         self.node.store()
     }
 
-    /// To be called when a snapshot is durable.
+    /// Records that a snapshot is durable, so that it can be offered to followers.
     pub fn snapshot_saved(&mut self, snapshot: SnapshotSource) {
         let tail = self.node.mut_store();
         tail.snapshot = Some(snapshot);
         tail.wants_snapshot.set(false);
     }
 
-    /// True if the log of this server leads to this snapshot.
+    /// True if this server's log already contains the last entry of the offered snapshot, so that
+    /// the server does not need to fetch the snapshot.
     pub fn has_snapshot(&self, message: &RaftMessage) -> bool {
         message.index <= self.committed() || self.term_of(message.index) == Some(message.log_term)
     }
@@ -261,18 +281,19 @@ impl Consensus {
         self.writing_ticks >= ELECTION_TICKS
     }
 
-    /// True if the disk has been writing one batch for long.
+    /// True if the disk has been writing one batch for at least `STALLED_TICKS`.
     pub fn has_stalled_disk(&self) -> bool {
         self.writing_ticks >= STALLED_TICKS
     }
 
-    /// The voter with the most entries, of those that `may` accepts.
-    pub fn best_successor(&self, may: impl Fn(u64) -> bool) -> Option<u64> {
+    /// Returns the other voter with the longest log, among those that `is_eligible` accepts.
+    pub fn best_successor(&self, is_eligible: impl Fn(u64) -> bool) -> Option<u64> {
         let own_id = self.node.raft.id;
         let progress = self.node.raft.prs().iter();
-        let others = progress
-            .filter(|(id, _)| **id != own_id && self.members().voters.contains(id) && may(**id));
-        others
+        let candidates = progress.filter(|(id, _)| {
+            **id != own_id && self.members().voters.contains(id) && is_eligible(**id)
+        });
+        candidates
             .max_by_key(|(_, progress)| progress.matched)
             .map(|(id, _)| *id)
     }
@@ -283,20 +304,21 @@ impl Consensus {
         self.node.transfer_leader(to);
     }
 
-    /// True while another server takes over.
+    /// True while this leader is transferring its leadership to another server.
     pub fn is_handing_over(&self) -> bool {
         self.node.raft.lead_transferee.is_some()
     }
 
-    /// Forgets the leader of a cluster that this server left. It must not tick any more.
+    /// Forgets the leader after this server has left the cluster. The caller must not call `tick`
+    /// afterwards.
     pub fn forget_leader(&mut self) {
         self.node.raft.become_follower(self.term(), 0);
     }
 
-    /// Starts again after a snapshot of the leader, which replaces the log.
+    /// Restarts Raft from a snapshot that was received from the leader and replaces the log.
     ///
     /// # Errors
-    /// If the `raft` crate refuses the members.
+    /// Fails if the `raft` crate refuses the members.
     pub fn restart(&mut self, snapshot: SnapshotSource) -> Result<(), Fatal> {
         self.rebuild(snapshot.members.clone(), snapshot.index, snapshot.term)?;
         self.pending.reset = Some(snapshot.index);
@@ -307,7 +329,7 @@ impl Consensus {
     /// Starts a new cluster, with this server as its only member.
     ///
     /// # Errors
-    /// If the `raft` crate refuses that.
+    /// Fails if the `raft` crate refuses the configuration or the election.
     pub fn start_cluster(&mut self) -> Result<(), Fatal> {
         self.rebuild(Members::of_voters(&[self.node.raft.id]), 0, 0)?;
         self.begin()
@@ -326,28 +348,29 @@ impl Consensus {
             entries: Vec::new(),
             entropy: fork_entropy(&mut self.entropy),
         })?;
-        // Its lease relies on this server.
+        // Keep following the same leader, whose lease relies on this server not voting for another.
         next.node.raft.leader_id = self.leader();
         next.durable_term = self.durable_term;
         *self = next;
         Ok(())
     }
 
-    /// True while the members change: no other change can begin.
+    /// True while a membership change is in progress. No other change can begin until it is done.
     pub fn is_changing_members(&self) -> bool {
         let raft = &self.node.raft;
         raft.pending_conf_index > raft.raft_log.applied || self.members().is_changing()
     }
 
-    /// Proposes a change of the members. Several changes take effect together. False if that is not
-    /// possible now.
+    /// Proposes membership changes, which take effect together. Returns false if Raft cannot accept
+    /// them now.
     pub fn propose_members(&mut self, changes: &[(u64, MemberChange)]) -> bool {
         self.node
             .propose_conf_change(Vec::new(), members::change_entry(changes))
             .is_ok()
     }
 
-    /// True if a member lacks at most `missing_max` entries. An empty one lacks even the members.
+    /// True if a member lacks at most `missing_max` committed entries. A member with an empty log
+    /// never qualifies, because it does not even know the members of the cluster.
     pub fn has_entries(&self, id: u64, missing_max: u64) -> bool {
         let matched = self
             .node
@@ -360,13 +383,14 @@ impl Consensus {
 
     /// Processes a message from another server.
     pub fn receive(&mut self, from: u64, message: RaftMessage) {
-        // The crate refuses messages of servers that it does not know.
+        // The `raft` crate refuses messages from servers that it does not know, which is harmless.
         let _ = self.node.step(message.into_raft(from, self.node.raft.id));
     }
 
-    /// Appends an entry to the log and returns its index and term; none if this server does not
-    /// lead. The next poll sends the new entries together. `RawNode::propose` would use up a
-    /// follower's [`MESSAGES_INFLIGHT_MAX`] with one entry each, and leave the rest waiting.
+    /// Appends an entry to the log and returns its index and term, or `None` if this server cannot
+    /// accept entries as the leader. The next poll sends all new entries together.
+    /// `RawNode::propose` would instead use up a follower's [`MESSAGES_INFLIGHT_MAX`] messages with
+    /// one entry each, and leave the other entries waiting.
     pub fn propose(&mut self, data: Vec<u8>) -> Option<(u64, u64)> {
         let is_member = self.node.raft.prs().get(self.node.raft.id).is_some();
         if !self.is_elected() || !is_member || self.is_handing_over() {
@@ -377,7 +401,10 @@ impl Consensus {
             data: data.into(),
             ..Entry::default()
         };
-        self.node.raft.append_entry(&mut [entry]).then_some(())?;
+        let is_appended = self.node.raft.append_entry(&mut [entry]);
+        if !is_appended {
+            return None;
+        }
         self.unsynced.proposed_bytes += bytes;
         Some((self.last_index(), self.term()))
     }
@@ -398,15 +425,16 @@ impl Consensus {
         self.members().only().is_none()
     }
 
-    /// Asks a quorum to confirm the leader, and the leader for its commit index. The result has the
-    /// same `number`.
+    /// Starts a read index request: the leader has a quorum confirm its leadership and reports its
+    /// commit index. The result appears in `ConsensusOutput::reads` under the same `number`.
     pub fn confirm_read(&mut self, number: u64) {
-        // The leader knows the reads of all servers only by this text.
+        // The leader tells the reads of all servers apart only by this context, so the context
+        // includes the server's id.
         let context = [self.node.raft.id.to_be_bytes(), number.to_be_bytes()].concat();
         self.node.read_index(context);
     }
 
-    /// To be called when the last batch is durable.
+    /// Records that the batch that the disk was writing is now durable.
     pub fn persisted(&mut self) {
         if let Some(number) = self.in_flight.take() {
             self.unsynced.in_flight_bytes = 0;
@@ -434,7 +462,7 @@ impl Consensus {
 
     /// Removes the applied entries from memory. The log on disk keeps them.
     pub fn trim(&mut self, applied: u64) {
-        let copied = self
+        let replicated = self
             .node
             .raft
             .prs()
@@ -443,7 +471,7 @@ impl Consensus {
             .min();
         self.node
             .mut_store()
-            .trim(applied, copied.unwrap_or(applied));
+            .trim(applied, replicated.unwrap_or(applied));
     }
 
     /// Returns the work that is due now.
@@ -453,23 +481,23 @@ impl Consensus {
         let proposed_bytes = std::mem::take(&mut self.unsynced.proposed_bytes) as u64;
         if proposed_bytes > 0 && self.is_elected() {
             let messages = proposed_bytes.div_ceil(MESSAGE_BYTES_MAX);
-            (0..messages).for_each(|_| self.node.raft.bcast_append());
+            for _ in 0..messages {
+                self.node.raft.bcast_append();
+            }
         }
+
         while self.node.has_ready() {
             let mut ready = self.node.ready();
             for entry in ready.committed_entries() {
                 output.committed.push(log_entry(entry));
             }
             for state in ready.read_states() {
-                let number = state
-                    .request_ctx
-                    .last_chunk()
-                    .copied()
-                    .map(u64::from_be_bytes);
-                output
-                    .reads
-                    .extend(number.map(|number| (number, state.index)));
+                // `confirm_read` puts the number of the read into the last bytes of the context.
+                if let Some(bytes) = state.request_ctx.last_chunk() {
+                    output.reads.push((u64::from_be_bytes(*bytes), state.index));
+                }
             }
+
             let number = ready.number();
             for message in ready.messages().iter().filter_map(RaftMessage::from_raft) {
                 self.outgoing.push(message);
@@ -485,6 +513,7 @@ impl Consensus {
                     self.after_sync.push_back((number, message));
                 }
             }
+
             let entries = ready.take_entries();
             self.cut_pending(entries.first().map_or(u64::MAX, Entry::get_index));
             for entry in &entries {
@@ -499,6 +528,7 @@ impl Consensus {
             self.pending_number = number;
             self.node.advance_append_async(ready);
         }
+
         if self.in_flight.is_none() && !self.pending.is_empty() {
             self.unsynced.in_flight_bytes = std::mem::take(&mut self.unsynced.pending_bytes);
             let mut batch = std::mem::take(&mut self.pending);
@@ -509,14 +539,15 @@ impl Consensus {
         } else if self.in_flight.is_none() && self.pending_number > 0 {
             self.set_persisted(self.pending_number);
         }
-        output.messages = self
-            .sent_entries
-            .without_repeated(std::mem::take(&mut self.outgoing));
+
+        let outgoing = std::mem::take(&mut self.outgoing);
+        output.messages = self.sent_entries.without_repeated(outgoing);
         output
     }
 
-    /// True for messages that say nothing about the log, if the term is durable: a slow disk must
-    /// not look like a dead server.
+    /// True if a message may be sent before the current batch is durable, because it says nothing
+    /// about the log and its term is already durable. Without this exception, a server with a slow
+    /// disk would look dead.
     fn may_leave_now(&self, message: &ServerMessage) -> bool {
         let MessageBody::Raft(raft) = &message.body else {
             return false;
@@ -524,7 +555,8 @@ impl Consensus {
         raft.kind.needs_no_log() && raft.term <= self.durable_term
     }
 
-    /// Removes the entries from `first` on from the next batch: a new leader has replaced them.
+    /// Removes the entries from index `first` onwards from the next batch, because a new leader
+    /// has replaced them.
     fn cut_pending(&mut self, first: u64) {
         while let Some(entry) = self.pending.entries.pop_if(|entry| entry.index >= first) {
             self.unsynced.pending_bytes -= entry.data.len();
@@ -546,8 +578,9 @@ fn failed(error: raft::Error) -> Fatal {
     Fatal::Consensus(error.to_string())
 }
 
-/// Writes the commit index at once, not with the next entries. A server that starts without it
-/// counts on the members before the last change, and some of these may be gone.
+/// Writes the commit index to the disk now instead of with the next entries. A server that restarts
+/// with an older commit index relies on the members from before the last membership change, and
+/// some of those may be gone.
 pub(crate) fn persist_commit(consensus: &mut Consensus) {
     consensus.pending.hard_state = Some(consensus.node.store().durable_hard_state());
 }

@@ -4,7 +4,7 @@
 //!
 //! A server that is far behind cannot wait for that. So after [`OWN_STATE_WAIT`], the leader gets
 //! the query too, and the read uses the answer that comes first. The state of the leader contains
-//! those entries: no other check is necessary.
+//! all of those entries, so its answer needs no further check.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,27 +18,27 @@ use crate::request_types::{ClusterError, RequestId};
 /// Reads are sent again after this time without an answer: the network may have lost it.
 const RESEND_AFTER: Duration = Duration::from_millis(500);
 
-/// The time that a confirmed read waits for the state of this server alone. A server that keeps up
-/// needs a few milliseconds.
+/// How long a confirmed read waits for this server's state to catch up before its query is also
+/// sent to the leader. A server that keeps up needs only a few milliseconds.
 const OWN_STATE_WAIT: Duration = Duration::from_millis(250);
 
-/// The leader has this time to answer a query. Then it gets the query again. A confirmed read waits
-/// at least for this time.
+/// How long the leader has to answer a query before the query is sent again. A confirmed read also
+/// waits at least this long before it fails.
 const QUERY_WAIT: Duration = Duration::from_secs(2);
 
-/// The maximum bytes of the queries that wait. Further reads wait for the state of this server
-/// alone.
+/// The maximum total size of the queries that are kept for sending to the leader. A read beyond
+/// this limit can only wait for this server's own state to catch up.
 const QUERIES_BYTES_MAX: usize = 16 << 20;
 
-/// The waiting reads.
+/// The reads that wait for a quorum to confirm the leader, or for the state to catch up.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     /// Identifies this start of the server.
     process: u64,
     last_number: u64,
-    /// The reads that consensus does not know yet.
+    /// The reads that have not been submitted to Raft yet.
     new: Vec<UnconfirmedRead>,
-    /// The reads that consensus must confirm, by the number that it knows them under.
+    /// The reads that wait for Raft's confirmation, by request number, with the time of submission.
     unconfirmed: BTreeMap<u64, (Duration, Vec<UnconfirmedRead>)>,
     /// The confirmed reads, each with the index that must be applied before the answer.
     confirmed: BTreeMap<(u64, RequestId), PendingRead>,
@@ -54,16 +54,16 @@ struct UnconfirmedRead {
 
 #[derive(Debug)]
 struct PendingRead {
-    /// Empty if the leader must not get the query.
+    /// The encoded query. It is empty if the query must not be sent to the leader.
     query: Bytes,
-    /// The leader gets it at this time.
+    /// The time at which the query is next sent to the leader.
     ask_at: Duration,
     deadline: Duration,
 }
 
 impl Reads {
-    /// `random` makes the numbers differ from those before a restart, to which answers may still
-    /// arrive.
+    /// `random` makes the request numbers differ from those used before a restart, because answers
+    /// to the old requests may still arrive.
     pub fn new(random: u64) -> Reads {
         Reads {
             process: random,
@@ -74,8 +74,8 @@ impl Reads {
 
     /// Adds a read that waits for the quorum until `deadline`.
     pub fn add(&mut self, request: RequestId, query: Bytes, deadline: Duration) {
-        let has_room = self.queries_bytes + query.len() <= QUERIES_BYTES_MAX;
-        let query = if has_room { query } else { Bytes::new() };
+        let fits = self.queries_bytes + query.len() <= QUERIES_BYTES_MAX;
+        let query = if fits { query } else { Bytes::new() };
         self.queries_bytes += query.len();
         self.new.push(UnconfirmedRead {
             request,
@@ -84,13 +84,13 @@ impl Reads {
         });
     }
 
-    /// A number that consensus has not confirmed anything under.
+    /// Returns an unused number for a read index request.
     pub fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
 
-    /// True if there are reads that consensus does not know yet.
+    /// True if there are reads that have not been submitted to Raft yet.
     pub fn has_new(&self) -> bool {
         !self.new.is_empty()
     }
@@ -100,7 +100,8 @@ impl Reads {
         self.new.is_empty() && self.unconfirmed.is_empty() && self.confirmed.is_empty()
     }
 
-    /// The number under which consensus must now confirm all new reads, if there are any.
+    /// Groups all new reads under one request number, which the caller must ask Raft to confirm.
+    /// Returns `None` if there are no new reads.
     pub fn begin(&mut self, now: Duration) -> Option<u64> {
         if self.new.is_empty() {
             return None;
@@ -111,16 +112,14 @@ impl Reads {
         Some(number)
     }
 
-    /// To be called when consensus has confirmed this number at a commit index. `is_stuck` is true
-    /// if it is useless to wait for the state of this server.
+    /// Records that Raft has confirmed the request with this number at a commit index. `is_stuck`
+    /// is true if this server's state is not expected to catch up, so the leader is asked at once.
     pub fn confirm(&mut self, now: Duration, number: u64, committed: u64, is_stuck: bool) {
         let ask_at = if is_stuck { now } else { now + OWN_STATE_WAIT };
-        for read in self
-            .unconfirmed
-            .remove(&number)
-            .into_iter()
-            .flat_map(|(_, reads)| reads)
-        {
+        let Some((_, reads)) = self.unconfirmed.remove(&number) else {
+            return;
+        };
+        for read in reads {
             let UnconfirmedRead {
                 request,
                 query,
@@ -152,25 +151,24 @@ impl Reads {
         }
     }
 
-    /// The queries that the leader must get now.
+    /// Returns the queries that are due to be sent to the leader, and schedules their repetition.
     pub fn take_queries(&mut self, now: Duration) -> Vec<QueryRequest> {
         let remaining_ms = u64::try_from(QUERY_WAIT.as_millis()).unwrap_or(u64::MAX);
-        let is_due = |read: &PendingRead| read.ask_at <= now && !read.query.is_empty();
-        let due = self.confirmed.iter_mut().filter(|(_, read)| is_due(read));
-        let requests = due.map(|((at, request), read)| {
+        let mut requests = Vec::new();
+        for ((at, request), read) in &mut self.confirmed {
+            if read.ask_at > now || read.query.is_empty() {
+                continue;
+            }
             read.ask_at = now + QUERY_WAIT;
-            let process = self.process;
-            let number = request.0;
-            let query = read.query.clone();
-            QueryRequest {
-                process,
-                number,
+            requests.push(QueryRequest {
+                process: self.process,
+                number: request.0,
                 at: *at,
                 remaining_ms,
-                query,
-            }
-        });
-        requests.collect()
+                query: read.query.clone(),
+            });
+        }
+        requests
     }
 
     /// Processes an answer of the leader.
@@ -181,39 +179,42 @@ impl Reads {
             at,
             answer,
         } = response;
-        let key = (at, RequestId(number));
-        if process == self.process
-            && let Some(read) = self.confirmed.remove(&key)
-        {
-            self.queries_bytes -= read.query.len();
-            let result = Ok(answer.map_or(ConfirmedRead::NoAnswer, ConfirmedRead::Answer));
-            effects.push(Effect::ReadReady {
-                request: key.1,
-                result,
-            });
+        if process != self.process {
+            return;
         }
+        let request = RequestId(number);
+        let Some(read) = self.confirmed.remove(&(at, request)) else {
+            return;
+        };
+        self.queries_bytes -= read.query.len();
+        let result = Ok(answer.map_or(ConfirmedRead::NoAnswer, ConfirmedRead::Answer));
+        effects.push(Effect::ReadReady { request, result });
     }
 
-    /// Makes all unconfirmed reads new again, since another server may lead now.
+    /// Queues all unconfirmed reads to be submitted again, since another server may lead now.
     pub fn restart(&mut self) {
         let unconfirmed = std::mem::take(&mut self.unconfirmed).into_values();
         self.new.extend(unconfirmed.flat_map(|(_, reads)| reads));
     }
 
-    /// Refuses the reads whose deadline has passed, and makes those new that have no answer yet.
+    /// Fails the reads whose deadline has passed, and queues the reads that Raft has not confirmed
+    /// in time to be submitted again.
     pub fn tick(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let lost = self
             .unconfirmed
             .extract_if(.., |_, (sent_at, _)| *sent_at + RESEND_AFTER <= now);
         self.new.extend(lost.flat_map(|(_, (_, reads))| reads));
-        let new = self.new.extract_if(.., |read| read.deadline <= now);
-        let new = new.map(|read| (read.request, read.query));
-        // This server may apply nothing, because of its disk.
-        let confirmed = self
+
+        let expired_new = self
+            .new
+            .extract_if(.., |read| read.deadline <= now)
+            .map(|read| (read.request, read.query));
+        // Confirmed reads can expire too, because a server with a stalled disk applies nothing.
+        let expired_confirmed = self
             .confirmed
-            .extract_if(.., |_, read| read.deadline <= now);
-        let confirmed = confirmed.map(|((_, request), read)| (request, read.query));
-        for (request, query) in new.chain(confirmed) {
+            .extract_if(.., |_, read| read.deadline <= now)
+            .map(|((_, request), read)| (request, read.query));
+        for (request, query) in expired_new.chain(expired_confirmed) {
             self.queries_bytes -= query.len();
             let result = Err(ClusterError::NoLeader);
             effects.push(Effect::ReadReady { request, result });

@@ -17,9 +17,10 @@ use super::members::Members;
 
 /// The bytes of applied entries that every server keeps in memory, since it may lead next.
 const TAIL_BYTES_MIN: usize = 4 << 20;
-/// The bytes that a leader keeps for followers that lack them.
+/// The maximum bytes of applied entries that a leader keeps in memory for followers that lack them.
 const TAIL_BYTES_MAX: usize = 32 << 20;
-/// The same while a follower gets a snapshot: it needs the entries after it.
+/// The maximum bytes of applied entries that a leader keeps in memory while a follower fetches a
+/// snapshot. The limit is high because the follower will need all entries after the snapshot.
 const CATCH_UP_BYTES_MAX: usize = 256 << 20;
 /// The memory of an entry without its data.
 const ENTRY_BYTES: usize = size_of::<Entry>();
@@ -34,18 +35,18 @@ pub(crate) struct Tail {
     before_index: u64,
     before_term: u64,
     entries: VecDeque<Entry>,
-    /// The memory of `entries`.
+    /// The memory that `entries` uses.
     bytes: usize,
     /// The newest snapshot on the disk.
     pub snapshot: Option<SnapshotSource>,
-    /// True after a follower needed a snapshot, and there was none that the entries in memory
-    /// follow.
+    /// True once a follower has needed a snapshot and none was usable: the snapshot must list the
+    /// follower as a member, and the entries in memory must continue where the snapshot ends.
     pub wants_snapshot: Cell<bool>,
-    /// True while a follower gets a snapshot.
+    /// True while a follower is fetching a snapshot from this leader.
     pub is_sending_snapshot: bool,
 }
 
-/// A snapshot for followers.
+/// Describes a snapshot on the disk that can be offered to followers.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotSource {
     pub index: u64,
@@ -103,22 +104,21 @@ impl Tail {
         self.entries.extend(entries);
     }
 
-    /// Removes the entries up to an index, but not the newest that followers may still need. Always
-    /// removes the first entry of all: a new server must begin with a snapshot, because the log
-    /// does not contain the first members. All followers have the entries up to `copied`.
-    pub fn trim(&mut self, through: u64, copied: u64) {
+    /// Removes entries up to index `through` from memory, but keeps the newest ones, which
+    /// followers may still need. All followers have the entries up to index `replicated`.
+    pub fn trim(&mut self, through: u64, replicated: u64) {
         let bytes_max = match self.members.only() {
             Some(_) => 0,
             None if self.is_sending_snapshot || self.wants_snapshot.get() => CATCH_UP_BYTES_MAX,
             None => TAIL_BYTES_MAX,
         };
-        while (self.before_index == 0
-            || self.bytes > bytes_max
-            || (self.bytes > TAIL_BYTES_MIN && self.before_index < copied))
-            && let Some(entry) = self
+        while self.should_trim(bytes_max, replicated) {
+            let Some(entry) = self
                 .entries
                 .pop_front_if(|entry| entry.get_index() <= through)
-        {
+            else {
+                break;
+            };
             self.before_index = entry.get_index();
             self.before_term = entry.get_term();
             self.bytes -= entry.data.len() + ENTRY_BYTES;
@@ -126,6 +126,19 @@ impl Tail {
         if self.entries.is_empty() {
             self.entries.shrink_to(TAIL_CAPACITY_MAX);
         }
+    }
+
+    /// True if the oldest entry in memory should be removed.
+    fn should_trim(&self, bytes_max: usize, replicated: u64) -> bool {
+        // The very first entry of the log is always removed. That forces a new server to start
+        // from a snapshot, which it must do because the log does not contain the first members.
+        if self.before_index == 0 {
+            return true;
+        }
+        if self.bytes > bytes_max {
+            return true;
+        }
+        self.bytes > TAIL_BYTES_MIN && self.before_index < replicated
     }
 
     fn position(&self, index: u64) -> Option<usize> {
@@ -189,10 +202,11 @@ impl Storage for Tail {
     }
 
     fn snapshot(&self, _request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        let is_usable = |found: &&SnapshotSource| {
-            found.index >= self.before_index && found.members.contains(to)
-        };
-        let Some(found) = self.snapshot.as_ref().filter(is_usable) else {
+        let usable = self
+            .snapshot
+            .as_ref()
+            .filter(|source| source.index >= self.before_index && source.members.contains(to));
+        let Some(source) = usable else {
             self.wants_snapshot.set(true);
             return Err(raft::Error::Store(
                 StorageError::SnapshotTemporarilyUnavailable,
@@ -200,9 +214,9 @@ impl Storage for Tail {
         };
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();
-        metadata.index = found.index;
-        metadata.term = found.term;
-        metadata.set_conf_state(ConfState::from(&found.members));
+        metadata.index = source.index;
+        metadata.term = source.term;
+        metadata.set_conf_state(ConfState::from(&source.members));
         Ok(snapshot)
     }
 }

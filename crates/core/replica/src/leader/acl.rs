@@ -1,5 +1,5 @@
 //! The leader's tasks for access control: it writes the built-in rows, removes expired tokens, and
-//! holds what agents have counted. Agents send their counts to each new leader.
+//! holds the agents' counts of which rules each token used. Agents resend them to each new leader.
 
 use std::time::Duration;
 
@@ -14,40 +14,51 @@ use super::admission::Admission;
 use crate::clock::Clock;
 use crate::message::ANSWER_BYTES_MAX;
 
-/// An expired token is refused at once, so its row can wait.
+/// The minimum time between two removals of expired tokens. An expired token is refused at once,
+/// so deleting its row is not urgent.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
-/// The memory for the counts of all agents. An agent whose counts are dropped is named as silent.
+/// The memory for the usage reports of all agents. An agent whose report is evicted is listed as
+/// not having reported.
 const REPORTS_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct AclTasks {
-    /// False for a new leader, and after a restore.
+    /// True once this leader has checked that the built-in ACL rows exist. A restore resets it.
     pub has_built_ins: bool,
     expiry_due: Duration,
     reports: Cache<NodeName, UsageReport, REPORTS_BYTES_MAX>,
 }
 
 impl AclTasks {
-    /// The commands that are due.
+    /// Returns the commands that create missing built-in rows and remove expired tokens.
     pub fn tick(
         &mut self,
         clock: &Clock,
         view: &View,
         settings: &AclSettings,
-        ids: &mut Admission,
+        admission: &mut Admission,
     ) -> Vec<Command> {
         let mut commands = Vec::new();
         let tables = view.acl();
-        if !std::mem::replace(&mut self.has_built_ins, true) {
+        if !self.has_built_ins {
+            self.has_built_ins = true;
             let mut settings = settings.clone();
-            // A promotion must not turn a forgotten secret into a token of all datacenters.
+            // A secondary datacenter that has shared the primary's ACL rows ignores its configured
+            // initial management token. Otherwise a promotion would turn a forgotten secret into a
+            // token for all datacenters.
             let is_copy = view.copies().streams().contains_key(&CopyScope::Access);
-            let has_moved = view.copies().ownership().is_some_and(|it| it.was_primary);
-            if (view.has_acl_copies() || has_moved) && (settings.is_secondary || is_copy) {
+            let was_primary = view
+                .copies()
+                .ownership()
+                .is_some_and(|ownership| ownership.was_primary);
+            let has_shared_rows = view.has_acl_copies() || was_primary;
+            let is_secondary = settings.is_secondary || is_copy;
+            if has_shared_rows && is_secondary {
                 settings.initial_management = Caller::Anonymous;
             }
-            commands = AclCommand::missing(tables, &settings, &ids.uuid().to_string());
+            commands = AclCommand::missing(tables, &settings, &admission.uuid().to_string());
         }
+
         if clock.now() >= self.expiry_due && tables.expired(clock.wall_ms).next().is_some() {
             self.expiry_due = clock.now() + EXPIRY_INTERVAL;
             if age::has_removable_tokens(view, clock.wall_ms) {
@@ -57,6 +68,7 @@ impl AclTasks {
         commands.into_iter().map(Command::Acl).collect()
     }
 
+    /// Stores an agent's usage report in place of its previous one.
     pub fn keep(&mut self, report: &UsageReport) {
         let bytes =
             size_of_val(report) + size_of_val(report.uses.as_slice()) + encoded_bytes(report);
@@ -64,7 +76,8 @@ impl AclTasks {
             .insert(report.node.folded(), report.clone(), bytes);
     }
 
-    /// The counts for one token. Once half of a message is full, only new rules are added.
+    /// Returns each agent's usage counts for one token. Once the response has reached half of its
+    /// size limit, only uses of rules that it does not mention yet are added.
     pub fn usage(&self, accessor: &str) -> Vec<UsageReport> {
         let mut bytes = 0;
         let mut rules = SortedSet::new();
@@ -73,23 +86,22 @@ impl AclTasks {
             .values()
             .map(|report| (&report.node, report))
             .collect();
-        let of_token = |report: &UsageReport| {
+        let mut reports = Vec::new();
+        for report in by_node.into_values() {
             let mut report = report.clone();
-            report.uses.retain(
-                |UsedRight {
-                     accessor: id,
-                     client,
-                     rule,
-                     ..
-                 }| {
-                    id == accessor
-                        && (rules.insert((client.is_some(), rule.clone()))
-                            || bytes < ANSWER_BYTES_MAX / 2)
-                },
-            );
+            report.uses.retain(|used: &UsedRight| {
+                if used.accessor != accessor {
+                    return false;
+                }
+                let is_new_rule = rules.insert((used.client.is_some(), used.rule.clone()));
+                is_new_rule || bytes < ANSWER_BYTES_MAX / 2
+            });
             bytes += encoded_bytes(&report);
-            (bytes < ANSWER_BYTES_MAX).then_some(report)
-        };
-        by_node.into_values().map_while(of_token).collect()
+            if bytes >= ANSWER_BYTES_MAX {
+                break;
+            }
+            reports.push(report);
+        }
+        reports
     }
 }

@@ -44,7 +44,7 @@ pub(crate) struct AdmissionContext<'a> {
 }
 
 impl AdmissionContext<'_> {
-    /// Why the leader must refuse a lock, although the state would allow it.
+    /// Returns the reason why the leader must refuse a lock that the state alone would allow.
     fn refuses_lock(&self, key: &Key, session: &str) -> Option<String> {
         if self.apply.lock_delays.contains(self.now, key) {
             return Some(lock_delay_text(key));
@@ -59,7 +59,10 @@ impl AdmissionContext<'_> {
             .get(key)
             .and_then(|row| row.session())?;
         let may_end = self.leader_state.sessions.may_end(holder, self.apply.at());
-        (may_end && holder.to_string() != session).then(|| lock_held_text(key))
+        if may_end && holder.to_string() != session {
+            return Some(lock_held_text(key));
+        }
+        None
     }
 }
 
@@ -81,29 +84,32 @@ impl Admission {
         }
     }
 
-    /// Checks and completes a command.
+    /// Checks that a write is allowed, and adds its ids and its stamp.
     pub fn admit(&mut self, leader: &AdmissionContext<'_>, write: PendingWrite) -> AdmissionResult {
-        // This comes first: before its restore, a cluster knows none of the clients' tokens.
+        // Standby is checked before the token, because a cluster that waits for its restore knows
+        // none of the clients' tokens yet.
         if write.requester.is_some()
             && !leader.duty.accepts_writes()
             && !standby::admits(leader.apply.view(), &write.command, write.options.source)
         {
-            // Servers of earlier versions cannot read the more exact error.
-            let is_known =
+            // Servers of earlier versions cannot decode `ClusterError::Standby`.
+            let all_know_standby =
                 leader.leader_state.next_level(leader.apply.view()) >= level::LEVEL_STANDBY;
-            let error = if is_known {
+            let error = if all_know_standby {
                 ClusterError::Standby
             } else {
                 ClusterError::NoLeader
             };
             return AdmissionResult::Failed(error);
         }
+
         let author = match self.authorize(leader.apply.view(), &write) {
             Ok((Rights::All, None)) => None,
             Ok((rights, None)) => rights.accessor().parse().ok(),
             Ok((_, Some(outcome))) => return AdmissionResult::Answer(outcome),
-            Err(why) => return AdmissionResult::Failed(why.into()),
+            Err(denial) => return AdmissionResult::Failed(denial.into()),
         };
+
         let PendingWrite {
             mut command,
             options: Write { source, note, .. },
@@ -111,8 +117,8 @@ impl Admission {
             ..
         } = write;
         let level = leader.leader_state.next_level(leader.apply.view());
-        if let Err(why) = command::may_write(level, &command) {
-            return AdmissionResult::Answer(Outcome::Refused(why));
+        if let Err(refusal) = command::may_write(level, &command) {
+            return AdmissionResult::Answer(Outcome::Refused(refusal));
         }
         if let Command::System(SystemCommand::Leave { raft_id, reason }) = command {
             let running = &leader.leader_state.running;
@@ -125,26 +131,29 @@ impl Admission {
         {
             return AdmissionResult::Answer(Outcome::Flag(false));
         }
+
         self.add_ids(leader, &mut command);
-        let note = note
-            .filter(|_| level >= level::LEVEL_HISTORY)
-            .unwrap_or_default();
-        let source = note
-            .address
-            .filter(|_| author.is_none())
-            .map_or(source, Source::Client);
-        let wall_ms = self.wall_ms;
-        let reason = note.reason;
+        let note = match note {
+            Some(note) if level >= level::LEVEL_HISTORY => note,
+            _ => Default::default(),
+        };
+        // The client's address is recorded only if no token identifies the author.
+        let source = match note.address {
+            Some(address) if author.is_none() => Source::Client(address),
+            _ => source,
+        };
         let stamp = Stamp {
-            wall_ms,
+            wall_ms: self.wall_ms,
             author,
             source,
-            reason,
+            reason: note.reason,
             origin,
         };
         AdmissionResult::Entry(stamp, Box::new(command))
     }
 
+    /// Returns the caller's permissions, and the outcome of the write if the permission check
+    /// already decides it without an entry.
     fn authorize(
         &self,
         view: &View,
@@ -195,8 +204,8 @@ impl Admission {
     fn complete_txn_op(&mut self, leader: &AdmissionContext<'_>, op: &mut TxnOp) {
         match op {
             TxnOp::Kv(KvOp::Write(KvCommand::Lock(set, session))) => {
-                if let Some(why) = leader.refuses_lock(&set.key, session) {
-                    *op = TxnOp::Refused(why);
+                if let Some(reason) = leader.refuses_lock(&set.key, session) {
+                    *op = TxnOp::Refused(reason);
                 }
             }
             TxnOp::Service(Verb::Set | Verb::Cas, _, service) => service.uuid = self.uuid(),
@@ -204,7 +213,8 @@ impl Admission {
         }
     }
 
-    /// The first write of a new leader, by which other datacenters notice lost writes.
+    /// Returns the first write of a new leader. It starts a new epoch, which lets other
+    /// datacenters notice that writes were lost.
     pub fn begin_epoch(&mut self, view: &View) -> Option<Command> {
         copies::begin_epoch(view, self.entropy.next_u64())
     }
@@ -217,6 +227,8 @@ impl Admission {
     }
 }
 
+/// The error message for a lock that is requested during the key's lock delay.
+///
 /// Source: transcript txn/more.
 fn lock_delay_text(key: &Key) -> String {
     format!(
@@ -225,8 +237,9 @@ fn lock_delay_text(key: &Key) -> String {
     )
 }
 
-/// The same text as in the state for a lock that another session holds. Source: transcript
-/// txn/more.
+/// The error message for a lock that another session holds. The state uses the same text.
+///
+/// Source: transcript txn/more.
 fn lock_held_text(key: &Key) -> String {
     format!(
         "failed to lock key {:?}, lock is already held",

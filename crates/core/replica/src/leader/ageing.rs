@@ -9,10 +9,11 @@ use tribune_state::{Command, View};
 /// An idle leader writes an entry after this time, so an election or a restart loses at most an
 /// hour of running time.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
-/// An entry that is needed soon waits for this time, because another write may do its job.
+/// How long an idle leader waits when the age clock needs an entry soon. The wait lets an ordinary
+/// write serve that purpose instead.
 const URGENT_ENTRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Since when the log has had no new entry.
+/// Tracks how long the log has gone without a new entry.
 #[derive(Debug, Default)]
 pub(crate) struct IdleLog {
     last_index: u64,
@@ -37,8 +38,8 @@ impl IdleLog {
         }
         let age_clock = view.system().age_clock.as_ref()?;
         let is_urgent = match age_clock.running_ms_at(wall_ms) {
-            // Only an entry removes a lock delay that has ended from the state. Until then, a
-            // server that restarts would enforce it again.
+            // Only an entry removes an expired lock delay from the state. Until then, a server
+            // that restarts would enforce the delay again.
             Some(running_ms) => view.sessions().lock_delays.has_any_ended(running_ms),
             // The clock is paused after an election, and only an entry restarts it.
             None => true,
@@ -48,7 +49,10 @@ impl IdleLog {
         } else {
             IDLE_MAX
         };
-        (now >= self.since + idle_max).then_some(Command::System(SystemCommand::Barrier))
+        if now < self.since + idle_max {
+            return None;
+        }
+        Some(Command::System(SystemCommand::Barrier))
     }
 }
 

@@ -13,22 +13,26 @@ use super::node_reconciliation::KnownAgent;
 use crate::message::ANSWER_BYTES_MAX;
 use crate::request_types::TokenReports;
 
-/// The memory for the reports of all agents. An agent whose report is dropped is named as missing.
+/// The memory for the token reports of all agents. An agent whose report is evicted is listed as
+/// missing.
 const TOKEN_REPORTS_BYTES_MAX: usize = 64 << 20;
-/// The part of an answer for the names of agents. The rest is for fingerprints.
+/// The part of a response that may be used for agents' names. The rest is for token fingerprints.
 const NAMES_BYTES_MAX: usize = ANSWER_BYTES_MAX / 4;
 
+/// The fingerprints of the tokens that each agent has last reported to this leader.
 #[derive(Debug, Default)]
 pub(crate) struct ReportedTokens {
-    /// How often this leader has asked. A new one need not: all its reports are new.
+    /// How many times this leader has asked the agents to report again. A new leader starts
+    /// without reports, so it does not need to ask.
     round: u64,
     reports: Cache<NodeName, TokenReport, TOKEN_REPORTS_BYTES_MAX>,
 }
 
 #[derive(Debug)]
 struct TokenReport {
-    /// In lower case.
+    /// The name of the agent's node, in lower case.
     node: NodeName,
+    /// The value of `ReportedTokens::round` when this report arrived.
     round: u64,
     fingerprints: Vec<u64>,
 }
@@ -39,25 +43,20 @@ impl ReportedTokens {
             + 2 * node.as_str().len()
             + size_of_val(fingerprints);
         let node = node.folded();
-        let round = self.round;
-        let fingerprints = fingerprints.to_vec();
-        self.reports.insert(
-            node.clone(),
-            TokenReport {
-                node,
-                round,
-                fingerprints,
-            },
-            bytes,
-        );
+        let report = TokenReport {
+            node: node.clone(),
+            round: self.round,
+            fingerprints: fingerprints.to_vec(),
+        };
+        self.reports.insert(node, report, bytes);
     }
 
-    /// Every agent is missing from now on, until its next report.
+    /// Starts a new round of reports. Every agent counts as missing until its next report arrives.
     pub fn ask(&mut self) {
         self.round += 1;
     }
 
-    /// As many as fit in a message.
+    /// Returns the distinct fingerprints of all reported tokens, as many as fit in one message.
     pub fn fingerprints(&self) -> Vec<u64> {
         let all = self
             .reports
@@ -68,27 +67,32 @@ impl ReportedTokens {
         all.collect_set().into_iter().take(count_max).collect()
     }
 
-    /// An agent that has left uses no new tokens, so any report of it will do.
+    /// Returns the reported tokens, and which of `agents` have not reported in the current round.
     pub fn reports(&self, agents: Vec<KnownAgent>) -> TokenReports {
-        let rounds = SortedMap::from_iter(
-            self.reports
-                .values()
-                .map(|report| (&report.node, report.round)),
-        );
-        let missing =
-            agents
-                .into_iter()
-                .filter_map(|agent| match rounds.get(&agent.name.folded()) {
-                    Some(round) if *round == self.round || agent.has_left => None,
-                    earlier => Some((agent.name, earlier.is_some())),
-                });
+        let rounds: SortedMap<_, _> = self
+            .reports
+            .values()
+            .map(|report| (&report.node, report.round))
+            .collect();
+
+        let mut missing = Vec::new();
         let mut bytes = 0;
-        let missing = missing.take_while(|agent| {
-            bytes += encoded_bytes(agent);
-            bytes < NAMES_BYTES_MAX
-        });
+        for agent in agents {
+            let has_reported_before = match rounds.get(&agent.name.folded()) {
+                // An agent that has left uses no new tokens, so any of its reports is current.
+                Some(round) if *round == self.round || agent.has_left => continue,
+                Some(_) => true,
+                None => false,
+            };
+            let missing_agent = (agent.name, has_reported_before);
+            bytes += encoded_bytes(&missing_agent);
+            if bytes >= NAMES_BYTES_MAX {
+                break;
+            }
+            missing.push(missing_agent);
+        }
         TokenReports {
-            missing: missing.collect(),
+            missing,
             tokens: self.fingerprints(),
         }
     }

@@ -13,15 +13,15 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// The maximum number of nodes in a batch. Updates of further nodes are dropped.
 const PENDING_MAX: usize = 4096;
 
-/// The maximum number of updates in one entry. An update has at most 620 bytes with its names, so
-/// that the entry stays below its limit.
+/// The maximum number of updates in one log entry. An update takes at most 620 bytes including its
+/// names, so this many stay below the size limit of an entry.
 const BATCH_MAX: usize = 1024;
 
 /// The maximum length of the names of a node and its segment together. Updates with longer names
 /// are dropped. Nodes with coordinates have DNS names, which are shorter.
 const NAMES_BYTES_MAX: usize = 512;
 
-/// The updates since the last batch: the latest of each node.
+/// The latest coordinate update of each node since the last batch was written.
 #[derive(Debug, Default)]
 pub(crate) struct Coordinates {
     pending: SortedMap<(NodeName, String), CoordinateRow>,
@@ -29,7 +29,7 @@ pub(crate) struct Coordinates {
 }
 
 impl Coordinates {
-    /// Adds an update.
+    /// Adds an update to the next batch, replacing an earlier update of the same node and segment.
     pub fn put(&mut self, update: &CoordinateRow) {
         if update.node.as_str().len() + update.segment.len() > NAMES_BYTES_MAX {
             return;

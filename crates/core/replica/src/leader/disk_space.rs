@@ -24,7 +24,7 @@ pub(crate) enum DiskSpace {
     Low,
     /// Not even the current batch fits. The leader admits no command.
     Exhausted,
-    /// The log cannot be written, and no space would help. The leader admits no command.
+    /// The log cannot be written, and freeing space would not help. The leader admits no command.
     Unwritable,
 }
 
@@ -42,7 +42,7 @@ impl From<LogEvent> for DiskSpace {
 }
 
 impl DiskSpace {
-    /// True if less data would help.
+    /// True if the disk is short of space, so that removing data would help.
     pub fn is_short(self) -> bool {
         matches!(self, DiskSpace::Low | DiskSpace::Exhausted)
     }
@@ -55,7 +55,7 @@ impl DiskSpace {
     /// Checks whether the leader may admit a command.
     ///
     /// # Errors
-    /// The reason why it may not.
+    /// Fails if space is low and the command does not free any, or if the log cannot be written.
     pub fn admits(self, command: &Command) -> Result<(), ClusterError> {
         match self {
             DiskSpace::Low if !frees_space(command) => Err(ClusterError::DiskFull),
@@ -65,22 +65,23 @@ impl DiskSpace {
     }
 }
 
-/// A deleted key frees no space while the history keeps its values. So the keys that are deleted
-/// while space is low lose them.
+/// Purges the history of keys that are deleted while disk space is low. Deleting a key frees no
+/// space as long as the history keeps its old values.
 #[derive(Debug, Default)]
 pub(crate) struct DeletedKeys {
-    /// The index at the last tick.
-    seen: Option<Index>,
+    /// The index of the state at the last tick.
+    last_index: Option<Index>,
 }
 
 impl DeletedKeys {
+    /// Returns a command that purges the keys deleted since the last tick, if space is low and
+    /// any key has changed.
     pub fn tick(&mut self, space: DiskSpace, view: &View) -> Option<Command> {
-        let after = self
-            .seen
-            .replace(view.index())
-            .filter(|_| space == DiskSpace::Low)?;
-        (view.kv().newest_index() > after)
-            .then_some(Command::History(HistoryCommand::PurgeDeleted { after }))
+        let after = self.last_index.replace(view.index())?;
+        if space != DiskSpace::Low || view.kv().newest_index() <= after {
+            return None;
+        }
+        Some(Command::History(HistoryCommand::PurgeDeleted { after }))
     }
 }
 
@@ -106,8 +107,9 @@ fn frees_space(command: &Command) -> bool {
             CopyCommand::Store(part) => !part
                 .changes
                 .iter()
-                .any(|it| matches!(it, RowChange::Put(..) | RowChange::Merge(..))),
-            // A primary with a full disk must be able to hand over, and to revoke.
+                .any(|change| matches!(change, RowChange::Put(..) | RowChange::Merge(..))),
+            // A primary datacenter with a full disk must still be able to hand over its role,
+            // and to delete an intention.
             command => matches!(
                 command,
                 CopyCommand::Arrange(_) | CopyCommand::DeleteIntention(_)

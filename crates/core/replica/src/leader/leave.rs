@@ -1,6 +1,6 @@
 //! Decides which servers may leave the cluster. A cluster without a majority can commit nothing,
 //! not even a change of its members that would repair it. So a server may leave only if a majority
-//! of the other voters runs. A server that still runs is not removed as gone.
+//! of the other voters is running. A server that is still running is never removed by force.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +9,9 @@ use tribune_state::{Outcome, Refusal};
 
 use crate::consensus::members::Members;
 
-/// The answer to a request that must not reach the log: that of a server which the others need, or
-/// for a member that runs although it should be gone. `running` is empty until the leader knows it.
+/// Returns the answer to a leave request that must not reach the log, or `None` if it may. A
+/// request is stopped if the cluster needs the server for its majority, or if it would force out a
+/// server that is still running. `running` is empty until the leader knows who is running.
 pub(crate) fn answer(
     members: &Members,
     running: &BTreeSet<u64>,
@@ -29,10 +30,10 @@ pub(crate) fn answer(
         .map(Outcome::Refused)
 }
 
-/// Checks that a majority of the other voters runs.
+/// Checks that a majority of the voters other than `raft_id` is running.
 ///
 /// # Errors
-/// If it does not.
+/// Returns `Refusal::TooFewServers` if the cluster would have no majority without that server.
 pub(crate) fn works_without(
     members: &Members,
     running: &BTreeSet<u64>,

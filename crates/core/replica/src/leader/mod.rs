@@ -49,7 +49,7 @@ use crate::leader::tombstones::{TOMBSTONES_PER_ENTRY_MAX, Tombstones};
 use crate::leader::writes::{PendingWrite, WriteContext, Writes};
 use crate::request_types::SignalOutcome;
 
-/// The tasks of a leader: it writes, ends sessions, and removes what nobody needs any more.
+/// The tasks of a leader: it proposes writes, expires sessions, and removes data that is obsolete.
 #[derive(Debug)]
 pub(crate) struct Leader {
     pub state: LeaderState,
@@ -69,7 +69,7 @@ pub(crate) struct LeaderContext<'a> {
     pub apply: &'a Apply,
 }
 
-/// The maximum number of expired sessions that one tick ends.
+/// The maximum number of expired sessions that the leader destroys in one tick.
 const EXPIRED_SESSIONS_MAX: usize = 128;
 
 impl Leader {
@@ -93,7 +93,9 @@ impl Leader {
         self.registration = OwnRegistration::new(context.now, config.own.clone());
         self.pool.begin(context.now);
         let mut commands = Vec::new();
-        commands.extend(self.writes.admission.begin_epoch(&view));
+        if let Some(command) = self.writes.admission.begin_epoch(&view) {
+            commands.push(command);
+        }
         if view.connect().roots().is_empty()
             && let Some((id, root)) = config.first.clone()
         {
@@ -105,7 +107,8 @@ impl Leader {
         self.propose_own(context, commands);
     }
 
-    /// Whether the cluster serves, given its mode and the members of the pool.
+    /// Returns the facts that decide whether the cluster accepts writes: its mode, and whether
+    /// Consul servers in the gossip pool could elect a leader of their own.
     pub fn duty(&self) -> Duty {
         Duty {
             mode: self.state.mode,
@@ -129,20 +132,22 @@ impl Leader {
             // The tasks will propose their commands again later.
             return;
         }
+
         let now = context.now;
         let view = context.apply.view();
-        let serves = self.duty().accepts_writes();
-        if serves && self.was_in_standby {
+        let accepts_writes = self.duty().accepts_writes();
+        if accepts_writes && self.was_in_standby {
             self.resume(now, view);
         }
-        self.was_in_standby = !serves;
+        self.was_in_standby = !accepts_writes;
+
         let mut commands = Vec::new();
-        if serves {
+        if accepts_writes {
             for id in self.state.sessions.expired(now, EXPIRED_SESSIONS_MAX) {
                 commands.push(Command::Session(SessionCommand::Destroy(id)));
             }
         }
-        if serves && disk_space == DiskSpace::Ample {
+        if accepts_writes && disk_space == DiskSpace::Ample {
             for rows in self.state.coordinates.tick(now) {
                 commands.push(Command::Coordinate(rows));
             }
@@ -151,25 +156,39 @@ impl Leader {
             commands.extend(self.registration.tick(now, view));
             let wall_ms = self.writes.admission.wall_ms;
             let last_index = context.consensus.last_index();
-            commands.extend(self.idle_log.tick(now, wall_ms, last_index, view));
+            if let Some(command) = self.idle_log.tick(now, wall_ms, last_index, view) {
+                commands.push(command);
+            }
         }
+
         let index = view.index();
         let oldest = view.kv().oldest_tombstone().map(|(index, _)| index);
         if let Some(through) = self.tombstones.tick(now, index, oldest) {
-            let most = TOMBSTONES_PER_ENTRY_MAX;
-            commands.push(Command::System(SystemCommand::ReapOldest { through, most }));
+            commands.push(Command::System(SystemCommand::ReapOldest {
+                through,
+                most: TOMBSTONES_PER_ENTRY_MAX,
+            }));
         }
-        commands.extend(self.state.deleted_keys.tick(disk_space, view));
-        commands.extend(self.state.restore.tick(now, view));
-        if serves {
+        if let Some(command) = self.state.deleted_keys.tick(disk_space, view) {
+            commands.push(command);
+        }
+        if let Some(command) = self.state.restore.tick(now, view) {
+            commands.push(command);
+        }
+
+        if accepts_writes {
             commands.append(&mut self.state.pushes.tick(now, view));
-            let own_node = self.registration.node();
-            commands.extend(own_node.and_then(|node| self.pool.tick(now, view, node)));
+            if let Some(own_node) = self.registration.node()
+                && let Some(command) = self.pool.tick(now, view, own_node)
+            {
+                commands.push(command);
+            }
         }
         self.propose_own(context, commands);
     }
 
-    /// After a standby, sessions get their full time to live, and the catalog follows the pool.
+    /// Resumes the leader's tasks after a standby. Every session gets its full TTL again, and the
+    /// catalog is reconciled with the gossip pool.
     fn resume(&mut self, now: Duration, view: &View) {
         for row in view.sessions().iter() {
             if !self.state.sessions.is_ending(row.id) {
@@ -189,7 +208,7 @@ impl Leader {
         self.pool.apply_events(view, events);
     }
 
-    /// Writes a command for a client, or for another server.
+    /// Proposes a write from a client or from another server.
     pub fn write(&mut self, context: LeaderContext<'_>, write: PendingWrite) {
         let (writes, mut context) = self.write_context(context);
         writes.propose(&mut context, write);
@@ -201,7 +220,7 @@ impl Leader {
         writes.propose_queued(&mut context);
     }
 
-    /// Proposes commands of the leader itself, to which no limits apply.
+    /// Proposes the leader's own commands, which bypass the limits on clients' writes.
     pub fn propose_own(&mut self, context: LeaderContext<'_>, commands: Vec<Command>) {
         if commands.is_empty() {
             return;
@@ -245,15 +264,16 @@ pub(crate) struct LeaderState {
     pub sessions: SessionTtl,
     /// Network coordinates that are not written yet.
     pub coordinates: Coordinates,
-    /// The level that this leader has raised the cluster to. The state may not have it yet.
+    /// The level that this leader has proposed for the cluster. The entry may not be applied yet.
     pub level: Level,
-    /// The mode after the last entry in the log. The state may not have it yet.
+    /// The cluster's mode after the last entry in the log, which may not be applied yet.
     pub mode: Option<Mode>,
-    /// The members that run, with this server; empty until the first tick.
+    /// The Raft ids of the members that are running, including this server. The set is empty until
+    /// the leader's first tick.
     pub running: BTreeSet<u64>,
-    /// The last entry with which this leader registered itself.
+    /// The index of the last entry with which this leader registered itself.
     pub registered_through: u64,
-    /// The last entry with which this leader has finished a restore.
+    /// The index of the last entry with which this leader finished a restore.
     pub restored_through: u64,
     pub acl: acl::AclTasks,
     pub tokens: agent_tokens::ReportedTokens,
@@ -265,7 +285,8 @@ pub(crate) struct LeaderState {
 }
 
 impl LeaderState {
-    /// The level for the next entry: one that raises it may be in the log already.
+    /// The level at which the next entry will be applied. An entry that raises the level may
+    /// already be in the log without having been applied.
     pub fn next_level(&self, view: &View) -> Level {
         view.system().level.max(self.level)
     }

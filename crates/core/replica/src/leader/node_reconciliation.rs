@@ -1,15 +1,15 @@
 //! Keeps the nodes of the catalog in step with the gossip pool. The leader registers the agents in
-//! the pool with a passing check `serfHealth`, makes that of failed ones critical, and deregisters
-//! those that have left. This also ends their sessions.
+//! the pool with a passing `serfHealth` check, makes the check of a failed agent critical, and
+//! deregisters agents that have left. The last two also end the sessions of the node.
 //!
-//! An agent writes the other fields of its node itself, and a server its service `consul`. Only the
-//! leader knows all nodes, so it corrects them after the datacenter got another name. Agents of
-//! other clusters do not count.
-//! Invariants: otherwise a node without `serfHealth` that is not in the pool never changes. The
-//! leader does not remove its own node.
+//! An agent writes the other fields of its node itself, and a server writes its `consul` service.
+//! Only the leader knows all nodes, so it updates them after the datacenter has been renamed.
+//! Agents of other clusters are ignored.
+//!
+//! Invariants: apart from such a rename, a node that has no `serfHealth` check and is not in the
+//! pool never changes. The leader does not remove its own node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_ordering::CollectOrdered;
@@ -24,44 +24,46 @@ use crate::clusters::ClusterTag;
 use crate::consul_members::{Program, Rivals};
 use crate::disk_health::DiskHealth;
 
-/// The agents in the gossip pool, also those that failed or left a short time ago, by the names of
-/// their nodes in lower case.
+/// The agents in the gossip pool, including those that recently failed or left. The key is the node
+/// name in lower case.
 pub type PoolMembers = BTreeMap<NodeName, PoolMember>;
 
 /// An agent in the gossip pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolMember {
-    /// The name of its node, as the agent spells it.
+    /// The name of the agent's node, in the agent's own spelling.
     pub name: NodeName,
-    /// The id of its node; empty if the agent does not say it.
+    /// The id of the agent's node. It is empty if the agent does not announce one.
     pub node_id: String,
-    /// The address of its node.
+    /// The address of the agent's node.
     pub address: std::net::IpAddr,
-    /// Whether it is in the pool.
+    /// Whether the agent is alive, has failed, or has left the pool.
     pub status: PoolStatus,
-    /// True if it is a server.
+    /// True if the agent is a server.
     pub is_server: bool,
-    /// What it says of its cluster.
+    /// The cluster that the agent announces in its gossip tags.
     pub cluster: ClusterTag,
-    /// What it says of its disk.
+    /// The health of the agent's disk, as announced in its gossip tags.
     pub disk: DiskHealth,
-    /// The day on which one of its certificates expires, if that is soon.
+    /// The day on which one of the agent's certificates expires, if that is soon.
     pub certificate_end: Option<String>,
     pub program: Program,
-    /// True if it has the tag [`crate::agents::MET_SERVERS`].
+    /// True if the agent has the tag [`crate::agents::MET_SERVERS`]: it is a server that met
+    /// another cluster's servers in the pool while it was new.
     pub has_met_servers: bool,
-    /// True if it has the tag [`crate::agents::ASKS_FOR_STANDBY`].
+    /// True if the agent has the tag [`crate::agents::ASKS_FOR_STANDBY`]: it is a server that was
+    /// started with `start_in_standby`.
     pub asks_for_standby: bool,
 }
 
 /// Whether an agent is in the gossip pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PoolStatus {
-    /// It answers.
+    /// The agent responds to gossip.
     Alive,
-    /// It does not answer.
+    /// The agent has stopped responding to gossip.
     Failed,
-    /// It has left.
+    /// The agent has left the pool.
     Left,
 }
 
@@ -70,7 +72,7 @@ impl PoolMember {
         self.has_met_servers || self.program.is_consul_server()
     }
 
-    /// False if it says that it belongs to a cluster other than this one.
+    /// False if the agent announces that it belongs to a cluster other than `cluster`.
     pub(crate) fn may_be_of(&self, cluster: uuid::Uuid) -> bool {
         cluster.is_nil()
             || self
@@ -80,85 +82,88 @@ impl PoolMember {
     }
 }
 
-/// An agent of this cluster, whether it runs or not.
+/// An agent that belongs to this cluster, whether or not it is running.
 #[derive(Debug)]
 pub(crate) struct KnownAgent {
     pub name: NodeName,
     pub has_left: bool,
 }
 
-/// The nodes that differ from the pool, or may do so.
+/// The members of the gossip pool, and the nodes that the leader still has to compare with them.
 #[derive(Debug, Default)]
 pub(crate) struct PoolNodes {
     /// Consul's servers, and Tribune's servers whose tags ask for standby. There are few of them,
     /// so the leader can look at them for each write.
     standby_causes: Vec<PoolMember>,
     members: PoolMembers,
-    /// True once these are all members.
+    /// True once `members` is known to contain every member of the pool.
     pub is_complete: bool,
-    /// The nodes to compare with the catalog, in lower case.
+    /// The lower-case names of the nodes to compare with the catalog.
     queue: BTreeSet<NodeName>,
-    /// When all nodes are next put in the queue.
+    /// The time of the next full comparison, which puts all nodes in the queue.
     compare_at: Duration,
     /// True from a start after a long downtime until this server first leads. The catalog may then
     /// be as old as that downtime.
-    pub doubts_catalog: bool,
-    /// When the nodes of a doubted catalog are first compared, before `compare_at`.
+    pub may_have_stale_catalog: bool,
+    /// The time of an additional comparison before `compare_at`, if the catalog may be stale.
     early_compare_at: Option<Duration>,
-    /// The catalog is compared once the entry at this index is applied.
+    /// The index of the leader's last own proposal. Comparisons wait until it has been applied.
     written_through: u64,
-    /// Nodes that were registered after their agents had left, or with another id than that of
-    /// their server, and when they are compared. The agent may be back, or may have been replaced,
-    /// and the pool learns it a moment later.
+    /// Nodes whose comparison is postponed, each with its due time, which the next tick sets. They
+    /// were registered after their agent had left, or with an id that differs from their server's.
+    /// The agent may be back or may have been replaced, which gossip shows only a moment later.
     returning: SortedMap<NodeName, Option<Duration>>,
-    /// False while nodes may name an earlier datacenter.
-    has_datacenter: bool,
+    /// True once no node in the catalog carries an earlier name of this datacenter.
+    is_datacenter_current: bool,
 }
 
 /// How often all nodes are compared: clients may have changed them, and agents may have left while
-/// no server was there.
+/// no server was running.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The time in which the pool learns that an agent is back.
+/// The time that gossip is given to notice that an agent is back.
 const RETURN_TIME: Duration = Duration::from_secs(5);
 
 /// The maximum number of nodes that one tick compares and one entry changes.
 const NODES_PER_TICK_MAX: usize = 256;
 
 impl PoolNodes {
-    /// Replaces the members of the pool.
+    /// Replaces the members of the pool. A leader queues those that are new, changed or gone.
     pub fn set_members(&mut self, members: PoolMembers, is_leader: bool) {
         let causes_standby =
             |member: &&PoolMember| member.knows_other_servers() || member.asks_for_standby;
         self.standby_causes = members.values().filter(causes_standby).cloned().collect();
-        let earlier = std::mem::replace(&mut self.members, members);
-        if is_leader {
-            let is_new = |(name, member): &(_, _)| earlier.get(*name) != Some(*member);
-            self.queue.extend(
-                self.members
-                    .iter()
-                    .filter(is_new)
-                    .map(|(name, _)| name.clone()),
-            );
-            let is_gone = |name: &NodeName| !self.members.contains_key(name);
-            self.queue.extend(earlier.into_keys().filter(is_gone));
+        let previous = std::mem::replace(&mut self.members, members);
+        if !is_leader {
+            return;
+        }
+        for (name, member) in &self.members {
+            if previous.get(name) != Some(member) {
+                self.queue.insert(name.clone());
+            }
+        }
+        for name in previous.into_keys() {
+            if !self.members.contains_key(&name) {
+                self.queue.insert(name);
+            }
         }
     }
 
-    /// This server leads from now on, or a backup has replaced the catalog.
+    /// Starts the reconciliation afresh, for example because this server has become the leader or
+    /// a backup has replaced the catalog.
     pub fn begin(&mut self, now: Duration) {
         self.queue = self.members.keys().cloned().collect_set();
         // Other agents may still have to find this server. After a long downtime they get only a
         // moment, because their machines may have lost power too.
-        self.early_compare_at = self.doubts_catalog.then_some(now + RETURN_TIME);
-        self.doubts_catalog = false;
+        self.early_compare_at = self.may_have_stale_catalog.then_some(now + RETURN_TIME);
+        self.may_have_stale_catalog = false;
         self.compare_at = now + COMPARE_INTERVAL;
         // The log may have lost what this server wrote as an earlier leader.
         self.written_through = 0;
-        self.has_datacenter = false;
+        self.is_datacenter_current = false;
     }
 
-    /// The disk of a server, as it says in its tags.
+    /// The health of a server's disk, as the server announces it in its gossip tags.
     pub fn disk(&self, server: &ServerRow) -> DiskHealth {
         let Some(member) = self.members.get(&server.name.folded()) else {
             return DiskHealth::Good;
@@ -170,7 +175,7 @@ impl PoolNodes {
         DiskHealth::Good
     }
 
-    /// True if a server answers gossip, and does not say that it has no data.
+    /// True if a server responds to gossip and does not announce that it has no data.
     pub fn is_alive_with_data(&self, view: &View, server: &ServerRow) -> bool {
         self.member(view, &server.name.folded())
             .is_some_and(|member| {
@@ -185,7 +190,8 @@ impl PoolNodes {
         &self.members
     }
 
-    /// True if the pool lists one of Consul's servers, or a server of this cluster has met others.
+    /// True if the pool lists a Consul server, or if a server of this cluster has met the servers
+    /// of another cluster.
     pub fn has_met_servers(&self, cluster: uuid::Uuid) -> bool {
         self.standby_causes
             .iter()
@@ -199,7 +205,7 @@ impl PoolNodes {
             .any(|member| member.asks_for_standby && member.may_be_of(cluster))
     }
 
-    /// What Consul's living servers in the pool can do.
+    /// Tells whether Consul servers are alive in the pool, and whether they could elect a leader.
     pub fn rivals(&self) -> Rivals {
         let living = self
             .standby_causes
@@ -211,43 +217,42 @@ impl PoolNodes {
     /// Tribune's agents in the pool, plus any that are only in the catalog: a server that has just
     /// started does not know the whole pool.
     pub fn agents(&self, view: &View) -> Vec<KnownAgent> {
-        let in_pool = self
-            .members
-            .keys()
-            .filter_map(|name| self.member(view, name));
-        let in_pool = in_pool.filter(|member| member.program == Program::Tribune);
-        let in_pool = in_pool.map(|member| KnownAgent {
-            name: member.name.clone(),
-            has_left: member.status == PoolStatus::Left,
-        });
-        let is_other = |name: &&NodeName| {
-            self.member(view, &name.folded()).is_none() && health(view, name).is_some()
-        };
-        let others = view
-            .catalog()
-            .all_nodes()
-            .map(|node| &node.node)
-            .filter(is_other);
-        in_pool
-            .chain(others.map(|name| KnownAgent {
-                name: name.clone(),
-                has_left: false,
-            }))
-            .collect()
+        let mut agents = Vec::new();
+        for name in self.members.keys() {
+            if let Some(member) = self.member(view, name)
+                && member.program == Program::Tribune
+            {
+                agents.push(KnownAgent {
+                    name: member.name.clone(),
+                    has_left: member.status == PoolStatus::Left,
+                });
+            }
+        }
+        for row in view.catalog().all_nodes() {
+            let name = &row.node;
+            if self.member(view, &name.folded()).is_none() && health(view, name).is_some() {
+                agents.push(KnownAgent {
+                    name: name.clone(),
+                    has_left: false,
+                });
+            }
+        }
+        agents
     }
 
-    /// The agent with this name, if it belongs to this cluster. A server without data belongs to it
-    /// once it is a member.
+    /// Returns the agent with this lower-case name, if it belongs to this cluster. A server without
+    /// data belongs to the cluster only once the state lists it as a server.
     fn member(&self, view: &View, name: &NodeName) -> Option<&PoolMember> {
-        let is_waiting = |member: &PoolMember| {
-            let is_empty = member.is_server && member.cluster == ClusterTag::Empty;
-            is_empty && !view.servers().any(|row| row.name.folded() == *name)
-        };
-        let member = self.members.get(name).filter(|member| !is_waiting(member));
-        member.filter(|member| member.may_be_of(view.system().cluster_id))
+        let member = self.members.get(name)?;
+        let is_empty_server = member.is_server && member.cluster == ClusterTag::Empty;
+        if is_empty_server && !view.servers().any(|row| row.name.folded() == *name) {
+            return None;
+        }
+        member.may_be_of(view.system().cluster_id).then_some(member)
     }
 
-    /// An agent that is about to stop may register its node again after it has left.
+    /// Schedules a comparison for each node that a write has left out of step with the pool. For
+    /// example, an agent that is about to stop may register its node again after it has left.
     pub fn apply_events(&mut self, view: &View, events: &[Event]) {
         for event in events {
             let Event::Node {
@@ -258,15 +263,18 @@ impl PoolNodes {
                 continue;
             };
             let name = node.folded();
-            let member = self.member(view, &name);
-            let Some(member) = member.filter(|member| !update(view, member, "").is_empty()) else {
+            let Some(member) = self.member(view, &name) else {
                 continue;
             };
+            if commands_for_member(view, member, "").is_empty() {
+                continue;
+            }
             let has_other_id = view
                 .catalog()
                 .node(&member.name)
                 .is_some_and(|node| !may_be_node_of(node, member));
-            if member.status == PoolStatus::Left || (member.is_server && has_other_id) {
+            let may_be_replaced = member.is_server && has_other_id;
+            if member.status == PoolStatus::Left || may_be_replaced {
                 self.returning.entry(name).or_default();
             } else {
                 self.queue.insert(name);
@@ -274,13 +282,43 @@ impl PoolNodes {
         }
     }
 
-    /// The command that is due now; none if the catalog agrees with the pool, or an earlier command
-    /// is not applied yet. `own_node` is the node of this server.
+    /// Returns the next batch of catalog changes. Returns `None` if the catalog agrees with the
+    /// pool, or if an earlier command is not applied yet. `own_node` is the node of this server.
     pub fn tick(&mut self, now: Duration, view: &View, own_node: &NodeRow) -> Option<Command> {
         if view.at().0 < self.written_through {
             return None;
         }
-        if self.early_compare_at.take_if(|at| *at <= now).is_some() {
+        self.queue_due_nodes(now, view);
+
+        let mut commands = Vec::new();
+        if !self.is_datacenter_current {
+            commands = rename_datacenter(view, &own_node.datacenter);
+            self.is_datacenter_current = commands.is_empty();
+        }
+        for _ in commands.len()..NODES_PER_TICK_MAX {
+            let Some(name) = self.queue.pop_first() else {
+                break;
+            };
+            match self.member(view, &name) {
+                // This server leaves the pool before it stops, and must not remove its own node.
+                Some(member)
+                    if member.status == PoolStatus::Left && name == own_node.node.folded() => {}
+                Some(member) => {
+                    commands.extend(commands_for_member(view, member, &own_node.datacenter))
+                }
+                None => commands.extend(commands_for_absent_node(view, &name)),
+            }
+        }
+        if commands.is_empty() {
+            return None;
+        }
+        Some(Command::Catalog(CatalogCommand::Batch(commands)))
+    }
+
+    /// Adds the nodes whose comparison is due to the queue.
+    fn queue_due_nodes(&mut self, now: Duration, view: &View) {
+        if self.early_compare_at.is_some_and(|at| at <= now) {
+            self.early_compare_at = None;
             self.queue.extend(nodes_to_fail_early(view));
             // A node that fails now has a whole interval to return before it is removed.
             self.compare_at = now + COMPARE_INTERVAL;
@@ -298,34 +336,17 @@ impl PoolNodes {
             .returning
             .remove_if(|_, at| at.is_some_and(|at| at <= now));
         self.queue.extend(due.map(|(name, _)| name));
-        let mut commands = Vec::new();
-        if !self.has_datacenter {
-            commands = rename(view, &own_node.datacenter);
-            self.has_datacenter = commands.is_empty();
-        }
-        for _ in commands.len()..NODES_PER_TICK_MAX {
-            let Some(name) = self.queue.pop_first() else {
-                break;
-            };
-            match self.member(view, &name) {
-                // It leaves the pool before it stops.
-                Some(member)
-                    if member.status == PoolStatus::Left && name == own_node.node.folded() => {}
-                Some(member) => commands.extend(update(view, member, &own_node.datacenter)),
-                None => commands.extend(remove(view, &name)),
-            }
-        }
-        (!commands.is_empty()).then_some(Command::Catalog(CatalogCommand::Batch(commands)))
     }
 
-    /// The leader has proposed commands of its own. The last one is at this index or before.
+    /// Records that the leader has proposed commands of its own, none of them after `index`.
     pub fn written(&mut self, index: u64) {
         self.written_through = index;
     }
 }
 
-/// The nodes that lose nothing by a comparison which comes too early, in lower case. A failure ends
-/// the sessions of a node, and a node that has failed already would be removed.
+/// Returns the lower-case names of the nodes for which a premature comparison does no lasting harm:
+/// those that are passing and have no sessions. Marking a node as failed would end its sessions,
+/// and a node that has already failed would be removed.
 fn nodes_to_fail_early(view: &View) -> Vec<NodeName> {
     let with_sessions = view
         .sessions()
@@ -340,40 +361,38 @@ fn nodes_to_fail_early(view: &View) -> Vec<NodeName> {
         .collect()
 }
 
-/// The commands for nodes that name another datacenter than that of the leader. The name of a
-/// datacenter is part of names in DNS.
-fn rename(view: &View, datacenter: &str) -> Vec<CatalogCommand> {
-    let is_other = |node: &&Arc<NodeRow>| {
-        !node.datacenter.is_empty() && !datacenter.is_empty() && node.datacenter != datacenter
-    };
-    let renamed = view
+/// Returns commands that move nodes with an outdated datacenter name to the leader's datacenter.
+/// The name matters because it is part of DNS names.
+fn rename_datacenter(view: &View, datacenter: &str) -> Vec<CatalogCommand> {
+    let mut commands = Vec::new();
+    if datacenter.is_empty() {
+        return commands;
+    }
+    let outdated = view
         .catalog()
         .all_nodes()
-        .filter(is_other)
-        .take(NODES_PER_TICK_MAX);
-    let renamed = renamed.map(|node| {
-        let node = NodeRow {
-            datacenter: datacenter.to_owned(),
-            ..NodeRow::clone(node)
-        };
-        let service = None;
-        let checks = Vec::new();
+        .filter(|node| !node.datacenter.is_empty() && node.datacenter != datacenter);
+    for node in outdated.take(NODES_PER_TICK_MAX) {
         let register = Register {
-            node,
+            node: NodeRow {
+                datacenter: datacenter.to_owned(),
+                ..NodeRow::clone(node)
+            },
             skip_node_update: false,
-            service,
-            checks,
+            service: None,
+            checks: Vec::new(),
         };
-        CatalogCommand::Register(Box::new(register))
-    });
-    renamed.collect()
+        commands.push(CatalogCommand::Register(Box::new(register)));
+    }
+    commands
 }
 
-/// The commands for the node of an agent that is or was in the pool.
-fn update(view: &View, member: &PoolMember, datacenter: &str) -> Vec<CatalogCommand> {
+/// Returns the commands that bring the catalog in step with one member of the pool.
+fn commands_for_member(view: &View, member: &PoolMember, datacenter: &str) -> Vec<CatalogCommand> {
     let node = view.catalog().node(&member.name);
     let is_same = |node: &NodeRow| may_be_node_of(node, member);
-    // A restored catalog has Consul's servers, with the service by which clients find servers.
+    // Consul's servers are treated as having left. A restored catalog lists them with the `consul`
+    // service, through which clients would find them as servers of this cluster.
     let status = if member.program.is_consul_server() {
         PoolStatus::Left
     } else {
@@ -383,23 +402,28 @@ fn update(view: &View, member: &PoolMember, datacenter: &str) -> Vec<CatalogComm
         (PoolStatus::Alive, Some(node)) if is_same(node) => {
             set_health(view, node, true, member.certificate_end.as_deref())
         }
-        (PoolStatus::Alive, earlier) => {
-            // Another agent had this name. It is gone, because names in the pool are unique.
-            let mut commands: Vec<_> = earlier.iter().map(|node| deregister(&node.node)).collect();
+        (PoolStatus::Alive, previous) => {
+            // A node with another id belongs to an agent that had this name before. That agent is
+            // gone, because names in the pool are unique.
+            let mut commands = Vec::new();
+            if let Some(node) = previous {
+                commands.push(deregister(&node.node));
+            }
             let node = NodeRow {
                 id: member.node_id.clone(),
                 node: member.name.clone(),
                 address: member.address.to_string(),
                 datacenter: datacenter.to_owned(),
-                // Without metadata it would pass for a new name, which a shared token may claim.
-                meta: earlier.map(|_| Default::default()),
+                // A replaced node gets empty metadata. Without any metadata it would look like a
+                // new name, which a token that several agents share may claim.
+                meta: previous.map(|_| Default::default()),
                 ..NodeRow::default()
             };
             commands.push(register(node, true, member.certificate_end.as_deref()));
             commands
         }
         (PoolStatus::Failed, Some(node)) if is_same(node) => set_health(view, node, false, None),
-        // A node without both was registered by hand.
+        // A node with neither an id nor a `serfHealth` check was registered by hand, and stays.
         (PoolStatus::Left, Some(node))
             if node.id.is_empty() && health(view, &node.node).is_none() =>
         {
@@ -415,12 +439,14 @@ fn may_be_node_of(node: &NodeRow, member: &PoolMember) -> bool {
     node.id.is_empty() || member.node_id.is_empty() || node.id.eq_ignore_ascii_case(&member.node_id)
 }
 
-/// The commands for a node that is not in the pool. Its agent may come back when the servers were
-/// away, so a node that was alive only fails at first. A server that does not find the others by
-/// gossip is still a member of the cluster.
-fn remove(view: &View, name: &NodeName) -> Vec<CatalogCommand> {
-    let is_server = view.servers().any(|row| row.name.folded() == *name);
-    let Some(node) = view.catalog().node(name).filter(|_| !is_server) else {
+/// Returns the commands for a node that is not in the pool. After the servers were down, its agent
+/// may still come back, so a node that was alive is only marked as failed at first. A server's node
+/// is left alone, because a server is a member of the cluster even if gossip has not found it.
+fn commands_for_absent_node(view: &View, name: &NodeName) -> Vec<CatalogCommand> {
+    if view.servers().any(|row| row.name.folded() == *name) {
+        return Vec::new();
+    }
+    let Some(node) = view.catalog().node(name) else {
         return Vec::new();
     };
     match health(view, name) {
@@ -451,11 +477,11 @@ fn set_health(
         .catalog()
         .check(&node.node, &SERF_HEALTH.into())
         .is_some_and(|check| {
-            let noted = check
+            let noted_day = check
                 .output
                 .split_once(CERTIFICATE_NOTE)
                 .map(|(_, day)| day);
-            check.status == wanted && noted == certificate_end
+            check.status == wanted && noted_day == certificate_end
         });
     if is_current {
         Vec::new()
@@ -464,17 +490,17 @@ fn set_health(
     }
 }
 
-/// Only the output says it: a warning would take all services of the node out of use.
+/// Precedes the expiry date of a certificate in the output of `serfHealth`. The status of the check
+/// stays passing, because a warning would take all services of the node out of use.
 const CERTIFICATE_NOTE: &str = "; a certificate expires on ";
 
 /// Registers a new node, or only the check of an existing one.
 fn register(node: NodeRow, is_alive: bool, certificate_end: Option<&str>) -> CatalogCommand {
     let mut check = serf_health(node.node.clone(), is_alive);
-    check.output.extend(
-        certificate_end
-            .into_iter()
-            .flat_map(|day| [CERTIFICATE_NOTE, day]),
-    );
+    if let Some(day) = certificate_end {
+        check.output.push_str(CERTIFICATE_NOTE);
+        check.output.push_str(day);
+    }
     let checks = vec![check];
     let register = Register {
         node,
@@ -801,7 +827,7 @@ mod tests {
         let mut leader = Leader::default();
         leader.register("gone", true);
         leader.register("back", true);
-        leader.nodes.doubts_catalog = true;
+        leader.nodes.may_have_stale_catalog = true;
         leader.nodes.begin(leader.now);
         leader.run_until_idle();
         leader.set("back", "", PoolStatus::Alive);
@@ -834,7 +860,7 @@ mod tests {
         };
         leader.register("failed", true);
         leader.apply(Command::Catalog(register(failed, false, None)));
-        leader.nodes.doubts_catalog = true;
+        leader.nodes.may_have_stale_catalog = true;
         leader.nodes.begin(leader.now);
         leader.run_after(RETURN_TIME);
         assert_eq!(leader.node("Holder"), agent("", true));

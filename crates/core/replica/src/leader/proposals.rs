@@ -13,9 +13,9 @@ use crate::request_types::{ClusterError, Priority};
 /// The maximum size of an entry. It bounds the messages to a follower and the log in memory.
 pub const ENTRY_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum bytes of entries in the log that are not durable yet. They cannot be withdrawn. So
-/// if the disk is full, they must fit into the space of the ballast and leave room for deletes.
-/// Queued writes can still be refused.
+/// The maximum bytes of entries in the log that are not durable yet. Such entries cannot be
+/// withdrawn, so on a full disk they must fit into the space that deleting the ballast file frees,
+/// and still leave room for deletes. Writes beyond this limit are queued, and can still be refused.
 pub const UNSYNCED_BYTES_MAX: usize = 2 << 20;
 
 /// The maximum bytes of writes that wait, in the log and in the queue. Further writes are refused.
@@ -32,7 +32,7 @@ pub(crate) struct Proposals {
 }
 
 impl Proposals {
-    /// True if the limit allows another write of this size.
+    /// True if another write of this size and priority fits within `PENDING_BYTES_MAX`.
     pub fn has_room(&self, bytes: usize, priority: Priority) -> bool {
         priority.has_room(
             self.in_log_bytes + self.queue_bytes + bytes,
@@ -65,14 +65,14 @@ impl Proposals {
         Some(write)
     }
 
-    /// Removes the queued writes that `may` refuses, and returns them with the reasons.
+    /// Removes the queued writes for which `check` fails, and returns them with their errors.
     pub fn refuse_queued(
         &mut self,
-        mut may: impl FnMut(&PendingWrite) -> Result<(), ClusterError>,
+        mut check: impl FnMut(&PendingWrite) -> Result<(), ClusterError>,
     ) -> Vec<(PendingWrite, ClusterError)> {
         let mut refused = Vec::new();
         for (bytes, write) in std::mem::take(&mut self.queue) {
-            match may(&write) {
+            match check(&write) {
                 Ok(()) => self.queue.push_back((bytes, write)),
                 Err(error) => {
                     self.queue_bytes -= bytes;
@@ -89,16 +89,21 @@ impl Proposals {
         self.in_log.insert(index, write);
     }
 
-    /// Those who wait for the writes in the log. They get no other answer.
+    /// Detaches the requesters from the writes in the log and returns them. The caller must answer
+    /// them, because they will not be answered when the writes are applied.
     pub fn take_requesters(&mut self) -> Vec<(Requester, Option<Origin>)> {
-        let waiting = self.in_log.values_mut();
-        waiting
-            .filter_map(|write| Some((write.requester.take()?, write.origin)))
-            .collect()
+        let mut requesters = Vec::new();
+        for write in self.in_log.values_mut() {
+            if let Some(requester) = write.requester.take() {
+                requesters.push((requester, write.origin));
+            }
+        }
+        requesters
     }
 
-    /// Removes the write at an applied index. None if the entry with this index is of another
-    /// leader: this server has then lost its leadership, and `drain` returns the write.
+    /// Removes the write whose entry has just been applied. Returns `None` if another leader wrote
+    /// the entry at this index. This server has then lost its leadership, and `drain` returns the
+    /// write.
     pub fn take(&mut self, index: u64, term: u64) -> Option<LoggedWrite> {
         let entry = self.in_log.first_entry()?;
         if *entry.key() != index || entry.get().term != term {

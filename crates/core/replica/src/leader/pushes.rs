@@ -1,7 +1,7 @@
 //! Holds the reports of what nodes have applied, and leads each rollout through its steps.
 //!
 //! Agents repeat their reports, and the state has the step of each rollout. So a new leader needs
-//! nothing of the old one: it only begins the times of a step again.
+//! nothing from the old one: it only restarts the timers of the current step.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::Excluded;
@@ -18,52 +18,56 @@ use tribune_state::push::{
 };
 use tribune_state::{Command, Index, Key, NodeName, Rights, View};
 
-/// How often an agent repeats its report. The leader forgets one after three of these.
+/// How often an agent repeats its report. The leader forgets a report after three such intervals.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// The longest report: more than an agent lets its blocks and listeners take.
+/// The maximum size of one node's report. An agent limits what it reports about its `sync` blocks
+/// and listeners to less than this.
 const REPORT_BYTES_MAX: usize = 512 << 10;
-/// The memory for all reports. Listeners are dropped first, then what nodes have applied.
+/// The memory for all reports. As it fills up, the leader first drops the listeners from new
+/// reports, and then the details of what the nodes have applied.
 const REPORTS_BYTES_MAX: usize = 64 << 20;
-/// One answer, and one entry with the prefixes of nodes, end after so many bytes.
+/// The size after which a page of reports, or a log entry with the prefixes of nodes, is cut off.
 const PAGE_BYTES: usize = 256 << 10;
 /// A command that has had no effect is proposed again after this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
-/// So many nodes of a rollout report twice a second. With more, each step waits for their regular
-/// reports instead.
+/// In a rollout with up to this many witness nodes, the nodes report twice a second. In a larger
+/// rollout, each step waits for their regular reports instead.
 const QUICK_NODES_MAX: usize = 500;
 
-/// The data of a leader about pushes.
+/// What the leader holds in memory about pushes: the nodes' reports and the timers of rollouts.
 #[derive(Debug, Default)]
 pub struct Pushes {
-    /// By the name of the node in lower case.
-    reports: SortedMap<NodeName, Held>,
+    /// The latest report of each node, by the node's name in lower case.
+    reports: SortedMap<NodeName, StoredReport>,
     bytes: usize,
-    /// The nodes whose reports have other prefixes than the state.
+    /// The nodes that report a different set of prefixes than the state records for them.
     changed: BTreeSet<NodeName>,
-    /// By the id of a rollout and the number of its step.
+    /// The timers of each running rollout, by the rollout's id and the number of its current step.
     steps: SortedMap<(Index, usize), StepTimes>,
 }
 
 #[derive(Debug)]
-struct Held {
+struct StoredReport {
     report: Arc<NodeReport>,
     bytes: usize,
-    came_at: Duration,
+    received_at: Duration,
+    /// The time at which the `syncs` of the node's report last changed.
     changed_at: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct StepTimes {
     began_at: Duration,
-    /// When all nodes had first reported.
+    /// The time at which all nodes of the step first reported that they had applied it.
     reported_at: Option<Duration>,
+    /// The time at which the leader last proposed to pass the step or to stop the rollout.
     decided_at: Option<Duration>,
 }
 
 impl Pushes {
-    /// Keeps a report. False asks for it again soon: the state does not have its prefixes yet, or a
-    /// rollout needs to know that the node still runs.
+    /// Stores a node's report. Returns false if the node should report again soon, because the
+    /// state does not record its prefixes yet, or a rollout needs to know that it is still running.
     pub fn keep(&mut self, now: Duration, view: &View, report: &NodeReport) -> bool {
         let node = report.node.folded();
         let mut kept = report.clone();
@@ -73,39 +77,44 @@ impl Pushes {
             kept.listeners.clear();
         }
         if self.bytes > REPORTS_BYTES_MAX / 4 * 3 {
-            // What stays says that the node owes a report.
+            // Keep only the prefixes, which still show that the node has something to report.
             let bare = |sync: &SyncStatus| SyncStatus {
                 prefix: sync.prefix.clone(),
                 ..Default::default()
             };
             kept.syncs = kept.syncs.iter().map(bare).collect();
         }
-        let bytes = size_of::<Held>() + encoded_bytes(&kept);
+        let bytes = size_of::<StoredReport>() + encoded_bytes(&kept);
         if bytes > REPORT_BYTES_MAX || self.bytes + bytes > REPORTS_BYTES_MAX {
             return false;
         }
-        let same = earlier.filter(|earlier| earlier.report.syncs == report.syncs);
-        let changed_at = same.map_or(now, |earlier| earlier.changed_at);
-        let held = Held {
+
+        let changed_at = match earlier {
+            Some(earlier) if earlier.report.syncs == report.syncs => earlier.changed_at,
+            _ => now,
+        };
+        let stored = StoredReport {
             report: Arc::new(kept),
             bytes,
-            came_at: now,
+            received_at: now,
             changed_at,
         };
         self.bytes += bytes;
-        self.reports.insert(node.clone(), held);
+        self.reports.insert(node.clone(), stored);
+
         let is_known = view.pushes().follows(&node).eq(&prefixes(report));
         let is_witness = view
             .pushes()
             .running()
-            .any(|it| is_quick(it) && it.witnesses.contains_key(&node));
+            .any(|rollout| is_quick(rollout) && rollout.witnesses.contains_key(&node));
         if !is_known && view.catalog().node(&node).is_some() {
             self.changed.insert(node);
         }
         is_known && !is_witness
     }
 
-    /// The reports about a prefix of the nodes after one, and where to go on if there are more.
+    /// Returns one page of the reports about `prefix`, starting after the node `after`. If the page
+    /// is full, the second value is the node after which the next page starts.
     pub fn page(
         &self,
         now: Duration,
@@ -114,8 +123,8 @@ impl Pushes {
     ) -> (Vec<HeldReport>, Option<NodeName>) {
         let mut found = Vec::new();
         let mut bytes = 0;
-        for (node, held) in self.reports.iter_from(Excluded(after)) {
-            let mut shown = held.at(now);
+        for (node, stored) in self.reports.iter_from(Excluded(after)) {
+            let mut shown = stored.at(now);
             if shown.keep(prefix, &RowFilter::new(&Rights::All)) {
                 bytes += encoded_bytes(&shown);
                 found.push(shown);
@@ -127,49 +136,56 @@ impl Pushes {
         (found, None)
     }
 
-    /// The reports with an error, reduced to that, as far as they fit in one page.
+    /// Returns the reports that contain a failed sync, reduced to the failures, up to a size limit.
     pub fn failures(&self, now: Duration) -> Vec<HeldReport> {
-        let failed = |held: &Held| {
-            let syncs: Vec<_> = held
+        let mut failures = Vec::new();
+        let mut bytes = 0;
+        for stored in self.reports.values() {
+            let syncs: Vec<_> = stored
                 .report
                 .syncs
                 .iter()
-                .filter(|it| it.failed.is_some())
+                .filter(|sync| sync.failed.is_some())
                 .cloned()
                 .collect();
+            if syncs.is_empty() {
+                continue;
+            }
             let report = NodeReport {
-                node: held.report.node.clone(),
+                node: stored.report.node.clone(),
                 syncs,
                 listeners: Vec::new(),
             };
-            (!report.syncs.is_empty()).then(|| HeldReport {
+            let failure = HeldReport {
                 report: report.into(),
-                ..held.at(now)
-            })
-        };
-        let mut bytes = 0;
-        let fits = |held: &HeldReport| {
-            bytes += encoded_bytes(held);
-            bytes <= REPORT_BYTES_MAX
-        };
-        self.reports
-            .values()
-            .filter_map(failed)
-            .take_while(fits)
-            .collect()
+                ..stored.at(now)
+            };
+            bytes += encoded_bytes(&failure);
+            if bytes > REPORT_BYTES_MAX {
+                break;
+            }
+            failures.push(failure);
+        }
+        failures
     }
 
-    /// The commands that are due.
+    /// Forgets outdated reports, and returns the commands that record the nodes' prefixes and that
+    /// advance or stop rollouts.
     pub fn tick(&mut self, now: Duration, view: &View) -> Vec<Command> {
         let is_idle = self.reports.is_empty() && self.changed.is_empty() && self.steps.is_empty();
         if is_idle && view.pushes().running().next().is_none() {
             return Vec::new();
         }
-        let old = self
+
+        let outdated = self
             .reports
-            .remove_if(|_, held| now > held.came_at + 3 * REPORT_INTERVAL);
-        self.bytes -= old.map(|(_, held)| held.bytes).sum::<usize>();
-        let mut commands = Vec::from_iter(self.follow());
+            .remove_if(|_, stored| now > stored.received_at + 3 * REPORT_INTERVAL);
+        self.bytes -= outdated.map(|(_, stored)| stored.bytes).sum::<usize>();
+
+        let mut commands = Vec::new();
+        if let Some(command) = self.follow_command() {
+            commands.push(command);
+        }
         let mut steps = SortedMap::new();
         for rollout in view.pushes().running() {
             let step = (rollout.id, rollout.begun.len());
@@ -190,10 +206,10 @@ impl Pushes {
                         id,
                         step: step.1 as u64,
                     },
-                    Err(why) => PushCommand::Stop {
+                    Err(reason) => PushCommand::Stop {
                         prefix,
                         id: Some(id),
-                        why,
+                        why: reason,
                     },
                 });
             }
@@ -203,23 +219,28 @@ impl Pushes {
         commands.into_iter().map(Command::Push).collect()
     }
 
-    /// One entry for all nodes that have begun or ended to apply a prefix.
-    fn follow(&mut self) -> Option<PushCommand> {
+    /// Returns one command that records the prefixes of the nodes that have started or stopped
+    /// syncing a prefix.
+    fn follow_command(&mut self) -> Option<PushCommand> {
         let mut nodes = Vec::new();
         let mut bytes = 0;
         while bytes < PAGE_BYTES
             && let Some(node) = self.changed.pop_first()
         {
-            let Some(held) = self.reports.get(&node) else {
+            let Some(stored) = self.reports.get(&node) else {
                 continue;
             };
-            bytes += held.bytes;
-            nodes.push((node, prefixes(&held.report)));
+            bytes += stored.bytes;
+            nodes.push((node, prefixes(&stored.report)));
         }
-        (!nodes.is_empty()).then_some(PushCommand::Follow(nodes))
+        if nodes.is_empty() {
+            return None;
+        }
+        Some(PushCommand::Follow(nodes))
     }
 
-    /// Whether the step of a rollout has passed; none while that is open.
+    /// Decides the current step of a rollout. Returns `Ok` if the step has passed, `Err` with the
+    /// reason if the rollout must stop, and `None` while it is too early to tell.
     fn judge(
         &self,
         now: Duration,
@@ -227,26 +248,28 @@ impl Pushes {
         rollout: &Rollout,
         times: &mut StepTimes,
     ) -> Option<Result<(), String>> {
-        if let Some(why) = rollout
+        if let Some(reason) = rollout
             .conflict(view.kv())
             .or_else(|| lost_node(rollout, view.catalog()))
         {
-            return Some(Err(why));
+            return Some(Err(reason));
         }
+
+        // Every node of the step must apply the change before the timeout.
         let goal = rollout
             .written()
             .map_or(Goal::Rollout(rollout.id), Goal::Index);
         let followers = rollout.followers(view.catalog(), view.pushes());
-        let all = followers.iter().map(|follower| {
+        let progress_of_nodes = followers.iter().map(|follower| {
             let held = self
                 .reports
                 .get(&follower.node.folded())
-                .map(|held| held.at(now));
+                .map(|stored| stored.at(now));
             progress(follower, held.as_ref(), goal)
         });
-        let worst = all
+        let worst = progress_of_nodes
             .max_by_key(|node| node.state)
-            .filter(|it| it.state > NodeState::Current);
+            .filter(|node| node.state > NodeState::Current);
         let timeout = Duration::from_millis(rollout.plan.timeout_ms);
         let hold = Duration::from_millis(rollout.plan.hold_ms);
         let is_late = now >= times.reported_at.map_or(times.began_at, |at| at + hold) + timeout;
@@ -260,49 +283,59 @@ impl Pushes {
                 return Some(Err(format!("{node}: {error}")));
             }
             Some(NodeProgress { node, error, .. }) if is_late => {
-                let why = if error.is_empty() {
+                let detail = if error.is_empty() {
                     error
                 } else {
                     format!(": {error}")
                 };
                 return Some(Err(format!(
-                    "{node} has not applied it in {timeout:?}{why}"
+                    "{node} has not applied it in {timeout:?}{detail}"
                 )));
             }
             Some(_) => return None,
             None => {}
         }
+
+        // Once all nodes have applied the change, the step is held for a while. After the hold, no
+        // check may have turned critical, and no service may have disappeared.
         let hold_end = *times.reported_at.get_or_insert(now) + hold;
         if now < hold_end {
             return None;
         }
         let lost = || lost_service(rollout, view.catalog());
-        if let Some(why) = rollout
+        if let Some(reason) = rollout
             .new_critical(view.catalog(), &followers)
             .or_else(lost)
         {
-            return Some(Err(why));
+            return Some(Err(reason));
         }
-        // Gossip needs several seconds to notice a dead node.
-        let is_heard = |node: &&NodeName| {
-            self.reports
-                .get(*node)
-                .is_some_and(|held| held.came_at >= hold_end)
-        };
-        let Some(silent) = rollout.witnesses.keys().find(|node| !is_heard(node)) else {
+
+        // Gossip needs several seconds to notice a dead node, so each witness must show that it is
+        // alive by reporting after the end of the hold.
+        let mut witnesses = rollout.witnesses.keys();
+        let Some(silent) = witnesses.find(|node| !self.has_reported_since(node, hold_end)) else {
             return Some(Ok(()));
         };
-        let wait = timeout.max(if is_quick(rollout) {
+        let report_wait = if is_quick(rollout) {
             REPEAT_AFTER
         } else {
             2 * REPORT_INTERVAL
-        });
-        (now >= hold_end + wait)
-            .then(|| Err(format!("{silent}: it has not reported since the hold")))
+        };
+        if now < hold_end + timeout.max(report_wait) {
+            return None;
+        }
+        Some(Err(format!("{silent}: it has not reported since the hold")))
+    }
+
+    fn has_reported_since(&self, node: &NodeName, since: Duration) -> bool {
+        self.reports
+            .get(node)
+            .is_some_and(|stored| stored.received_at >= since)
     }
 }
 
-impl Held {
+impl StoredReport {
+    /// Returns the report together with its age at the time `now`.
     fn at(&self, now: Duration) -> HeldReport {
         let age_ms = now.saturating_sub(self.changed_at).as_millis();
         HeldReport {

@@ -1,10 +1,9 @@
 //! Clients find the servers in the catalog, but they can also remove those rows. So the leader
 //! registers itself, and regularly restores what is missing: its node, the `consul` service, and
-//! the check `serfHealth`. `node_reconciliation` has the state of that check.
+//! the check `serfHealth`. The `node_reconciliation` module maintains the status of that check.
 //!
 //! Source: transcripts catalog/basic, health/basic.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tribune_state::catalog::{CatalogCommand, CheckRow, Deregister, NodeRow, Register};
@@ -18,21 +17,23 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// The registration of this server, and when the leader last checked that it exists.
 #[derive(Debug, Default)]
 pub(crate) struct OwnRegistration {
-    own: Option<Register>,
+    registration: Option<Register>,
     checked_at: Duration,
 }
 
 impl OwnRegistration {
     pub fn new(now: Duration, registration: Option<Register>) -> OwnRegistration {
         OwnRegistration {
-            own: registration,
+            registration,
             checked_at: now,
         }
     }
 
-    /// The node of this server; none in some tests.
+    /// The node of this server. Only some tests run without one.
     pub fn node(&self) -> Option<&NodeRow> {
-        self.own.as_ref().map(|registration| &registration.node)
+        self.registration
+            .as_ref()
+            .map(|registration| &registration.node)
     }
 
     /// Registers the server again if a client has removed its service or a check: without
@@ -42,7 +43,7 @@ impl OwnRegistration {
             return None;
         }
         self.checked_at = now;
-        let registration = self.own.as_ref()?;
+        let registration = self.registration.as_ref()?;
         let catalog = view.catalog();
         let node = &registration.node.node;
         let has_service = registration
@@ -53,17 +54,17 @@ impl OwnRegistration {
             .checks
             .iter()
             .all(|check| catalog.check(node, &check.id).is_some());
-        let skip_node_update = catalog.node(node).is_some();
-        (!has_service || !has_checks).then(|| {
-            register(Register {
-                skip_node_update,
-                ..registration.clone()
-            })
-        })
+        if has_service && has_checks {
+            return None;
+        }
+        Some(register(Register {
+            skip_node_update: catalog.node(node).is_some(),
+            ..registration.clone()
+        }))
     }
 }
 
-/// The commands that update the registration of this server; none if it is up to date.
+/// Returns the commands that update this server's registration, or none if it is up to date.
 ///
 /// A new node is registered in two steps: first without its metadata, then completely. In Consul
 /// the server and its agent do this one after the other, so clients see a modify index that is
@@ -71,7 +72,7 @@ impl OwnRegistration {
 pub(crate) fn own_registration(view: &View, registration: &Register) -> Vec<Command> {
     let catalog = view.catalog();
     let node = catalog.node(&registration.node.node);
-    let node_same = node.is_some_and(|row| {
+    let is_node_current = node.is_some_and(|row| {
         row.address == registration.node.address
             && row.id == registration.node.id
             && row.datacenter == registration.node.datacenter
@@ -79,26 +80,25 @@ pub(crate) fn own_registration(view: &View, registration: &Register) -> Vec<Comm
             && row.locality == registration.node.locality
             && row.tagged_addresses == registration.node.tagged_addresses
     });
-    let service_same = registration.service.as_ref().is_none_or(|service| {
+    let is_service_current = registration.service.as_ref().is_none_or(|service| {
         catalog
             .service(&registration.node.node, &service.id)
             .is_some_and(|row| {
                 row.port == service.port && row.meta == service.meta && row.tags == service.tags
             })
     });
-    let is_missing =
-        |check: &&CheckRow| catalog.check(&registration.node.node, &check.id).is_none();
-    let checks: Vec<CheckRow> = registration
+    let missing_checks: Vec<CheckRow> = registration
         .checks
         .iter()
-        .filter(is_missing)
+        .filter(|check| catalog.check(&registration.node.node, &check.id).is_none())
         .cloned()
         .collect();
-    if node_same && service_same && checks.is_empty() {
+    if is_node_current && is_service_current && missing_checks.is_empty() {
         return Vec::new();
     }
+
     let registration = Register {
-        checks,
+        checks: missing_checks,
         ..registration.clone()
     };
     if node.is_some() {
@@ -124,15 +124,14 @@ pub(crate) fn removal(view: &View, row: &ServerRow) -> Vec<Command> {
         let reason = LeaveReason::Gone;
         commands.push(Command::System(SystemCommand::Leave { raft_id, reason }));
     }
-    let node = view.catalog().node(&row.name);
-    let is_other = |node: &&Arc<NodeRow>| {
+    let node_has_other_id = view.catalog().node(&row.name).is_some_and(|node| {
         !node.id.is_empty() && !node.id.eq_ignore_ascii_case(&row.node_id.to_string())
-    };
-    let is_taken = node.filter(is_other).is_some()
+    });
+    let is_name_reused = node_has_other_id
         || view
             .servers()
             .any(|other| other.name == row.name && other.raft_id != row.raft_id);
-    if !is_taken {
+    if !is_name_reused {
         let node = Deregister {
             node: row.name.clone(),
             service_id: None,
@@ -140,7 +139,8 @@ pub(crate) fn removal(view: &View, row: &ServerRow) -> Vec<Command> {
         };
         commands.push(Command::Catalog(CatalogCommand::Deregister(node)));
     }
-    // The last one: without the others, the next leader repeats all.
+    // The server's row is removed last. If a change of leader loses any of these commands, the row
+    // is still there, and the next leader repeats the whole removal.
     commands.push(Command::System(SystemCommand::RemoveServer(raft_id)));
     commands
 }

@@ -1,5 +1,6 @@
-//! The requests for agents that the leader holds. A caller repeats its request until it has the
-//! answer, so a new leader needs none of the old one's. Every request may run twice without harm.
+//! Holds the requests that the leader relays to the agents of other nodes. A caller repeats its
+//! request until it has the answer, so a new leader needs nothing from the old one. Every request
+//! may run twice without harm.
 
 use std::time::Duration;
 
@@ -8,22 +9,24 @@ use tribune_state::codec::encoded_bytes;
 use crate::request_types::SignalOutcome;
 use crate::request_types::relay::{RELAYED_BYTES_MAX, Relay, RelayedAnswer, RelayedRequest};
 
-/// A request ends this long after its caller last asked, so that nothing happens long after the
+/// A request expires this long after its caller last asked, so that nothing happens long after the
 /// caller has given up.
 const UNASKED_TIME_MAX: Duration = Duration::from_secs(2);
-/// The most reads, and the most writes, that wait. The caller of a further one waits its turn.
+/// The maximum number of waiting reads, and separately of waiting writes. A further request is not
+/// stored until its caller repeats it at a time when there is space.
 const REQUESTS_MAX: usize = 32;
-/// A request has a few names and a reason.
+/// The maximum size of a relayed request, which contains only a few names and a reason.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 
+/// The relayed requests whose callers are still waiting.
 #[derive(Debug, Default)]
-pub(crate) struct Relays(Vec<Held>);
+pub(crate) struct Relays(Vec<PendingRelay>);
 
 #[derive(Debug)]
-struct Held {
+struct PendingRelay {
     request: RelayedRequest,
     answer: Option<RelayedAnswer>,
-    until: Duration,
+    expires_at: Duration,
 }
 
 impl Relays {
@@ -32,17 +35,21 @@ impl Relays {
         match relay {
             Relay::Ask(request) => SignalOutcome::Relayed(self.ask(now, request)),
             Relay::Fetch(node) => {
-                let open = self.0.iter().filter(|held| held.answer.is_none());
-                let own = open.filter(|held| held.request.node.folded() == node.folded());
-                SignalOutcome::Fetched(own.map(|held| held.request.clone()).collect())
+                let requests = self
+                    .0
+                    .iter()
+                    .filter(|pending| pending.answer.is_none())
+                    .filter(|pending| pending.request.node.folded() == node.folded())
+                    .map(|pending| pending.request.clone());
+                SignalOutcome::Fetched(requests.collect())
             }
             Relay::Answer { node, id, answer } => {
-                let is_it = |held: &&mut Held| {
-                    held.request.id == *id && held.request.node.folded() == node.folded()
-                };
-                match self.0.iter_mut().find(is_it) {
-                    Some(held) if answer.body.len() <= RELAYED_BYTES_MAX => {
-                        held.answer = Some(answer.clone());
+                let answered = self.0.iter_mut().find(|pending| {
+                    pending.request.id == *id && pending.request.node.folded() == node.folded()
+                });
+                match answered {
+                    Some(pending) if answer.body.len() <= RELAYED_BYTES_MAX => {
+                        pending.answer = Some(answer.clone());
                         SignalOutcome::Done
                     }
                     _ => SignalOutcome::NotFound,
@@ -52,26 +59,35 @@ impl Relays {
     }
 
     pub fn expire(&mut self, now: Duration) {
-        self.0.retain(|held| now < held.until);
+        self.0.retain(|pending| now < pending.expires_at);
     }
 
     fn ask(&mut self, now: Duration, request: &RelayedRequest) -> Option<RelayedAnswer> {
-        let until = now + UNASKED_TIME_MAX;
-        // The right was checked for the whole request, not for its id.
-        if let Some(held) = self.0.iter_mut().find(|held| held.request == *request) {
-            held.until = until;
-            return held.answer.clone();
+        let expires_at = now + UNASKED_TIME_MAX;
+        // Compare the whole request and not only its id, because the caller's permission was
+        // checked for this exact request.
+        if let Some(pending) = self
+            .0
+            .iter_mut()
+            .find(|pending| pending.request == *request)
+        {
+            pending.expires_at = expires_at;
+            return pending.answer.clone();
         }
         if encoded_bytes(request) > REQUEST_BYTES_MAX {
             let body = format!("the names and the reason have more than {REQUEST_BYTES_MAX} bytes");
             return Some(RelayedAnswer { status: 413, body });
         }
-        let is_alike = |held: &&Held| held.request.work.is_write() == request.work.is_write();
-        if self.0.iter().filter(is_alike).count() < REQUESTS_MAX {
-            self.0.push(Held {
+        let is_write = request.work.is_write();
+        let same_kind = self
+            .0
+            .iter()
+            .filter(|pending| pending.request.work.is_write() == is_write);
+        if same_kind.count() < REQUESTS_MAX {
+            self.0.push(PendingRelay {
                 request: request.clone(),
                 answer: None,
-                until,
+                expires_at,
             });
         }
         None

@@ -1,6 +1,6 @@
 //! Ends sessions that were not renewed, so that a client which has crashed does not keep its locks.
-//! Renewals are frequent, so they only move a deadline in the leader's memory; the log gets just
-//! the end. The leader waits for twice the time to live, and a new leader starts that time again.
+//! Renewals are frequent, so they only move a deadline in the leader's memory, and only the expiry
+//! is written to the log. The leader waits for twice the TTL, and a new leader restarts every TTL.
 //!
 //! Source: <https://developer.hashicorp.com/consul/docs/dynamic-app-config/sessions>.
 
@@ -18,7 +18,7 @@ const TTL_MULTIPLIER: u32 = 2;
 #[derive(Debug, Default)]
 pub(crate) struct SessionTtl {
     deadlines: Deadlines<SessionId>,
-    /// Sessions whose end is proposed. The log may already contain it.
+    /// Sessions whose destruction has been proposed, and may already be in the log.
     ending: SortedSet<SessionId>,
     /// Sessions that a write in the log may end, with the index of that write.
     at_risk: SortedMap<SessionId, u64>,
@@ -27,7 +27,7 @@ pub(crate) struct SessionTtl {
 }
 
 impl SessionTtl {
-    /// Starts the time to live of a session again. Without one, the session has no deadline.
+    /// Restarts the TTL of a session. A session with a `ttl_ms` of 0 gets no deadline.
     pub fn arm(&mut self, now: Duration, id: SessionId, ttl_ms: u64) {
         self.ending.remove(&id);
         self.deadlines.remove(&id);
@@ -38,7 +38,7 @@ impl SessionTtl {
         self.deadlines.set(id, now + time);
     }
 
-    /// Removes a session.
+    /// Forgets a session that has ended.
     pub fn disarm(&mut self, id: SessionId) {
         self.ending.remove(&id);
         self.at_risk.remove(&id);
@@ -50,7 +50,8 @@ impl SessionTtl {
         self.ending.contains(&id)
     }
 
-    /// True if a write after the applied ones may end a session. Until then it keeps its locks.
+    /// True if a write that is not applied yet may end this session. Until that write is applied,
+    /// the state still shows the session as holding its locks.
     pub fn may_end(&self, id: SessionId, applied: u64) -> bool {
         self.is_ending(id) || self.at_risk.get(&id).is_some_and(|index| *index > applied)
     }
@@ -58,11 +59,12 @@ impl SessionTtl {
     /// Records that the log contains a write that may end sessions.
     pub fn note_risk(&mut self, risk: Risk, index: u64, applied: u64) {
         if risk.has_unknown_node_id {
-            // This write may rename a node of any write that is not applied yet.
+            // A write with an unknown node id may rename the node of any write that is not applied
+            // yet, so the sessions that those writes put at risk stay at risk until this one.
             self.at_risk.retain(|_, earlier| *earlier > applied);
-            self.at_risk
-                .values_mut()
-                .for_each(|earlier| *earlier = index);
+            for earlier in self.at_risk.values_mut() {
+                *earlier = index;
+            }
         }
         self.at_risk
             .extend(risk.sessions.into_iter().map(|id| (id, index)));
@@ -78,8 +80,8 @@ impl SessionTtl {
         self.beginning.remove(&id);
     }
 
-    /// True if a write after the applied ones creates a session. Its client may know it already,
-    /// because followers with faster disks can commit that write and answer it.
+    /// True if a write that is not applied yet creates this session. The client may already know
+    /// the session, because followers with faster disks can commit that write and answer it.
     pub fn is_beginning(&self, id: SessionId, applied: u64) -> bool {
         self.beginning
             .get(&id)

@@ -1,12 +1,14 @@
-//! What a leader still admits in standby. Another cluster may be about to get its data, or to
-//! replace it, so it must not acknowledge any write of a client.
+//! Decides which commands a leader admits while its cluster is in standby. The cluster's data may
+//! be about to move to another cluster, or to be replaced by another cluster's data, so the leader
+//! must not acknowledge any ordinary write of a client.
 
 use tribune_state::acl::AclCommand;
 use tribune_state::catalog::CatalogCommand;
 use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Source, View};
 
-/// True for a restore and what it needs, and for the upkeep of the cluster's own servers.
+/// True if a command is allowed in standby: it is part of a restore, prepares one, or maintains the
+/// cluster's own servers.
 pub(crate) fn admits(view: &View, command: &Command, source: Source) -> bool {
     match command {
         Command::System(SystemCommand::Autopilot(_) | SystemCommand::FeatureGates(_)) => false,

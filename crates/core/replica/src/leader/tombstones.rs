@@ -10,10 +10,10 @@ use tribune_state::Index;
 /// The age at which a tombstone is removed.
 const AGE_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// The precision of the age.
+/// The interval between two samples of the index, and so the precision of a tombstone's age.
 const STEP: Duration = Duration::from_secs(30);
 
-/// The index that was current at certain times, from which the age of a tombstone follows.
+/// Samples of the current index over time, from which the leader derives the age of a tombstone.
 #[derive(Debug, Default)]
 pub(crate) struct Tombstones {
     samples: VecDeque<(Duration, Index)>,
@@ -25,16 +25,14 @@ pub(crate) struct Tombstones {
 pub(crate) const TOMBSTONES_PER_ENTRY_MAX: u32 = 1024;
 
 impl Tombstones {
-    /// Records the current index. Returns the index up to which tombstones are due for removal, if
-    /// the oldest one is.
+    /// Samples the current index. If the `oldest` tombstone is due for removal, returns the index
+    /// up to which tombstones may be removed.
     pub fn tick(&mut self, now: Duration, current: Index, oldest: Option<Index>) -> Option<Index> {
-        let due = self.samples.back().is_none_or(|(at, _)| now >= *at + STEP);
-        if due
-            && self
-                .samples
-                .back()
-                .is_none_or(|(_, index)| *index != current)
-        {
+        let needs_sample = match self.samples.back() {
+            Some((at, index)) => now >= *at + STEP && *index != current,
+            None => true,
+        };
+        if needs_sample {
             self.samples.push_back((now, current));
         }
         while let Some((at, index)) = self.samples.front()
@@ -43,9 +41,10 @@ impl Tombstones {
             self.due = *index;
             self.samples.pop_front();
         }
-        oldest
-            .filter(|oldest| *oldest <= self.due)
-            .map(|_| self.due)
+        match oldest {
+            Some(oldest) if oldest <= self.due => Some(self.due),
+            _ => None,
+        }
     }
 }
 

@@ -30,17 +30,17 @@ const ANSWERS_IDLE_CAPACITY: usize = 64;
 /// A command for the leader to write.
 #[derive(Debug)]
 pub(crate) struct PendingWrite {
-    /// Who gets the answer; none for a command of the leader itself.
+    /// The recipient of the answer. This is `None` for the leader's own commands.
     pub requester: Option<Requester>,
     pub command: Command,
     pub options: Write,
-    /// Identifies the write, if it may arrive again.
+    /// Identifies a write that may be sent more than once, so that it is applied only once.
     pub origin: Option<Origin>,
-    /// The requester waits until then; none if it waits for any time.
+    /// The time at which the requester gives up, or `None` if it waits indefinitely.
     pub deadline: Option<Duration>,
 }
 
-/// Who waits for the answer to a write.
+/// The client or server that waits for the answer to a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requester {
     /// A client of this server.
@@ -66,7 +66,7 @@ pub(crate) struct WriteContext<'a> {
     pub rivals: Rivals,
 }
 
-/// The writes of a leader.
+/// The writes that a leader has accepted and not yet answered.
 #[derive(Debug)]
 pub(crate) struct Writes {
     pub admission: Admission,
@@ -74,20 +74,21 @@ pub(crate) struct Writes {
     pub has_clock_jumped_ahead: bool,
     proposals: Proposals,
     disk_space: DiskSpace,
-    /// Another server is about to lead. Until then, writes for which the disk has no space wait.
+    /// The time until which another server is expected to take over as the leader. Until then,
+    /// writes for which the disk has no space are queued instead of refused.
     takeover_until: Duration,
-    /// The writes of other servers that have no answer yet, by process and sequence.
-    of_servers: BTreeSet<(u64, u64)>,
+    /// The unanswered writes that other servers have forwarded, by process id and sequence number.
+    forwarded: BTreeSet<(u64, u64)>,
     answers: VecDeque<WriteAnswer>,
 }
 
-/// A write of a client that was in the log when this server lost its leadership.
+/// A client's write that was queued or in the log when this server lost its leadership.
 #[expect(
     clippy::large_enum_variant,
     reason = "nearly all are of the large variant"
 )]
 pub(crate) enum LostWrite {
-    /// It can be sent to the next leader.
+    /// The write has an origin, so it can safely be sent to the next leader.
     Repeatable(RequestId, Origin, Command, Write),
     Failed(RequestId, ClusterError),
 }
@@ -100,7 +101,7 @@ impl Writes {
             proposals: Proposals::default(),
             disk_space: DiskSpace::Ample,
             takeover_until: Duration::ZERO,
-            of_servers: BTreeSet::new(),
+            forwarded: BTreeSet::new(),
             answers: VecDeque::new(),
         }
     }
@@ -110,7 +111,7 @@ impl Writes {
         self.disk_space
     }
 
-    /// True if writes wait until the log may accept them.
+    /// True if writes are queued, waiting until the log can accept them.
     pub fn has_queued(&self) -> bool {
         !self.proposals.queue_is_empty()
     }
@@ -126,17 +127,21 @@ impl Writes {
 
     /// Admits a write, or queues it until the log may accept more.
     pub fn propose(&mut self, context: &mut WriteContext<'_>, write: PendingWrite) {
-        if let (Some(Requester::Server(_)), Some(origin)) = (write.requester, write.origin)
-            && !self.of_servers.insert((origin.process, origin.sequence))
-        {
-            // The same request has come before, and will get an answer.
-            return;
-        }
         let requester = write.requester;
         let origin = write.origin;
-        // An earlier leader may have written it. Then it must not be refused now.
-        let done = origin.and_then(|origin| context.apply.view().result_of(&origin));
-        if let Some(outcome) = done {
+        if let Some(Requester::Server(_)) = requester
+            && let Some(origin) = origin
+        {
+            let is_new = self.forwarded.insert((origin.process, origin.sequence));
+            if !is_new {
+                // This write is a duplicate of one that is still pending and will be answered.
+                return;
+            }
+        }
+        // An earlier leader may already have committed this write. The requester must then get the
+        // recorded outcome, and not a refusal.
+        let recorded = origin.and_then(|origin| context.apply.view().result_of(&origin));
+        if let Some(outcome) = recorded {
             self.answer(requester, origin, Ok(outcome));
         } else if let Err(error) = self.try_propose(context, write) {
             self.answer(requester, origin, Err(error));
@@ -148,21 +153,18 @@ impl Writes {
         context: &mut WriteContext<'_>,
         write: PendingWrite,
     ) -> Result<(), ClusterError> {
-        let has_space = self.disk_space.admits(&write.command);
+        let space_check = self.disk_space.admits(&write.command);
+        let has_space = space_check.is_ok();
+        // While another server is about to take over, a write without space is queued instead.
         if context.now >= self.takeover_until {
-            has_space.clone()?;
+            space_check?;
         }
-        if has_space.is_ok()
-            && self.proposals.queue_is_empty()
-            && log_accepts(context, ENTRY_BYTES_MAX)
-        {
+        if has_space && self.proposals.queue_is_empty() && log_accepts(context, ENTRY_BYTES_MAX) {
             return self.admit_and_append(context, write);
         }
         let bytes = encoded_bytes(&write.command);
-        if !self.proposals.has_room(
-            bytes,
-            Priority::of_write(&write.command, write.options.source),
-        ) {
+        let priority = Priority::of_write(&write.command, write.options.source);
+        if !self.proposals.has_room(bytes, priority) {
             return Err(ClusterError::Overloaded);
         }
         self.proposals.queue(write, bytes);
@@ -171,11 +173,13 @@ impl Writes {
 
     /// Moves queued writes to the log as far as its limit allows.
     pub fn propose_queued(&mut self, context: &mut WriteContext<'_>) {
-        while let Some((bytes, command)) = self.proposals.peek()
-            && self.disk_space.admits(command).is_ok()
-            && log_accepts(context, bytes)
-            && let Some(write) = self.proposals.next()
-        {
+        while let Some((bytes, command)) = self.proposals.peek() {
+            if self.disk_space.admits(command).is_err() || !log_accepts(context, bytes) {
+                break;
+            }
+            let Some(write) = self.proposals.next() else {
+                break;
+            };
             let requester = write.requester;
             let origin = write.origin;
             if let Err(error) = self.admit_and_append(context, write) {
@@ -184,18 +188,14 @@ impl Writes {
         }
     }
 
-    /// Proposes a command of the leader itself, to which no limits apply.
+    /// Proposes one of the leader's own commands, which bypass the limits on clients' writes.
     pub fn propose_own(&mut self, context: &mut WriteContext<'_>, command: Command) {
-        let requester = None;
-        let options = Write::of_server();
-        let origin = None;
-        let deadline = None;
         let write = PendingWrite {
-            requester,
+            requester: None,
             command,
-            options,
-            origin,
-            deadline,
+            options: Write::of_server(),
+            origin: None,
+            deadline: None,
         };
         if let AdmissionResult::Entry(stamp, command) = self.admit(context, write) {
             let _ = self.append(
@@ -272,7 +272,8 @@ impl Writes {
         caller: Caller,
     ) -> Result<(), ClusterError> {
         if self.has_clock_jumped_ahead {
-            // The time across an empty entry does not count towards any age.
+            // The age clock does not count the time across an empty entry, so appending one keeps
+            // the jump of the wall clock from ageing any row.
             context
                 .consensus
                 .propose(Vec::new())
@@ -283,7 +284,11 @@ impl Writes {
         let position = context.consensus.propose(entry.into());
         let (index, term) = position.ok_or(ClusterError::NoLeader)?;
         // Only a write with an origin can be repeated after a loss of leadership.
-        let data = origin.and_then(|_| Some((context.consensus.last_entry()?, caller)));
+        let data = if origin.is_some() {
+            context.consensus.last_entry().map(|entry| (entry, caller))
+        } else {
+            None
+        };
         self.proposals.insert(
             index,
             LoggedWrite {
@@ -297,8 +302,8 @@ impl Writes {
         Ok(())
     }
 
-    /// To be called for each applied entry with its outcome. Another server gets no answer: it
-    /// applies the entry too.
+    /// Answers the write whose entry has just been applied. A server that forwarded a write gets no
+    /// answer, because it learns the outcome by applying the entry itself.
     pub fn applied(&mut self, entry: &LogEntry, outcome: Outcome) {
         match self.proposals.take(entry.index, entry.term) {
             Some(LoggedWrite {
@@ -306,7 +311,7 @@ impl Writes {
                 origin: Some(origin),
                 ..
             }) => {
-                self.of_servers.remove(&(origin.process, origin.sequence));
+                self.forwarded.remove(&(origin.process, origin.sequence));
             }
             Some(write) => self.answer(write.requester, write.origin, Ok(outcome)),
             None => {}
@@ -321,7 +326,7 @@ impl Writes {
     ) {
         let Some(requester) = requester else { return };
         if let (Requester::Server(_), Some(origin)) = (requester, &origin) {
-            self.of_servers.remove(&(origin.process, origin.sequence));
+            self.forwarded.remove(&(origin.process, origin.sequence));
         }
         self.answers.push_back(WriteAnswer {
             requester,
@@ -330,8 +335,8 @@ impl Writes {
         });
     }
 
-    /// Sets the free space, and refuses the queued writes that it does not allow. If another server
-    /// is about to lead, they wait until `takeover_until`.
+    /// Records the free disk space, and refuses the queued writes that do not fit. If another
+    /// server is about to take over, those writes stay queued until `takeover_until`.
     pub fn set_disk_space(
         &mut self,
         disk_space: DiskSpace,
@@ -345,7 +350,8 @@ impl Writes {
         }
     }
 
-    /// Tells the clients of the writes in the log that the disk does not store them for now.
+    /// Answers everyone who waits for a write in the log with `ClusterError::Unsaved`: the disk
+    /// cannot store the write at present, but it may still be applied later.
     pub fn release_logged(&mut self) {
         for (requester, origin) in self.proposals.take_requesters() {
             self.answer(Some(requester), origin, Err(ClusterError::Unsaved));
@@ -364,11 +370,11 @@ impl Writes {
         });
     }
 
-    fn refuse_queued(&mut self, may: impl FnMut(&PendingWrite) -> Result<(), ClusterError>) {
+    fn refuse_queued(&mut self, check: impl FnMut(&PendingWrite) -> Result<(), ClusterError>) {
         if !self.has_queued() {
             return;
         }
-        for (write, error) in self.proposals.refuse_queued(may) {
+        for (write, error) in self.proposals.refuse_queued(check) {
             self.answer(write.requester, write.origin, Err(error));
         }
     }
@@ -376,38 +382,43 @@ impl Writes {
     /// Removes all writes when leadership is lost. Returns the writes of this server's clients.
     /// Other servers send theirs to the next leader.
     pub fn lose(&mut self) -> Vec<LostWrite> {
-        self.of_servers.clear();
+        self.forwarded.clear();
         let (logged, queued) = self.proposals.drain();
-        let logged = logged.into_iter().filter_map(|write| {
-            let Some(Requester::Client(request)) = write.requester else {
-                return None;
-            };
-            let entry = write
-                .data
-                .and_then(|(data, caller)| Some((decode_entry(&data).ok()?, caller)));
-            Some(match write.origin.zip(entry) {
-                Some((origin, ((stamp, command), caller))) => {
-                    LostWrite::Repeatable(request, origin, command, Write::of_stamp(stamp, caller))
-                }
-                None => LostWrite::Failed(request, ClusterError::LeadershipLost),
-            })
-        });
-        let queued = queued.into_iter().filter_map(|write| {
-            let Some(Requester::Client(request)) = write.requester else {
-                return None;
-            };
-            Some(match write.origin {
-                Some(origin) => {
-                    LostWrite::Repeatable(request, origin, write.command, write.options)
-                }
-                None => LostWrite::Failed(request, ClusterError::NoLeader),
-            })
-        });
+        let logged = logged.into_iter().filter_map(lost_logged_write);
+        let queued = queued.into_iter().filter_map(lost_queued_write);
         logged.chain(queued).collect()
     }
 }
 
-/// A write in the log.
+/// Decides what becomes of a write that was in the log when leadership was lost. Returns `None` if
+/// no client of this server waits for the write.
+fn lost_logged_write(write: LoggedWrite) -> Option<LostWrite> {
+    let Some(Requester::Client(request)) = write.requester else {
+        return None;
+    };
+    if let Some(origin) = write.origin
+        && let Some((data, caller)) = write.data
+        && let Ok((stamp, command)) = decode_entry(&data)
+    {
+        let options = Write::of_stamp(stamp, caller);
+        return Some(LostWrite::Repeatable(request, origin, command, options));
+    }
+    Some(LostWrite::Failed(request, ClusterError::LeadershipLost))
+}
+
+/// Decides what becomes of a write that was still queued when leadership was lost. Returns `None`
+/// if no client of this server waits for the write.
+fn lost_queued_write(write: PendingWrite) -> Option<LostWrite> {
+    let Some(Requester::Client(request)) = write.requester else {
+        return None;
+    };
+    Some(match write.origin {
+        Some(origin) => LostWrite::Repeatable(request, origin, write.command, write.options),
+        None => LostWrite::Failed(request, ClusterError::NoLeader),
+    })
+}
+
+/// A write that has been appended to the log and is not applied yet.
 #[derive(Debug)]
 pub(crate) struct LoggedWrite {
     pub term: u64,
@@ -418,10 +429,8 @@ pub(crate) struct LoggedWrite {
     pub data: Option<(Bytes, Caller)>,
 }
 
-/// True if the limit for entries that are not durable allows another of this size, and no other
-/// server takes over. A new leader applies its own first entries before it admits a write: they may
-/// create the token that is the write's author. So it does with a restore, which may start the
-/// delay of a lock although the session of its holder goes on.
+/// True if the log can take a write of this size now. The entries that are not durable yet must
+/// stay within their limit, and no transfer of leadership may be in progress.
 fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
     let consensus = &context.consensus;
     let LeaderState {
@@ -429,16 +438,19 @@ fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
         restored_through,
         ..
     } = *context.leader_state;
-    if consensus.is_handing_over() || context.apply.at() < registered_through.max(restored_through)
-    {
+    // A new leader applies its own first entries before it admits a write, because they may create
+    // the token of the write's author. It also waits for the end of a restore, which may start the
+    // lock delay of a key even though the session that held the lock still exists.
+    let awaits_own_entries = context.apply.at() < registered_through.max(restored_through);
+    if consensus.is_handing_over() || awaits_own_entries {
         return false;
     }
     let unsynced_bytes = consensus.unsynced_bytes();
     unsynced_bytes == 0 || unsynced_bytes + bytes <= UNSYNCED_BYTES_MAX
 }
 
-/// Records what a write in the log means for later ones: the mode, and which sessions begin or
-/// may end.
+/// Records the effects of a newly appended command that the admission of later writes depends on:
+/// the cluster's mode, the end of a restore, and the sessions that are created or may end.
 fn note_effects(context: &mut WriteContext<'_>, command: &Command) {
     let sessions = context.apply.view().sessions();
     if let Command::Backup(BackupCommand::Finish { .. }) = command {

@@ -1,8 +1,8 @@
 //! Autopilot: the leader watches the health of the members, gives new ones their vote, and removes
 //! those that are gone. It also raises the level once every member supports a higher one.
 //!
-//! The settings are in the state; a new cluster takes them from its first leader's configuration.
-//! The same holds for feature gates.
+//! The autopilot settings and the feature gates are stored in the state. A new cluster takes both
+//! from the configuration of its first leader.
 
 use std::time::Duration;
 
@@ -20,12 +20,12 @@ use crate::disk_health::DiskHealth;
 use crate::leader::Leader;
 use crate::membership::GONE_AFTER;
 
-/// A member becomes unhealthy only at this interval, so that one late message seldom counts.
+/// A member is marked unhealthy only at this interval, so that one late message seldom counts.
 const HEALTH_EVERY: Duration = Duration::from_secs(1);
 /// A server that is silent for this time is removed, if another one has replaced it.
 const REMOVE_AFTER: Duration = Duration::from_secs(60);
-/// The leader removes no voter by itself if fewer than this number would run, or fewer than
-/// `bootstrap_expect`. The setting `min_quorum` replaces both.
+/// Autopilot does not remove a voter if fewer than this number, or fewer than `bootstrap_expect`,
+/// would be left running. The setting `min_quorum` overrides both limits.
 const VOTERS_MIN: usize = 3;
 /// A server that has left is listed for this time: 72 hours, as in Consul.
 const LEFT_KEPT_MS: u64 = 72 * 3_600_000;
@@ -39,25 +39,27 @@ fn settings(replica: &ReplicaState) -> AutopilotSettings {
         .clone()
 }
 
-/// True for this server, and for others that were heard a short time ago.
-pub(super) fn runs(replica: &ReplicaState, id: u64, now: Duration) -> bool {
+/// True if the server with this Raft id is this server, or has recently sent any message.
+pub(super) fn is_running(replica: &ReplicaState, id: u64, now: Duration) -> bool {
     id == replica.config.id || replica.membership.is_alive(id, now)
 }
 
-/// The same, but a leader counts only answers to its own messages. A member behind a firewall may
-/// still send, although it receives no entries.
-pub(super) fn answers(replica: &ReplicaState, id: u64, now: Duration) -> bool {
+/// True if the server with this Raft id is this server, or has recently been in contact. A leader
+/// counts only responses to its own messages, because a member behind a firewall may still be able
+/// to send although it receives no entries.
+pub(super) fn is_responsive(replica: &ReplicaState, id: u64, now: Duration) -> bool {
     id == replica.config.id || contact_at(replica, id).is_some_and(|at| now < at + GONE_AFTER)
 }
 
-/// When a member last answered this leader. Other servers only know when they last heard it.
+/// The time at which a member last responded to this leader. On a server that does not lead, it is
+/// the time of the member's last message of any kind.
 pub(super) fn contact_at(replica: &ReplicaState, id: u64) -> Option<Duration> {
     let answered_at = replica.leadership.health.answered_at.get(&id).copied();
     answered_at.unwrap_or_else(|| replica.membership.heard_at(id))
 }
 
-/// To be called for each message of Raft. A follower also answers heartbeats while it fetches a
-/// snapshot.
+/// Records the time if a Raft message is a member's response to this leader. Heartbeat responses
+/// count too, so a follower stays in contact while it fetches a snapshot.
 pub(super) fn record_answer(replica: &mut ReplicaState, from: u64, message: &RaftMessage) {
     if message.kind.is_answer_to_leader()
         && message.term == replica.log.consensus.term()
@@ -67,7 +69,7 @@ pub(super) fn record_answer(replica: &mut ReplicaState, from: u64, message: &Raf
     }
 }
 
-/// The leader begins to wait for the answers of new members, and forgets former ones.
+/// Starts tracking the responses of new members, and forgets former members.
 pub(super) fn watch(replica: &mut ReplicaState, members: &Members) {
     let answered_at = &mut replica.leadership.health.answered_at;
     answered_at.retain(|id, _| members.contains(*id));
@@ -86,10 +88,11 @@ fn is_healthy(
 ) -> bool {
     let is_own = id == replica.config.id;
     let contact_at = contact_at(replica, id).unwrap_or_default();
-    // Between two heartbeats, every follower is silent.
+    // A follower is always silent between two heartbeats, so that interval is added to the limit.
     let silence_max = settings.last_contact_threshold + replica.clock.heartbeat_interval();
-    answers(replica, id, now)
-        && (is_own || now.saturating_sub(contact_at) <= silence_max)
+    let is_in_contact = is_own || now.saturating_sub(contact_at) <= silence_max;
+    is_responsive(replica, id, now)
+        && is_in_contact
         && replica
             .log
             .consensus
@@ -97,7 +100,7 @@ fn is_healthy(
         && has_good_disk(replica, id)
 }
 
-/// True if the disk of a server stores new entries, as far as that server says it.
+/// True unless a server reports a problem with its disk.
 pub(super) fn has_good_disk(replica: &ReplicaState, id: u64) -> bool {
     if id == replica.config.id {
         return replica.log.disk.health() == DiskHealth::Good;
@@ -106,8 +109,8 @@ pub(super) fn has_good_disk(replica: &ReplicaState, id: u64) -> bool {
     row.is_none_or(|row| replica.leadership.tasks.pool.disk(row) == DiskHealth::Good)
 }
 
-/// True unless a server says that its disk is full or cannot be written.
-pub(super) fn has_room(replica: &ReplicaState, id: u64) -> bool {
+/// True unless a server reports that its disk is full, almost full or unwritable.
+pub(super) fn has_disk_space(replica: &ReplicaState, id: u64) -> bool {
     let disk = replica
         .log
         .view()
@@ -127,7 +130,7 @@ pub(super) fn promotions(
 ) -> Vec<(u64, MemberChange)> {
     let settings = settings(replica);
     let is_formed = replica.membership.is_formed(replica.log.view(), members);
-    // A new cluster does not wait.
+    // While a new cluster is forming, learners are promoted without the stabilization time.
     let wait = if is_formed {
         settings.server_stabilization_time
     } else {
@@ -143,24 +146,23 @@ pub(super) fn promotions(
         if is_healthy || is_due {
             replica.leadership.health.record(*id, now, is_healthy);
         }
-        let stable_time = replica
-            .leadership
-            .health
-            .stable_time(*id, now)
-            .filter(|_| is_healthy);
-        if members.learners.contains(id) && stable_time.is_some_and(|time| time >= wait) {
+        if !is_healthy || !members.learners.contains(id) {
+            continue;
+        }
+        let stable_time = replica.leadership.health.stable_time(*id, now);
+        if stable_time.is_some_and(|time| time >= wait) {
             promotions.push((*id, MemberChange::Promote));
         }
     }
     promotions
 }
 
-/// A member that is gone for long and has a replacement: without it, the cluster still has the
-/// usual number of voters.
-pub(super) fn replaced(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u64> {
+/// Returns a dead member that autopilot may remove. The member must have been gone for a long time,
+/// and the cluster must still have the required number of voters without it.
+pub(super) fn dead_member(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u64> {
     let settings = settings(replica);
     let expected = usize::try_from(replica.membership.hello()?.bootstrap_expect).ok()?;
-    let wanted = match usize::try_from(settings.min_quorum).ok()? {
+    let voters_min = match usize::try_from(settings.min_quorum).ok()? {
         0 => expected.max(VOTERS_MIN),
         min_quorum => min_quorum,
     };
@@ -168,17 +170,36 @@ pub(super) fn replaced(replica: &ReplicaState, members: &Members, now: Duration)
     {
         return None;
     }
-    let is_long_ago = |at: Option<Duration>| now >= at.unwrap_or_default() + REMOVE_AFTER;
-    let is_gone = |id: &&u64| **id != replica.config.id && is_long_ago(contact_at(replica, **id));
-    let voter = members.voters.iter().find(is_gone).filter(|_| {
-        let running = members.voters.len() - members.voters.iter().filter(is_gone).count();
-        running >= wanted && members.voters.len() > wanted
-    });
-    // A learner that still introduces itself would be added again at once.
-    let is_silent = |id: &&u64| is_long_ago(replica.membership.heard_at(**id));
-    voter
-        .or(members.learners.iter().filter(is_gone).find(is_silent))
+
+    let mut gone_voters = members
+        .voters
+        .iter()
+        .filter(|id| is_gone(replica, **id, now));
+    if let Some(voter) = gone_voters.next() {
+        let gone_count = 1 + gone_voters.count();
+        let running_count = members.voters.len() - gone_count;
+        if running_count >= voters_min && members.voters.len() > voters_min {
+            return Some(*voter);
+        }
+    }
+    // A learner must also have stopped sending. One that still introduces itself would be added
+    // again at once.
+    members
+        .learners
+        .iter()
         .copied()
+        .find(|id| is_gone(replica, *id, now) && is_long_ago(replica.membership.heard_at(*id), now))
+}
+
+/// True if another member has not responded for `REMOVE_AFTER`.
+fn is_gone(replica: &ReplicaState, id: u64, now: Duration) -> bool {
+    id != replica.config.id && is_long_ago(contact_at(replica, id), now)
+}
+
+/// True if a member's last contact was at least `REMOVE_AFTER` ago. A member that was never in
+/// contact counts as silent since this server started.
+fn is_long_ago(contact_at: Option<Duration>, now: Duration) -> bool {
+    now >= contact_at.unwrap_or_default() + REMOVE_AFTER
 }
 
 /// Raises the level to the highest that the members and the `added` servers support. Call it only
@@ -193,13 +214,17 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
         .hello()
         .map_or(0, |hello| hello.bootstrap_expect);
     let servers = members.voters.len() + members.learners.len() + added.len();
-    // A server that a new cluster still waits for may support less.
-    let is_complete = replica.role.is_leader || (!added.is_empty() && servers >= expected as usize);
-    let common = common_level(replica, members, added);
-    let Some(common) = common.filter(|common| is_complete && *common > level(replica)) else {
+    // While a new cluster still waits for a server, that server may support only a lower level.
+    let has_expected_servers = !added.is_empty() && servers >= expected as usize;
+    let is_complete = replica.role.is_leader || has_expected_servers;
+    let Some(common) = common_level(replica, members, added) else {
         return;
     };
-    // Only a leader that accepts writes needs to know it before the entry is applied.
+    if !is_complete || common <= level(replica) {
+        return;
+    }
+
+    // Only a leader that already accepts writes needs the new level before the entry is applied.
     if replica.role.is_leader {
         replica.leadership.tasks.state.level = common;
     }
@@ -207,7 +232,8 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
     leader.propose_own(context, vec![Command::System(SystemCommand::Level(common))]);
 }
 
-/// The commands that write the first settings, and forget old servers and tokens.
+/// Returns the commands that write the cluster's initial settings, prune servers that left long
+/// ago, and carry out the leader's ACL tasks.
 pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
     let mut commands = Vec::new();
     let view = replica.log.view();
@@ -251,28 +277,33 @@ pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
     commands
 }
 
-/// The highest level that all these servers support; none if a member is not known yet.
+/// The highest level that all members and all `added` servers support. Returns `None` if the level
+/// of a member is not known yet.
 fn common_level(replica: &ReplicaState, members: &Members, added: &[ServerRow]) -> Option<Level> {
-    let own_row = replica.membership.hello().map(|hello| &hello.server);
     let ids = members.voters.iter().chain(&members.learners);
-    let levels = ids.map(|id| {
-        // After an upgrade, the state still has the old row of this server.
-        let row = own_row.filter(|server| server.raft_id == *id);
-        let level = row.or(replica.log.view().server(*id))?.level;
-        // A member that was rolled back has introduced itself before its row can change.
-        Some(
-            replica
-                .membership
-                .met
-                .level_of(*id)
-                .map_or(level, |introduced| introduced.min(level)),
-        )
-    });
-    let levels = levels.chain(added.iter().map(|row| Some(row.level)));
-    levels.min().flatten().map(|level| level.min(LEVEL_MAX))
+    let member_levels = ids.map(|id| member_level(replica, *id));
+    let added_levels = added.iter().map(|row| Some(row.level));
+    // `None` sorts before every level, so one unknown member makes the minimum unknown.
+    let lowest = member_levels.chain(added_levels).min().flatten()?;
+    Some(lowest.min(LEVEL_MAX))
 }
 
-/// The level for the next entry.
+/// The highest level that one member supports, if that is known.
+fn member_level(replica: &ReplicaState, id: u64) -> Option<Level> {
+    let row = match replica.membership.hello() {
+        // After an upgrade, the state still contains the old row of this server.
+        Some(hello) if hello.server.raft_id == id => &hello.server,
+        _ => replica.log.view().server(id)?,
+    };
+    // A member that was rolled back to an older version introduces itself with a lower level
+    // before its row in the state can change.
+    match replica.membership.met.level_of(id) {
+        Some(introduced) => Some(introduced.min(row.level)),
+        None => Some(row.level),
+    }
+}
+
+/// The level at which the next entry will be applied, including a raise that is only proposed.
 pub(super) fn level(replica: &ReplicaState) -> Level {
     replica
         .leadership

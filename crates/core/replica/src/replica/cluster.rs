@@ -1,5 +1,6 @@
-//! The cluster of this server: what it says of it, and whether it starts, joins or leaves one.
-//! `formation` has the rules; this module finds the facts for them in the state and the pool.
+//! Decides which cluster this server announces, and whether it starts, joins or leaves a cluster.
+//! The `bootstrap` module has the rules; this module finds the facts for them in the state and in
+//! the gossip pool.
 
 use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
 use tribune_state::level::LEVEL_STANDBY;
@@ -17,7 +18,8 @@ use crate::fatal::Fatal;
 use crate::foreign_servers::Refusal;
 use crate::leader::node_reconciliation::PoolStatus;
 
-/// A server that looks for its cluster; none if it has one, or fixed members.
+/// Collects the facts for a server that is still looking for its cluster. Returns `None` if the
+/// server already has members or a leader.
 fn formation<'a>(replica: &'a ReplicaState, members: &Members) -> Option<Formation<'a>> {
     if !members.is_empty() || replica.log.consensus.leader() != 0 {
         return None;
@@ -31,14 +33,14 @@ fn formation<'a>(replica: &'a ReplicaState, members: &Members) -> Option<Formati
     })
 }
 
-/// The cluster that a server without data wants to join. It keeps to that of its leader while it
-/// copies the data, so that no other cluster accepts it.
+/// The cluster that this server wants to belong to. While a new server copies its leader's data, it
+/// keeps asking for the leader's cluster, so that no other cluster accepts it.
 pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster {
     if let Some(forming) = formation(replica, members) {
         return forming.wanted_cluster();
     }
     let own_cluster = replica.log.view().system().cluster_id;
-    // A server with data stays in the cluster that its state names.
+    // A server with data stays in the cluster whose id is in its state.
     if !own_cluster.is_nil() {
         return WantedCluster {
             id: Some(own_cluster),
@@ -54,33 +56,32 @@ pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster
     }
 }
 
-/// Why a server without data does not start a cluster now.
+/// Returns the reason, if any, why a server without data must not start a cluster now.
 pub(super) fn obstacle(replica: &ReplicaState, members: &Members) -> Option<Obstacle> {
     let membership = &replica.membership;
     formation(replica, members)?
         .obstacle(membership.introduced(), |name| membership.met.has_met(name))
 }
 
-/// What this server says of its cluster.
+/// The cluster tag that this server announces in gossip.
 pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
     let view = replica.log.view();
     let system = view.system();
     if !system.cluster_id.is_nil() {
         let recoveries = u32::try_from(system.recoveries.len()).unwrap_or(u32::MAX);
-        let id = system.cluster_id;
-        let is_temporary = replica.config.is_temporary;
         let cluster = ClusterId {
-            id,
+            id: system.cluster_id,
             recoveries,
-            is_temporary,
+            is_temporary: replica.config.is_temporary,
         };
-        return if recoveries == 0 && may_end(replica) {
+        return if recoveries == 0 && is_disposable(replica) {
             ClusterTag::New(cluster)
         } else {
             ClusterTag::Of(cluster)
         };
     }
-    // A new cluster has no id at first, nor has a member that copies its data.
+    // The state has no cluster id yet in a cluster that is forming, and on a member that is still
+    // copying the data. Neither counts as empty.
     let is_empty = members.is_empty() && replica.log.consensus.leader() == 0;
     if is_empty {
         ClusterTag::Empty
@@ -89,13 +90,16 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
     }
 }
 
-/// True if nobody can miss the cluster: it has just begun, and has no data of users.
-fn may_end(replica: &ReplicaState) -> bool {
-    let moving = || knows_larger_cluster(replica).then_some(replica.config.id);
+/// True if the cluster could be abandoned without loss: it has only just started, and contains no
+/// data of users.
+fn is_disposable(replica: &ReplicaState) -> bool {
+    if !is_young(replica) {
+        return false;
+    }
+    let moving = knows_larger_cluster(replica).then_some(replica.config.id);
     let view = replica.log.view();
     let automatic = &replica.config.automatic_entries;
-    is_young(replica)
-        && !has_user_data(view, moving())
+    !has_user_data(view, moving)
         && view
             .entries()
             .list("")
@@ -103,13 +107,13 @@ fn may_end(replica: &ReplicaState) -> bool {
             .all(|row| automatic.contains(row))
 }
 
+/// True if the cluster was created only recently, judged by the age of its first CA root.
 fn is_young(replica: &ReplicaState) -> bool {
     let roots = replica.log.view().connect().roots();
     let clock = &replica.clock;
-    let is_young = |began_s| bootstrap::is_young(began_s, clock.wall_ms, clock.now());
     roots
         .first()
-        .is_some_and(|root| is_young(root.not_before_s))
+        .is_some_and(|root| bootstrap::is_young(root.not_before_s, clock.wall_ms, clock.now()))
 }
 
 /// Puts a new cluster in standby if any of its servers has met another cluster's servers in the
@@ -122,13 +126,10 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
         return;
     }
     let cluster = view.system().cluster_id;
-    // In a young cluster, the entries may come from `config_entries.bootstrap`.
-    let is_unused =
-        || !has_user_data(view, None) && (is_young(replica) || view.entries().count() == 0);
     let is_due = if tasks.pool.has_met_servers(cluster) {
-        is_young(replica) || is_unused()
+        is_young(replica) || is_unused(replica)
     } else {
-        tasks.pool.asks_for_standby(cluster) && is_unused()
+        tasks.pool.asks_for_standby(cluster) && is_unused(replica)
     };
     if is_due && autopilot::level(replica) >= LEVEL_STANDBY {
         let (leader, context) = replica.leader_context();
@@ -139,44 +140,44 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     }
 }
 
-/// True if this server is alone in its cluster, and the pool has a lasting one of several servers.
+/// True if no user has stored anything in the cluster.
+fn is_unused(replica: &ReplicaState) -> bool {
+    let view = replica.log.view();
+    if has_user_data(view, None) {
+        return false;
+    }
+    // In a young cluster, configuration entries may come from `config_entries.bootstrap`.
+    is_young(replica) || view.entries().count() == 0
+}
+
+/// True if this server is alone in its cluster, and the gossip pool contains an established
+/// cluster of several servers.
 fn knows_larger_cluster(replica: &ReplicaState) -> bool {
-    let pool = replica.leadership.tasks.pool.members();
-    let id = replica.log.view().system().cluster_id;
-    let hello = replica
-        .membership
-        .hello()
-        .filter(|_| own_servers(replica) == 1);
-    let successor = hello.and_then(|hello| {
-        NewCluster {
-            own: &hello.server.name,
-            id,
-            pool,
-        }
-        .successor()
-    });
+    let Some(hello) = replica.membership.hello() else {
+        return false;
+    };
+    if own_servers(replica) != 1 {
+        return false;
+    }
+    let own_cluster = NewCluster {
+        own: &hello.server.name,
+        id: replica.log.view().system().cluster_id,
+        pool: replica.leadership.tasks.pool.members(),
+    };
+    let successor = own_cluster.successor();
     successor.is_some_and(|(_, cluster)| servers_of(replica, cluster.id) > 1)
 }
 
-/// True if the state has more than what Tribune writes by itself: the nodes of agents with one
-/// check, the service of each server, and the first settings. The services and checks of the
-/// `moving` server do not count: its agent keeps them, and registers them in the other cluster.
-/// Configuration entries are left to the caller.
+/// True if the state contains more than what Tribune writes by itself, which is the nodes of agents
+/// with their `serfHealth` check, the service of each server, and the initial settings.
+///
+/// `moving` is the Raft id of a server that is about to move to another cluster. Its services and
+/// checks do not count, because its agent keeps them and registers them there. Configuration
+/// entries are not examined here.
 fn has_user_data(view: &View, moving: Option<u64>) -> bool {
     let catalog = view.catalog();
-    let is_own = |node: &NodeName| {
-        let is_server = view.servers().any(|row| row.name == *node);
-        let mut services = catalog.services_on(node);
-        let mut checks = catalog
-            .checks_on(node)
-            .map(|check| check.id.as_str() == SERF_HEALTH);
-        (is_server || checks.next() == Some(true))
-            && checks.all(|is_own| is_own)
-            && services.all(|service| is_server && service.id.as_str() == SERVER_SERVICE)
-    };
     let moving = moving.and_then(|id| view.server(id)).map(|row| &row.name);
     let settings = view.answer(&Query::Autopilot, &Rights::All).body;
-    let queries = || view.body(&Query::Prepared(PreparedRead::List), &Rights::All);
     let mut gates = view
         .feature_gates()
         .into_iter()
@@ -189,16 +190,36 @@ fn has_user_data(view: &View, moving: Option<u64>) -> bool {
         || gates.any(|gate| gate.source == GateSource::Operator)
         || catalog
             .all_nodes()
-            .any(|row| Some(&row.node) != moving && !is_own(&row.node))
-        || matches!(queries(), Body::Prepared(Ok(rows)) if !rows.is_empty())
+            .any(|row| Some(&row.node) != moving && !is_automatic_node(view, &row.node))
+        || has_prepared_queries(view)
 }
 
-/// Stops a server that has just begun a cluster without data of users, if another one in the pool
-/// lasts. This happens after the first server lost its disk, and did not know the others when it
-/// started.
+/// True if Tribune itself has registered this node with all of its services and checks.
+fn is_automatic_node(view: &View, node: &NodeName) -> bool {
+    let catalog = view.catalog();
+    let is_server = view.servers().any(|row| row.name == *node);
+    let mut checks = catalog.checks_on(node).peekable();
+    // A client agent's node always has `serfHealth`, so one without checks was registered by hand.
+    if !is_server && checks.peek().is_none() {
+        return false;
+    }
+    checks.all(|check| check.id.as_str() == SERF_HEALTH)
+        && catalog
+            .services_on(node)
+            .all(|service| is_server && service.id.as_str() == SERVER_SERVICE)
+}
+
+fn has_prepared_queries(view: &View) -> bool {
+    let queries = view.body(&Query::Prepared(PreparedRead::List), &Rights::All);
+    matches!(queries, Body::Prepared(Ok(rows)) if !rows.is_empty())
+}
+
+/// Stops a server that has just started a cluster without data of users, if the gossip pool
+/// contains an established cluster. This happens when the first server has lost its disk, and did
+/// not know the other servers when it restarted.
 ///
 /// # Errors
-/// If it must stop. It then joins the other cluster without its data.
+/// Returns `Fatal::GivesWay` if this server must stop, drop its data and join the other cluster.
 pub(super) fn give_way(
     replica: &ReplicaState,
     members: &Members,
@@ -206,42 +227,41 @@ pub(super) fn give_way(
 ) -> Result<(), Fatal> {
     let own_id = replica.config.id;
     let consensus = &replica.log.consensus;
-    // Without another voter, nobody else counts on the entries of this server, or adds some.
+    // Without another voter, nobody else relies on this server's entries or can add any.
     let is_alone = members.voters == [own_id] && !members.is_changing() && consensus.is_elected();
-    let decides = is_alone || members.learners.contains(&own_id);
-    // The first server that it hears of may be a foreign one.
-    let decides = decides && replica.leadership.tasks.pool.is_complete;
+    let is_dispensable = is_alone || members.learners.contains(&own_id);
+    // Wait for the whole pool, because the first server that gossip finds may be a foreign one.
+    let decides = is_dispensable && replica.leadership.tasks.pool.is_complete;
     let (ClusterTag::New(cluster), Some(hello)) = (tag, replica.membership.hello()) else {
         return Ok(());
     };
     if !decides || cluster.is_temporary || consensus.last_index() > replica.log.apply.at() {
         return Ok(());
     }
-    let pool = replica.leadership.tasks.pool.members();
-    match (NewCluster {
+    let own_cluster = NewCluster {
         own: &hello.server.name,
         id: cluster.id,
-        pool,
-    })
-    .successor()
-    {
+        pool: replica.leadership.tasks.pool.members(),
+    };
+    match own_cluster.successor() {
         Some((name, cluster)) => Err(Fatal::GivesWay { name, cluster }),
         None => Ok(()),
     }
 }
 
 /// Stops a server that failed while a cluster was forming, if the others have formed one without
-/// it. That needs more empty servers than `bootstrap_expect`.
+/// it. This can happen only if there are more empty servers than `bootstrap_expect`.
 ///
 /// # Errors
-/// If it must stop. It then joins the other cluster without its data.
+/// Returns `Fatal::GivesWay` if this server must stop, drop its data and join the other cluster.
 pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Result<(), Fatal> {
     let log = &replica.log;
     let membership = &replica.membership;
     if !log.view().system().cluster_id.is_nil() || replica.role.is_leader {
         return Ok(());
     }
-    // Only a leader that has applied its own term knows that the log has no later members.
+    // Only a leader that has applied an entry of its own term knows that the log contains no later
+    // change of the members.
     let is_alone = !membership.is_formed(log.view(), members)
         && members.voters == [replica.config.id]
         && log.consensus.is_elected()
@@ -250,13 +270,16 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
             .learners
             .iter()
             .any(|id| log.consensus.has_entries(*id, u64::MAX));
-    // Any other server may be a member that lags, until the leader of the others denies that.
+    // A server that is not alone may just be a member that lags behind. It gives up only once the
+    // other cluster's leader has refused it.
     let is_refused = membership.refused_by == Some(Refusal::Unformed)
         && !(log.follows() && membership.is_alive(log.consensus.leader(), replica.clock.now()));
-    let other = membership
-        .formed_elsewhere()
-        .filter(|_| is_alone || is_refused);
-    let Some(other) = other else { return Ok(()) };
+    if !is_alone && !is_refused {
+        return Ok(());
+    }
+    let Some(other) = membership.formed_elsewhere() else {
+        return Ok(());
+    };
     let recoveries = u32::try_from(other.recoveries.len()).unwrap_or(u32::MAX);
     let cluster = ClusterId {
         id: other.cluster_id,
@@ -269,8 +292,8 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
     })
 }
 
-/// The number of servers in the cluster of this one. A server that was accepted while it had no
-/// data may have joined another cluster instead.
+/// The number of servers in this server's cluster. A learner does not count if it announces another
+/// cluster: it was accepted while it had no data, and may have joined that cluster instead.
 pub(super) fn own_servers(replica: &ReplicaState) -> usize {
     let members = replica.log.members();
     let view = replica.log.view();
@@ -284,7 +307,7 @@ pub(super) fn own_servers(replica: &ReplicaState) -> usize {
     (members.voters.len() + members.learners.iter().filter(stays).count()).max(1)
 }
 
-/// The number of servers of a cluster, as far as the pool knows them. Failed ones count too.
+/// The number of servers that the gossip pool lists for a cluster, including those that failed.
 pub(super) fn servers_of(replica: &ReplicaState, cluster: uuid::Uuid) -> usize {
     let servers = replica
         .leadership
@@ -293,10 +316,14 @@ pub(super) fn servers_of(replica: &ReplicaState, cluster: uuid::Uuid) -> usize {
         .members()
         .values()
         .filter(|member| member.is_server);
-    let known = servers.filter(|server| server.status != PoolStatus::Left);
-    let is_same = |tag: ClusterTag| tag.cluster().is_some_and(|known| known.id == cluster);
-    known
-        .filter(|server| is_same(server.cluster))
+    servers
+        .filter(|server| server.status != PoolStatus::Left)
+        .filter(|server| {
+            server
+                .cluster
+                .cluster()
+                .is_some_and(|known| known.id == cluster)
+        })
         .count()
         .max(1)
 }

@@ -1,7 +1,8 @@
 //! Requests of other servers that reach a new leader before it is ready.
 //!
-//! Followers can commit the leader's first entry before its own disk has it. They then take the
-//! leader for ready. If it dropped their requests, those would wait until they are sent again.
+//! Followers can commit the leader's first entry before the leader's own disk has stored it, and
+//! then consider the leader ready. If the leader dropped their requests, the clients would have to
+//! wait until the requests are sent again.
 
 use std::time::Duration;
 
@@ -11,20 +12,23 @@ use crate::consensus::message::RaftMessage;
 use crate::leader::proposals::PENDING_BYTES_MAX;
 use crate::message::LeaderRequest;
 
-/// The maximum number of waiting requests to confirm reads. Any others are sent again later.
+/// The maximum number of read index requests that are kept. Further ones are dropped, and their
+/// senders repeat them later.
 const READS_MAX: usize = 1024;
 
-/// The requests with their senders and their times of arrival.
+/// The requests of other servers that wait until this newly elected leader is ready.
 #[derive(Debug, Default)]
 pub(super) struct EarlyRequests {
+    /// Forwarded writes and signals, each with its sender's Raft id and its time of arrival.
     requests: Vec<(u64, Duration, LeaderRequest)>,
     bytes: usize,
-    /// The requests to confirm reads, with their senders.
+    /// Read index requests, each with its sender's Raft id.
     reads: Vec<(u64, RaftMessage)>,
 }
 
 impl EarlyRequests {
-    /// Keeps a request, if there is room. Otherwise its server sends it again.
+    /// Keeps a forwarded request if it fits within the size limit. Otherwise the request is
+    /// dropped, and its sender repeats it later.
     pub fn keep(&mut self, now: Duration, from: u64, request: LeaderRequest) {
         let bytes = self.bytes + encoded_bytes(&request);
         if bytes <= PENDING_BYTES_MAX {
@@ -33,14 +37,14 @@ impl EarlyRequests {
         }
     }
 
-    /// Keeps a request to confirm reads, if there is room.
+    /// Keeps a read index request, unless `READS_MAX` of them are already waiting.
     pub fn keep_read(&mut self, from: u64, message: RaftMessage) {
         if self.reads.len() < READS_MAX {
             self.reads.push((from, message));
         }
     }
 
-    /// True if requests to confirm reads wait.
+    /// True if any read index request is waiting.
     pub fn has_reads(&self) -> bool {
         !self.reads.is_empty()
     }
@@ -50,22 +54,23 @@ impl EarlyRequests {
         self.requests.is_empty() && self.reads.is_empty()
     }
 
-    /// Removes the requests to confirm reads, and returns them.
+    /// Removes and returns the read index requests.
     pub fn take_reads(&mut self) -> Vec<(u64, RaftMessage)> {
         std::mem::take(&mut self.reads)
     }
 
-    /// Removes all other requests, and returns them with the time that they have left.
+    /// Removes and returns the forwarded writes and signals. The time that each has waited is
+    /// deducted from its `remaining_ms`.
     pub fn take(&mut self, now: Duration) -> impl Iterator<Item = (u64, LeaderRequest)> + use<> {
         self.bytes = 0;
-        std::mem::take(&mut self.requests)
-            .into_iter()
-            .map(move |(from, came_at, mut request)| {
-                let waited_ms = u64::try_from(now.saturating_sub(came_at).as_millis());
+        std::mem::take(&mut self.requests).into_iter().map(
+            move |(from, received_at, mut request)| {
+                let waited_ms = u64::try_from(now.saturating_sub(received_at).as_millis());
                 request.remaining_ms = request
                     .remaining_ms
                     .saturating_sub(waited_ms.unwrap_or(u64::MAX));
                 (from, request)
-            })
+            },
+        )
     }
 }

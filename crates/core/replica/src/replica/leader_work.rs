@@ -1,5 +1,5 @@
-//! The requests that only the leader can carry out: writes, and changes of its own data. They come
-//! from clients of this server and from other servers.
+//! Handles the requests that only the leader can carry out: writes, and signals, which read or
+//! change data in the leader's memory. They come from this server's clients and from other servers.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use crate::leader::writes::{LostWrite, PendingWrite, Requester, WriteAnswer};
 use crate::message::{LeaderAnswer, LeaderRequest, LeaderResponse, MessageBody, QueryRequest};
 use crate::request_types::{ClusterError, LeaderWork, RequestId, Signal, SignalOutcome};
 
-/// Starts a request of a client of this server. If another server leads, it will get it. `origin`
-/// is that of a client agent.
+/// Starts a request from a client of this server, and forwards it if another server leads. `origin`
+/// is set if the request comes from a client agent, which has already given it an identity.
 pub(super) fn request(
     replica: &mut ReplicaState,
     request: RequestId,
@@ -27,30 +27,27 @@ pub(super) fn request(
 ) {
     let is_local = matches!(work, LeaderWork::Signal(Signal::Members { is_stale: true }));
     if replica.leads() || is_local {
-        // The only server of a cluster never loses its leadership.
-        let begin = || {
-            replica
-                .log
-                .consensus
-                .has_peers()
-                .then(|| replica.requests.forwarding.begin())
+        // An origin lets the request be repeated after a change of leader. The only server of a
+        // cluster never loses its leadership, so it needs none.
+        let origin = match origin {
+            None if replica.log.consensus.has_peers() => Some(replica.requests.forwarding.begin()),
+            origin => origin,
         };
-        let origin = origin.or_else(begin);
         carry_out(replica, request, work, origin, effects);
         return;
     }
     let deadline = replica.clock.now() + replica.config.leader_wait;
-    effects.extend(
-        replica
-            .requests
-            .forwarding
-            .add(request, work, origin, deadline)
-            .map(client_effect),
-    );
+    if let Some(answer) = replica
+        .requests
+        .forwarding
+        .add(request, work, origin, deadline)
+    {
+        effects.push(client_effect(answer));
+    }
 }
 
-/// Sends the writes and signals that are due to the leader, in a form that its version can read.
-/// That is decided only now, because a request may wait for a leader.
+/// Sends the waiting writes and signals to the leader, in a form that its version can read.
+/// The form is chosen only now, because the leader may be unknown when a request arrives.
 pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let now = replica.clock.now();
     if !replica.requests.forwarding.has_unsent()
@@ -61,22 +58,25 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let leader = replica.log.consensus.leader();
     let supported = leader_level(replica);
     for mut request in replica.requests.forwarding.take_unsent(now) {
-        if let Some(result) = refusal(replica, supported, &request.work) {
+        if let Some(result) = refuse_unsupported(replica, supported, &request.work) {
             let response = LeaderResponse {
                 process: request.process,
                 number: request.number,
                 result,
             };
-            effects.extend(
-                replica
-                    .requests
-                    .receive(now, replica.log.apply.at(), response),
-            );
+            if let Some(effect) = replica
+                .requests
+                .receive(now, replica.log.apply.at(), response)
+            {
+                effects.push(effect);
+            }
             continue;
         }
         if let LeaderWork::Write(_, options) = &mut request.work {
             options.caller = replica.config.acl.for_peer(supported, &options.caller);
-            options.note.take_if(|_| supported < LEVEL_HISTORY);
+            if supported < LEVEL_HISTORY {
+                options.note = None;
+            }
         }
         replica
             .outbox
@@ -84,8 +84,8 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     }
 }
 
-/// The highest level that the leader is known to support. The state alone does not tell: that of a
-/// new member is empty until it has copied the data.
+/// The highest level that the leader is known to support. The leader's introduction is consulted
+/// too, because the state of a new member is empty until it has copied the data.
 pub(super) fn leader_level(replica: &ReplicaState) -> Level {
     let introduced = replica
         .membership
@@ -99,28 +99,32 @@ pub(super) fn leader_level(replica: &ReplicaState) -> Level {
         .max(introduced.unwrap_or_default())
 }
 
-/// The answer in place of a leader that cannot read a request, and so would not even refuse it.
-fn refusal(
+/// Returns a refusal on the leader's behalf if the leader's version cannot decode the request, and
+/// so could not even refuse it. Returns `None` if the request can be sent.
+fn refuse_unsupported(
     replica: &ReplicaState,
     supported: Level,
     work: &LeaderWork,
 ) -> Option<Result<LeaderAnswer, ClusterError>> {
     match work {
         LeaderWork::Write(command, _) => {
-            command::may_write(supported, command).err()?;
-            let why = command::may_write(replica.log.view().system().level, command).err()?;
+            if command::may_write(supported, command).is_ok() {
+                return None;
+            }
+            let refusal = command::may_write(replica.log.view().system().level, command).err()?;
             Some(Ok(LeaderAnswer::Write {
-                outcome: Outcome::Refused(why),
+                outcome: Outcome::Refused(refusal),
                 at: 0,
             }))
         }
-        LeaderWork::Signal(signal) => {
-            (supported < signal.level()).then_some(Err(ClusterError::UnknownRequest))
+        LeaderWork::Signal(signal) if supported < signal.level() => {
+            Some(Err(ClusterError::UnknownRequest))
         }
+        LeaderWork::Signal(_) => None,
     }
 }
 
-/// Carries out a request of a client of this server, which leads.
+/// Carries out a request from one of this server's own clients while this server is the leader.
 pub(super) fn carry_out(
     replica: &mut ReplicaState,
     request: RequestId,
@@ -130,47 +134,47 @@ pub(super) fn carry_out(
 ) {
     match work {
         LeaderWork::Write(command, options) => {
-            let requester = Some(Requester::Client(request));
-            write(
-                replica,
-                PendingWrite {
-                    requester,
-                    command,
-                    options,
-                    origin,
-                    deadline: None,
-                },
-            );
+            let pending = PendingWrite {
+                requester: Some(Requester::Client(request)),
+                command,
+                options,
+                origin,
+                deadline: None,
+            };
+            write(replica, pending);
         }
         LeaderWork::Signal(signal) => {
             let outcome = carry_out_signal(replica, &signal);
-            if let (None, Some(origin)) = (&outcome, origin) {
+            if outcome.is_none()
+                && let Some(origin) = origin
+            {
+                // A transfer of leadership has begun, so keep the request for the next leader.
                 let deadline = replica.clock.now() + transfer::time_max(replica);
                 let work = LeaderWork::Signal(signal);
-                let earlier = replica
-                    .requests
-                    .forwarding
-                    .take_back(origin, request, work, deadline);
-                effects.extend(earlier.map(client_effect));
+                let forwarding = &mut replica.requests.forwarding;
+                if let Some(answer) = forwarding.take_back(origin, request, work, deadline) {
+                    effects.push(client_effect(answer));
+                }
                 return;
             }
-            origin
-                .into_iter()
-                .for_each(|origin| replica.requests.forwarding.end(origin));
+            if let Some(origin) = origin {
+                replica.requests.forwarding.end(origin);
+            }
             let result = outcome.unwrap_or(Err(ClusterError::LeadershipLost));
             effects.push(Effect::Signalled { request, result });
         }
     }
 }
 
-/// Carries out a request that another server got from its client.
+/// Carries out a request that another server has forwarded for one of its clients.
 pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderRequest) {
     let consensus = &replica.log.consensus;
     if consensus.is_elected() && consensus.term() == request.term && !replica.leads() {
-        return replica
+        replica
             .requests
             .early
             .keep(replica.clock.now(), from, request);
+        return;
     }
     let LeaderRequest {
         process,
@@ -185,56 +189,47 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
     }
     match work {
         LeaderWork::Write(command, options) => {
-            let origin = Some(Origin {
+            let origin = Origin {
                 process,
                 sequence: number,
                 answered,
-            });
-            let requester = Some(Requester::Server(from));
-            let deadline = Some(replica.clock.now() + Duration::from_millis(remaining_ms));
-            write(
-                replica,
-                PendingWrite {
-                    requester,
-                    command,
-                    options,
-                    origin,
-                    deadline,
-                },
-            );
+            };
+            let pending = PendingWrite {
+                requester: Some(Requester::Server(from)),
+                command,
+                options,
+                origin: Some(origin),
+                deadline: Some(replica.clock.now() + Duration::from_millis(remaining_ms)),
+            };
+            write(replica, pending);
         }
         LeaderWork::Signal(signal) => {
-            // Otherwise the other server sends it to the next leader.
+            // A signal without an outcome gets no response, so its server sends it again to the
+            // next leader.
             if let Some(outcome) = carry_out_signal(replica, &signal) {
-                let result = outcome.map(LeaderAnswer::Signal);
-                respond(
-                    replica,
-                    from,
-                    LeaderResponse {
-                        process,
-                        number,
-                        result,
-                    },
-                );
+                let response = LeaderResponse {
+                    process,
+                    number,
+                    result: outcome.map(LeaderAnswer::Signal),
+                };
+                respond(replica, from, response);
             }
         }
     }
 }
 
-/// Answers the query of a server that is far behind, if this one has the necessary entries.
-/// Otherwise that server asks again.
+/// Answers the query of a server that is far behind, if this server has applied the necessary
+/// entries. Otherwise the query is dropped, and its sender asks again.
 pub(super) fn query(replica: &ReplicaState, from: u64, request: QueryRequest) -> Option<Effect> {
-    let can_answer = request.remaining_ms > 0 && request.at <= replica.log.apply.at();
-    let own_id = replica.config.id;
-    let own_process = replica.requests.forwarding.process();
-    can_answer.then(|| {
-        Effect::AnswerQuery(RemoteQuery {
-            own: own_id,
-            own_process,
-            from,
-            request,
-        })
-    })
+    if request.remaining_ms == 0 || request.at > replica.log.apply.at() {
+        return None;
+    }
+    Some(Effect::AnswerQuery(RemoteQuery {
+        own: replica.config.id,
+        own_process: replica.requests.forwarding.process(),
+        from,
+        request,
+    }))
 }
 
 fn respond(replica: &mut ReplicaState, to: u64, response: LeaderResponse) {
@@ -243,7 +238,8 @@ fn respond(replica: &mut ReplicaState, to: u64, response: LeaderResponse) {
         .send(to, MessageBody::Response(Box::new(response)));
 }
 
-/// None if the next leader has the outcome.
+/// Carries out a signal on the leader. Returns `None` if the signal has started a transfer of
+/// leadership, whose outcome only the next leader can report.
 fn carry_out_signal(
     replica: &mut ReplicaState,
     signal: &Signal,
@@ -259,7 +255,8 @@ fn carry_out_signal(
     };
     Some(Ok(match signal {
         Signal::TransferLeadership { term, to } => transfer::request(replica, *term, *to)?,
-        // Servers of all versions know this error.
+        // While Consul's servers may give the locks to others, no session is renewed. The error is
+        // `NoLeader` because servers of all versions can decode it.
         Signal::SessionRenew(_) if duty.is_superseded() => {
             return Some(Err(ClusterError::NoLeader));
         }
@@ -277,12 +274,14 @@ fn carry_out_signal(
         Signal::Usage(accessor) => SignalOutcome::Usage(state.acl.usage(accessor)),
         Signal::Relay(relay) => state.relays.carry_out(replica.clock.now(), relay),
         Signal::Report(report) => {
-            match state
+            let is_settled = state
                 .pushes
-                .keep(replica.clock.now(), replica.log.view(), report)
-            {
-                true => SignalOutcome::Done,
-                false => SignalOutcome::NotFound,
+                .keep(replica.clock.now(), replica.log.view(), report);
+            if is_settled {
+                SignalOutcome::Done
+            } else {
+                // This outcome asks the agent to report again soon.
+                SignalOutcome::NotFound
             }
         }
         Signal::Reports { prefix, after } => {
@@ -329,7 +328,7 @@ fn write(replica: &mut ReplicaState, write: PendingWrite) {
     leader.write(context, write);
 }
 
-/// Sends the answers of writes to their clients, or to the servers that got them.
+/// Sends the answers of writes to their clients, or to the servers that forwarded them.
 pub(super) fn answer_writes(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     while let Some(answer) = replica.leadership.tasks.writes.next_answer() {
         let WriteAnswer {
@@ -339,46 +338,37 @@ pub(super) fn answer_writes(replica: &mut ReplicaState, effects: &mut Vec<Effect
         } = answer;
         match (requester, origin) {
             (Requester::Client(request), origin) => {
-                origin
-                    .into_iter()
-                    .for_each(|origin| replica.requests.forwarding.end(origin));
+                if let Some(origin) = origin {
+                    replica.requests.forwarding.end(origin);
+                }
                 effects.push(Effect::Reply { request, result });
             }
-            (
-                Requester::Server(to),
-                Some(Origin {
-                    process, sequence, ..
-                }),
-            ) => {
+            (Requester::Server(to), Some(origin)) => {
                 let at = replica.log.apply.at();
-                let result = result.map(|outcome| LeaderAnswer::Write { outcome, at });
-                respond(
-                    replica,
-                    to,
-                    LeaderResponse {
-                        process,
-                        number: sequence,
-                        result,
-                    },
-                );
+                let response = LeaderResponse {
+                    process: origin.process,
+                    number: origin.sequence,
+                    result: result.map(|outcome| LeaderAnswer::Write { outcome, at }),
+                };
+                respond(replica, to, response);
             }
             (Requester::Server(_), None) => {}
         }
     }
 }
 
-/// Keeps the writes of this server's clients for the next leader.
+/// After a loss of leadership, keeps the writes of this server's clients for the next leader.
+/// Writes that cannot be repeated safely fail.
 pub(super) fn lose_writes(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let deadline = replica.clock.now() + replica.config.leader_wait;
     for write in replica.leadership.tasks.writes.lose() {
         match write {
             LostWrite::Repeatable(request, origin, command, options) => {
                 let work = LeaderWork::Write(command, options);
-                let earlier = replica
-                    .requests
-                    .forwarding
-                    .take_back(origin, request, work, deadline);
-                effects.extend(earlier.map(client_effect));
+                let forwarding = &mut replica.requests.forwarding;
+                if let Some(answer) = forwarding.take_back(origin, request, work, deadline) {
+                    effects.push(client_effect(answer));
+                }
             }
             LostWrite::Failed(request, error) => {
                 effects.push(Effect::Reply {

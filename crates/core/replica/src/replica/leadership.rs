@@ -1,5 +1,5 @@
-//! What a server holds in order to lead. None of it is in the log: the next leader builds its own
-//! from the state, and from what it hears.
+//! The data that a server needs in order to lead. None of it is in the log: the next leader builds
+//! its own from the state and from the messages that it receives.
 
 use std::time::Duration;
 
@@ -20,17 +20,16 @@ pub(super) struct Leadership {
 
 impl Leadership {
     pub fn new(tasks: Leader, lease: Lease) -> Leadership {
-        let (transfer, succession, health) = Default::default();
         Leadership {
             tasks,
             lease,
-            transfer,
-            succession,
-            health,
+            transfer: Transfer::default(),
+            succession: Succession::default(),
+            health: MemberHealth::default(),
         }
     }
 
-    /// Another server may lead from now on.
+    /// Revokes the lease and forgets any transfer, because another server may lead from now on.
     pub fn end(&mut self) {
         self.lease.revoke();
         self.transfer = Transfer::default();
@@ -40,15 +39,17 @@ impl Leadership {
 /// The health of the members, by Raft id.
 #[derive(Default)]
 pub(super) struct MemberHealth {
-    /// Since when each healthy member is healthy.
+    /// The time since which each healthy member has been healthy without interruption.
     stable_since: SortedMap<u64, Duration>,
-    /// When each member last answered this leader. It starts with the last message of any kind
-    /// from before this server led it, so that a new member or leader has time for a first answer.
+    /// The time at which each member last responded to this leader. The initial value is the time
+    /// of the member's last message of any kind, so that a new member, or a member of a new leader,
+    /// has time for its first response.
     pub answered_at: SortedMap<u64, Option<Duration>>,
-    /// When members were last found unhealthy.
+    /// The time of the last health check that could mark members as unhealthy.
     pub checked_at: Duration,
-    /// The members that were reported as failed, and those with a bad disk.
+    /// The members whose failure has already been reported to the operator.
     pub failed: SortedSet<u64>,
+    /// The members whose bad disk has already been reported to the operator.
     pub bad_disks: SortedSet<u64>,
 }
 
@@ -62,13 +63,13 @@ impl MemberHealth {
         }
     }
 
-    /// To be called while another server leads.
+    /// Forgets the health and the response times of all members, because this server does not lead.
     pub fn forget(&mut self) {
         self.stable_since.clear();
         self.answered_at.clear();
     }
 
-    /// How long a member has been healthy; none if it is not.
+    /// Returns how long a member has been healthy, or `None` if it is not healthy.
     pub fn stable_time(&self, id: u64, now: Duration) -> Option<Duration> {
         self.stable_since
             .get(&id)
@@ -76,19 +77,22 @@ impl MemberHealth {
     }
 }
 
-/// The end of this server's leadership.
+/// The progress of a transfer of leadership from this server to another.
 #[derive(Debug, Default)]
 pub(super) struct Transfer {
-    /// An operator asked for it, for the server with this Raft id or any, until this time.
+    /// An operator's request for a transfer: the Raft id of the target (`None` for any server), and
+    /// the time at which the request expires.
     pub requested: Option<(Option<u64>, Duration)>,
-    /// The last term in which another server was to take over. That server may do so at any later
-    /// time, without waiting for the end of a lease. So the lease is not renewed in that term.
+    /// The last term in which another server was asked to take over. That server may do so at any
+    /// later time without waiting for the lease to expire, so the lease is not renewed in this
+    /// term.
     pub term: u64,
-    /// The term in which another server takes over because of a full disk, and until when writes
-    /// wait for that.
-    pub takeover: (u64, Duration),
-    /// Shows whether another server is doing better than this one.
+    /// The term in which another server is expected to take over because of a full disk.
+    pub takeover_term: u64,
+    /// The time until which writes wait for the takeover in `takeover_term` instead of failing.
+    pub takeover_until: Duration,
+    /// The write delays of the members, which show whether another server's disk is faster.
     pub delays: WriteDelays,
-    /// The earliest time at which a leader with little space measures the delays again.
+    /// The earliest time at which a leader with little disk space measures the write delays again.
     pub probe_due: Duration,
 }

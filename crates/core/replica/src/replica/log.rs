@@ -1,8 +1,8 @@
 //! The replicated log, and the state that follows from it.
 //!
 //! Consensus puts entries in order, the state is the sum of the committed ones, and a snapshot
-//! stands for those that were dropped. The three must agree on every index, so they change together
-//! here. This part knows nothing of clients or of a leader's tasks.
+//! replaces those that were dropped. The three must agree on every index, so they change together
+//! here. This module knows nothing about clients or the leader's tasks.
 
 use std::time::Duration;
 
@@ -58,17 +58,18 @@ impl ReplicatedLog {
             members: members.clone(),
         };
         if members.is_empty() {
-            // A server without members votes only for itself, when it starts a cluster.
+            // A server without members votes only when it starts a cluster, and then for itself.
+            // Such a vote therefore shows that this server was the first member.
             let starts_cluster = config.voters.is_empty() && hard_state.vote == config.id;
-            let only_self = [config.id];
-            members = Members::of_voters(if starts_cluster {
-                &only_self
+            members = if starts_cluster {
+                Members::of_voters(&[config.id])
             } else {
-                &config.voters
-            });
+                Members::of_voters(&config.voters)
+            };
         }
+
         let mut entries = entries.into_iter().peekable();
-        let mut changes = Vec::new();
+        let mut member_changes = Vec::new();
         let mut lock_delays = LockDelays::saved(&store.view(), config.wall_ms);
         while let Some(entry) = entries.next_if(|entry| entry.index <= hard_state.commit) {
             let events = apply::replay(&mut store, &entry)?;
@@ -77,15 +78,17 @@ impl ReplicatedLog {
             compaction.applied(entry.data.len());
             term = entry.term;
             if entry.kind == KIND_MEMBERS {
-                changes.push(entry.data);
+                member_changes.push(entry.data);
             }
         }
         let entries: Vec<LogEntry> = entries.collect();
         let view = store.view();
         if let Some(clock) = &view.system().age_clock {
-            // This machine may have started with a wrong clock, so its date ends no lock delay.
+            // Prefer the cluster's age clock. This machine may have started with a wrong date,
+            // which must not expire any lock delay.
             lock_delays = LockDelays::saved(&view, running_ms_at_end_of_log(clock, &entries));
         }
+
         let mut consensus = Consensus::new(ConsensusStart {
             id: config.id,
             members,
@@ -95,13 +98,14 @@ impl ReplicatedLog {
             entries,
             entropy: fork_entropy(entropy),
         })?;
-        for change in changes {
+        for change in member_changes {
             consensus.apply_members(&change)?;
         }
         if snapshot.index > 0 && format == DataFormat::Two {
             consensus.snapshot_saved(snapshot);
         }
         consensus.begin()?;
+
         let mut apply = Apply::new(store);
         apply.lock_delays = lock_delays;
         apply.recovered_index = consensus.last_index();
@@ -128,12 +132,14 @@ impl ReplicatedLog {
         !self.consensus.is_elected() && self.consensus.leader() != 0
     }
 
-    /// True if the state contains every entry that was committed in earlier terms.
+    /// True if this server has applied an entry of the current term. Its state then contains every
+    /// entry that was committed in earlier terms.
     pub fn applied_own_term(&self) -> bool {
         self.consensus.term_of(self.apply.at()) == Some(self.consensus.term())
     }
 
-    /// The work of consensus that is due. Its messages get what followers must know of the state.
+    /// Returns the work of consensus that is due, after adding the state hash to heartbeats and the
+    /// lock delays to snapshot offers.
     pub fn poll(&mut self, now: Duration) -> ConsensusOutput {
         let mut output = self.consensus.poll(self.apply.at());
         if output.messages.is_empty() {
@@ -173,8 +179,9 @@ impl ReplicatedLog {
     }
 }
 
-/// The running time after the entries that follow the state, up to the first without a command.
-/// A server may not know that its last entries are committed, but their time has passed.
+/// Returns the cluster's running time at the last of the unapplied `entries`, stopping at the first
+/// entry without a command. A server may not know that these entries are committed, but the time
+/// that they record has passed all the same.
 fn running_ms_at_end_of_log(clock: &AgeClock, entries: &[LogEntry]) -> u64 {
     let last = entries
         .iter()

@@ -22,12 +22,12 @@ use crate::message::{Hello, MessageBody, ServerMessage};
 use crate::processes::Rival;
 use crate::request_types::{LeaderWork, MemberStatus, RequestId, Write};
 
-/// The interval of the introductions of a server that wants to join.
+/// How often a server that wants to join, or that has no leader, introduces itself.
 const HELLO_EVERY: Duration = Duration::from_millis(200);
 /// The interval at which a server compares its registration with the catalog.
 const REGISTER_EVERY: Duration = Duration::from_secs(2);
 
-/// To be called for each message of another server. False if it must be ignored.
+/// Screens a message from another server. Returns false if the message must be ignored.
 pub(super) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool {
     let ReplicaState {
         membership,
@@ -38,10 +38,11 @@ pub(super) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
         ..
     } = replica;
     match &message.body {
-        // An introduction says whether the process may be heard.
+        // A server's own introduction always passes, because it decides whether the other messages
+        // of that process are accepted.
         MessageBody::Hello(hello) if hello.server.raft_id == message.from => true,
-        // The sender ignores this server, and asks for a new introduction. Even a foreign one gets
-        // it, because two servers may be wrong about each other.
+        // The sender is ignoring this server, and returns its old introduction to ask for a new
+        // one. Even a foreign sender gets it, because two servers may be wrong about each other.
         MessageBody::Hello(hello) if hello.server.raft_id == config.id => {
             if let Some(own_hello) = membership.hello() {
                 outbox.send(
@@ -52,12 +53,10 @@ pub(super) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
             false
         }
         _ if membership.is_foreign(message.from, log.view(), log.members()) => {
-            for hello in membership
-                .ignore(message.from, clock.now())
-                .into_iter()
-                .flatten()
-            {
-                outbox.send(message.from, MessageBody::Hello(Box::new(hello)));
+            if let Some(hellos) = membership.ignore(message.from, clock.now()) {
+                for hello in hellos {
+                    outbox.send(message.from, MessageBody::Hello(Box::new(hello)));
+                }
             }
             false
         }
@@ -65,10 +64,10 @@ pub(super) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
     }
 }
 
-/// A server introduces itself, or a member introduces one that it has met.
+/// Processes an introduction, which a server has sent itself or which a member has passed on.
 ///
 /// # Errors
-/// If this server has old data, and must stop.
+/// Fails if the introduction shows that this server has outdated data and must stop.
 pub(super) fn receive(
     replica: &mut ReplicaState,
     from: u64,
@@ -90,6 +89,7 @@ pub(super) fn receive(
         }
         return Ok(());
     }
+
     let servers = [
         cluster::own_servers(replica),
         cluster::servers_of(replica, hello.cluster_id),
@@ -100,11 +100,12 @@ pub(super) fn receive(
     }
     match comparison {
         Comparison::Same => {}
-        Comparison::Refused(why) => {
-            refuse(replica, &hello, why, effects);
+        Comparison::Refused(refusal) => {
+            refuse(replica, &hello, refusal, effects);
             return Ok(());
         }
-        // With a majority of the old cluster, it is not known which one clients use.
+        // This server's data is outdated, but its old cluster still has a leader. It is unknown
+        // which of the two clusters the clients use, so the server keeps running.
         Comparison::Outdated(_) if leader != 0 => {
             refuse(replica, &hello, Refusal::Divided, effects);
             return Ok(());
@@ -120,12 +121,13 @@ pub(super) fn receive(
         refuse(replica, &hello, Refusal::OldData, effects);
         return Ok(());
     }
+
     let is_known = known == Some(&hello.server) && replica.log.members().contains(id);
-    if !replica
+    let is_accepted = replica
         .membership
         .processes
-        .introduce(&hello, is_direct, now)
-    {
+        .introduce(&hello, is_direct, now);
+    if !is_accepted {
         return Ok(());
     }
     replica.membership.accept(hello.clone(), now);
@@ -137,53 +139,61 @@ pub(super) fn receive(
     Ok(())
 }
 
-/// Reports a server that does not belong here.
-fn refuse(replica: &mut ReplicaState, hello: &Hello, why: Refusal, effects: &mut Vec<Effect>) {
-    if replica
+/// Records that a server is refused, and notifies the operator if that is news.
+fn refuse(replica: &mut ReplicaState, hello: &Hello, refusal: Refusal, effects: &mut Vec<Effect>) {
+    let is_new = replica
         .membership
         .refused
-        .record(hello, &why, replica.clock.now())
-    {
+        .record(hello, &refusal, replica.clock.now());
+    if is_new {
         let server = Box::new(hello.server.clone());
-        effects.push(Effect::Notice(Notice::Refused { server, why }));
+        effects.push(Effect::Notice(Notice::Refused {
+            server,
+            why: refusal,
+        }));
     }
 }
 
-/// Another server has refused a process of this one.
+/// Processes a refusal from another server, unless it is meant for another process.
 ///
 /// # Errors
-/// If this server must not take part any more.
+/// Fails if this server was refused because of outdated data, and so must stop.
 pub(super) fn refused(
     replica: &mut ReplicaState,
     process: u64,
-    why: Refusal,
+    refusal: Refusal,
     effects: &mut Vec<Effect>,
 ) -> Result<(), Fatal> {
     if process != replica.requests.forwarding.process() {
         return Ok(());
     }
-    if why == Refusal::OldData {
+    if refusal == Refusal::OldData {
         return Err(Fatal::OldData);
     }
     replica.membership.refused_at = replica.clock.now();
-    if replica.membership.refused_by.as_ref() != Some(&why) {
-        if why == Refusal::Removed {
-            // It must not disturb the others.
+    if replica.membership.refused_by.as_ref() != Some(&refusal) {
+        if refusal == Refusal::Removed {
+            // A removed server stops taking part in Raft, so that it does not disturb the others.
             replica.membership.is_removed = true;
             replica.log.consensus.forget_leader();
         }
-        replica.membership.refused_by = Some(why.clone());
-        effects.push(Effect::Notice(Notice::CannotJoin(why)));
+        replica.membership.refused_by = Some(refusal.clone());
+        effects.push(Effect::Notice(Notice::CannotJoin(refusal)));
     }
     Ok(())
 }
 
-/// Decides about processes that had to wait, and repeats refusals that may be lost.
-fn judge(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
-    for rival in replica.membership.processes.decide(now) {
-        match rival {
-            // The leader writes the new address to the state. Until then, or if the leader itself
-            // has moved, only the introduction has it.
+/// Decides about processes that claim the Raft id of another process, and repeats refusals that may
+/// have been lost.
+fn resolve_duplicate_processes(
+    replica: &mut ReplicaState,
+    now: Duration,
+    effects: &mut Vec<Effect>,
+) {
+    for duplicate in replica.membership.processes.decide(now) {
+        match duplicate {
+            // The server has moved, and the leader will write its new address to the state. Until
+            // then, or if the leader itself has moved, only the introduction contains the address.
             Rival::Moved(hello) => {
                 replica.membership.processes.introduce(&hello, true, now);
                 replica.membership.accept(hello, now);
@@ -201,13 +211,15 @@ fn judge(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
 /// Introduces this server, and changes the members if that is due.
 ///
 /// # Errors
-/// If the `raft` crate refuses to start a cluster.
+/// Fails if this server must give way to another cluster, or if the `raft` crate refuses to start a
+/// cluster.
 pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
     let now = replica.clock.now();
     let view = replica.log.view().clone();
     let members = replica.log.members().clone();
     let from = replica.config.id;
-    judge(replica, now, effects);
+    resolve_duplicate_processes(replica, now, effects);
+
     let has_leader = replica.log.consensus.leader() != 0;
     let wanted = cluster::wanted(replica, &members);
     if let Some(hello) = replica
@@ -223,6 +235,7 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
             body,
         }));
     }
+
     let tag = cluster::tag(replica, &members);
     cluster::give_way(replica, &members, tag)?;
     cluster::give_up_forming(replica, &members)?;
@@ -236,30 +249,15 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     {
         replica.log.consensus.start_cluster()?;
     }
-    let is_removed = replica.membership.is_removed;
-    let is_member = members.contains(from);
-    // Members without a leader answer, so that servers without data go on asking.
-    if (!is_member || !has_leader)
-        && !is_removed
-        && now >= replica.membership.introduced_at + HELLO_EVERY
-    {
-        replica.membership.introduced_at = now;
-        if let Some(hello) = replica.membership.hello().cloned() {
-            let voters = members.voters.iter().copied().filter(|_| !is_member);
-            let known = replica.membership.known().chain(voters).collect_set();
-            for to in known {
-                replica
-                    .outbox
-                    .send(to, MessageBody::Hello(Box::new(hello.clone())));
-            }
-        }
-    }
+    introduce_to_known_servers(replica, &members, has_leader, now);
+
     if replica.log.consensus.is_elected() && replica.log.applied_own_term() {
         autopilot::watch(replica, &members);
         change_members(replica, &members, now, effects);
     } else {
         replica.leadership.health.forget();
     }
+
     report_failures(replica, &view, &members, now, effects);
     if let Some(servers) = replica.membership.connections(now, &view, &members) {
         effects.push(Effect::Connect(servers));
@@ -272,58 +270,84 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     Ok(())
 }
 
-/// The members, as this server knows them.
-pub(super) fn status(replica: &ReplicaState) -> Vec<MemberStatus> {
-    let ReplicaState {
-        log,
-        membership,
-        leadership,
-        clock,
-        ..
-    } = replica;
-    let apply = &log.apply;
-    let consensus = &log.consensus;
-    let members = consensus.members();
-    let now = clock.now();
-    // The state of a new cluster does not have this server yet.
-    let own_row = membership.hello().map(|hello| &hello.server);
-    let status = |id: &u64| {
-        let id = *id;
-        let is_own = id == replica.config.id;
-        let is_alive = autopilot::answers(replica, id, now);
-        let contact_at = if is_own {
-            Some(now)
-        } else {
-            autopilot::contact_at(replica, id)
-        };
-        let stable_time = leadership
-            .health
-            .stable_time(id, now)
-            .filter(|_| replica.role.is_leader);
-        let server = apply
-            .view()
-            .server(id)
-            .or(own_row.filter(|_| is_own))?
-            .clone();
-        if apply.view().left_server(id).is_some() {
-            return None;
-        }
-        Some(MemberStatus {
-            server,
-            is_voter: members.is_voter(id),
-            is_leader: id == consensus.leader(),
-            last: consensus.last_index_of(id),
-            is_alive,
-            silence_ms: whole_ms(now.saturating_sub(contact_at.unwrap_or_default())),
-            stable_ms: stable_time.map(whole_ms),
-        })
+/// Sends this server's introduction to the servers that it knows, for as long as it is not a member
+/// or has no leader. A member without a leader does this so that servers without data keep asking.
+fn introduce_to_known_servers(
+    replica: &mut ReplicaState,
+    members: &Members,
+    has_leader: bool,
+    now: Duration,
+) {
+    let is_member = members.contains(replica.config.id);
+    if is_member && has_leader {
+        return;
+    }
+    if replica.membership.is_removed || now < replica.membership.introduced_at + HELLO_EVERY {
+        return;
+    }
+    replica.membership.introduced_at = now;
+    let Some(hello) = replica.membership.hello() else {
+        return;
     };
+    let voters: &[u64] = if is_member { &[] } else { &members.voters };
+    let recipients = replica
+        .membership
+        .known()
+        .chain(voters.iter().copied())
+        .collect_set();
+    for to in recipients {
+        replica
+            .outbox
+            .send(to, MessageBody::Hello(Box::new(hello.clone())));
+    }
+}
+
+/// Returns the status of every member, as this server knows it.
+pub(super) fn status(replica: &ReplicaState) -> Vec<MemberStatus> {
+    let members = replica.log.members();
     members
         .voters
         .iter()
         .chain(&members.learners)
-        .filter_map(status)
+        .filter_map(|id| member_status(replica, *id))
         .collect()
+}
+
+/// Returns the status of one member, or `None` if it has left or has no row in the state yet.
+fn member_status(replica: &ReplicaState, id: u64) -> Option<MemberStatus> {
+    let view = replica.log.view();
+    if view.left_server(id).is_some() {
+        return None;
+    }
+    let is_own = id == replica.config.id;
+    let server = match view.server(id) {
+        Some(row) => row,
+        // The state of a new cluster does not contain this server yet.
+        None if is_own => &replica.membership.hello()?.server,
+        None => return None,
+    };
+
+    let now = replica.clock.now();
+    let contact_at = if is_own {
+        Some(now)
+    } else {
+        autopilot::contact_at(replica, id)
+    };
+    let stable_time = if replica.role.is_leader {
+        replica.leadership.health.stable_time(id, now)
+    } else {
+        None
+    };
+    let consensus = &replica.log.consensus;
+    Some(MemberStatus {
+        server: server.clone(),
+        is_voter: consensus.members().is_voter(id),
+        is_leader: id == consensus.leader(),
+        last: consensus.last_index_of(id),
+        is_alive: autopilot::is_responsive(replica, id, now),
+        silence_ms: whole_ms(now.saturating_sub(contact_at.unwrap_or_default())),
+        stable_ms: stable_time.map(whole_ms),
+    })
 }
 
 fn whole_ms(time: Duration) -> u64 {
@@ -360,47 +384,58 @@ fn change_members(
         let level = autopilot::level(replica);
         for hello in replica.membership.newcomers(members) {
             let row = &hello.server;
-            // A server whose data was deleted comes back with another Raft id. Two that run never
-            // replace each other.
-            let earlier = view.servers().filter(|known| known.conflicts(row));
-            let earlier = earlier.filter(|known| members.contains(known.raft_id));
-            let earlier: Vec<&ServerRow> = earlier.collect();
-            let mut running = earlier.iter();
-            let is_unformed = hello.is_member && hello.cluster_id.is_nil();
+            // A server whose data was deleted comes back with another Raft id, and replaces its
+            // former self. A member that is still running is never replaced.
+            let replaced: Vec<&ServerRow> = view
+                .servers()
+                .filter(|known| known.conflicts(row) && members.contains(known.raft_id))
+                .collect();
             if !may_join(&view, hello) {
                 continue;
-            } else if is_unformed && !view.system().cluster_id.is_nil() {
+            }
+            let is_unformed = hello.is_member && hello.cluster_id.is_nil();
+            if is_unformed && !view.system().cluster_id.is_nil() {
                 refused.push((hello.clone(), Refusal::Unformed));
                 continue;
-            } else if row.level < level {
+            }
+            if row.level < level {
                 refused.push((hello.clone(), Refusal::OldVersion));
                 continue;
-            } else if let Some(running) =
-                running.find(|known| autopilot::runs(replica, known.raft_id, now))
-            {
+            }
+            let running = replaced
+                .iter()
+                .find(|known| autopilot::is_running(replica, known.raft_id, now));
+            if let Some(running) = running {
                 if replica.membership.runs_beside(running.raft_id, row.raft_id) {
                     refused.push((hello.clone(), Refusal::in_use(running, row)));
                 }
                 continue;
             }
-            let removed = earlier
-                .iter()
-                .map(|known| (known.raft_id, MemberChange::Remove));
-            changes.extend(removed);
+
+            for known in replaced {
+                changes.push((known.raft_id, MemberChange::Remove));
+            }
             added.push(row.clone());
             changes.push((row.raft_id, MemberChange::AddLearner));
         }
         if changes.is_empty() {
             let gone = leaving(replica, members, now);
-            let gone = gone.or_else(|| autopilot::replaced(replica, members, now));
-            changes.extend(gone.map(|id| (id, MemberChange::Remove)));
+            let gone = gone.or_else(|| autopilot::dead_member(replica, members, now));
+            if let Some(id) = gone {
+                changes.push((id, MemberChange::Remove));
+            }
         }
         autopilot::raise_level(replica, members, &added);
-        // A new row replaces that of an earlier server, so it must not come before the change.
-        if !changes.is_empty() && replica.log.consensus.propose_members(&changes) {
-            rows.extend(added);
+        if !changes.is_empty() {
+            // A new server's row replaces the row of the server that it succeeds, so it must not
+            // be written before the membership change.
+            let is_proposed = replica.log.consensus.propose_members(&changes);
+            if is_proposed {
+                rows.extend(added);
+            }
         }
     }
+
     let mut commands = Vec::new();
     for row in rows {
         commands.push(Command::System(SystemCommand::PutServer(Box::new(row))));
@@ -411,27 +446,27 @@ fn change_members(
     if replica.role.is_leader {
         let ids = members.voters.iter().chain(&members.learners).copied();
         let running = ids
-            .filter(|id| autopilot::answers(replica, *id, now))
+            .filter(|id| autopilot::is_responsive(replica, *id, now))
             .collect_set();
         replica.leadership.tasks.state.running = running;
         commands.append(&mut autopilot::commands(replica));
     }
     let (leader, context) = replica.leader_context();
     leader.propose_own(context, commands);
-    for (hello, why) in refused {
-        refuse(replica, &hello, why, effects);
+    for (hello, refusal) in refused {
+        refuse(replica, &hello, refusal, effects);
     }
 }
 
-/// The rows from the introductions of members that differ from their rows in the state.
+/// Returns the rows that members have announced in their introductions, where these differ from
+/// the rows in the state.
 fn changed_rows(replica: &ReplicaState, members: &Members, view: &View) -> Vec<ServerRow> {
     let mut rows: Vec<ServerRow> = Vec::new();
-    let own_row = replica.membership.hello().map(|hello| &hello.server);
-    rows.extend(
-        own_row
-            .filter(|row| view.server(row.raft_id) != Some(row))
-            .cloned(),
-    );
+    if let Some(hello) = replica.membership.hello()
+        && view.server(hello.server.raft_id) != Some(&hello.server)
+    {
+        rows.push(hello.server.clone());
+    }
     for hello in replica.membership.introduced() {
         let row = &hello.server;
         let is_new =
@@ -443,7 +478,8 @@ fn changed_rows(replica: &ReplicaState, members: &Members, view: &View) -> Vec<S
     rows
 }
 
-/// The leader reports members that do not answer any more, and that answer again.
+/// On the leader, notifies the operator when a member stops responding, responds again, or reports
+/// a bad disk. Each change is reported once.
 fn report_failures(
     replica: &mut ReplicaState,
     view: &View,
@@ -456,7 +492,7 @@ fn report_failures(
         replica.leadership.health.bad_disks.clear();
         return;
     }
-    // A new leader has not heard the others yet.
+    // A new leader reports no failure until the other members have had time to respond to it.
     let may_report = replica.requests.forwarding.leader_age(now) >= GONE_AFTER;
     let others = view
         .servers()
@@ -466,20 +502,31 @@ fn report_failures(
         let reported = &mut replica.leadership.health.bad_disks;
         if disk == DiskHealth::Good {
             reported.remove(&row.raft_id);
-        } else if reported.insert(row.raft_id) {
-            effects.push(Effect::Notice(Notice::BadDisk(Box::new(row.clone()), disk)));
+        } else {
+            let is_new = reported.insert(row.raft_id);
+            if is_new {
+                effects.push(Effect::Notice(Notice::BadDisk(Box::new(row.clone()), disk)));
+            }
         }
-        let is_alive = autopilot::answers(replica, row.raft_id, now);
+
+        let is_alive = autopilot::is_responsive(replica, row.raft_id, now);
         let failed = &mut replica.leadership.health.failed;
-        if is_alive && failed.remove(&row.raft_id) {
-            effects.push(Effect::Notice(Notice::Returned(Box::new(row.clone()))));
-        } else if !is_alive && may_report && failed.insert(row.raft_id) {
-            effects.push(Effect::Notice(Notice::Failed(Box::new(row.clone()))));
+        if is_alive {
+            let had_failed = failed.remove(&row.raft_id);
+            if had_failed {
+                effects.push(Effect::Notice(Notice::Returned(Box::new(row.clone()))));
+            }
+        } else if may_report {
+            let is_new = failed.insert(row.raft_id);
+            if is_new {
+                effects.push(Effect::Notice(Notice::Failed(Box::new(row.clone()))));
+            }
         }
     }
 }
 
-/// A member that must leave now. The leader lets another one lead before it leaves itself.
+/// Returns a member that has left and can be removed without losing the majority. The leader never
+/// picks itself: it first hands over its leadership.
 fn leaving(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u64> {
     let running = &replica.leadership.tasks.state.running;
     let ids = members.voters.iter().chain(&members.learners).copied();
@@ -494,36 +541,40 @@ fn leaving(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u
     leaving.find(|id| leave::works_without(members, running, *id).is_ok())
 }
 
-/// False for a server that has left, unless it comes back.
+/// True unless the server has left the cluster and this process of it is not allowed to return.
 fn may_join(view: &View, hello: &Hello) -> bool {
     let left = view.left_server(hello.server.raft_id);
     left.is_none_or(|left| left.may_return(hello.process))
 }
 
-/// True if an operator has removed this server from the cluster.
+/// True if an operator has removed the server with this Raft id from the cluster.
 pub(super) fn is_removed(replica: &ReplicaState, id: u64) -> bool {
     let left = replica.log.view().left_server(id);
     left.is_some_and(|left| left.reason == LeaveReason::Removed)
         && !replica.log.members().contains(id)
 }
 
-/// The servers that were members, and are not any more.
+/// Returns the servers that still have a row in the state, but are neither members nor joining.
 fn former<'a>(
     replica: &'a ReplicaState,
     members: &'a Members,
 ) -> impl Iterator<Item = &'a ServerRow> {
     let is_settled = !replica.log.consensus.is_changing_members();
     let view = replica.log.view();
-    let is_new = |id| {
-        let mut introduced = replica.membership.introduced();
-        introduced.any(|hello| hello.server.raft_id == id && may_join(view, hello))
-    };
-    let rows = view.servers();
-    rows.filter(move |row| is_settled && !members.contains(row.raft_id) && !is_new(row.raft_id))
+    view.servers().filter(move |row| {
+        is_settled && !members.contains(row.raft_id) && !is_joining(replica, row.raft_id)
+    })
 }
 
-/// Registers this server in the catalog, if it is not or has changed. One that has left the cluster
-/// does not.
+/// True if the server with this Raft id has introduced itself and is allowed to join.
+fn is_joining(replica: &ReplicaState, id: u64) -> bool {
+    let view = replica.log.view();
+    let mut introduced = replica.membership.introduced();
+    introduced.any(|hello| hello.server.raft_id == id && may_join(view, hello))
+}
+
+/// Registers this follower in the catalog if its registration is missing or outdated. A server that
+/// is leaving or has left the cluster does not register.
 fn register(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
     let is_due = replica
         .membership

@@ -3,8 +3,9 @@
 //! A server does four things, and each has a part: it keeps the replicated log, it knows the other
 //! servers, it holds its clients' requests until the leader has answered, and it may lead. This
 //! file passes each input to its part, and puts the effects in order. The modules that take the
-//! whole `ReplicaState` have the decisions that need several parts.
-//! Invariant: a step publishes its state before it answers a client or tells another server.
+//! whole `ReplicaState` make the decisions that involve several parts.
+//!
+//! Invariant: a step publishes its state before it answers a client or sends to another server.
 
 mod autopilot;
 mod cluster;
@@ -68,7 +69,7 @@ impl Replica {
     /// are known to be committed.
     ///
     /// # Errors
-    /// If an entry cannot be applied, or the `raft` crate rejects the recovered data.
+    /// Fails if an entry cannot be applied, or the `raft` crate rejects the recovered data.
     pub fn new(
         config: ReplicaConfig,
         now: Duration,
@@ -85,7 +86,7 @@ impl Replica {
         let hello = config.hello.clone().map(|hello| Hello { process, ..hello });
         let writes = Writes::new(Admission::new(entropy, config.wall_ms, config.acl.clone()));
         let mut leader = Leader::new(writes);
-        leader.pool.doubts_catalog = config.was_down_long;
+        leader.pool.may_have_stale_catalog = config.was_down_long;
         let state = ReplicaState {
             log,
             membership: Membership::new(hello),
@@ -110,7 +111,7 @@ impl Replica {
     /// Starts with an empty state, for a server that keeps everything in memory.
     ///
     /// # Errors
-    /// If the `raft` crate rejects the configuration.
+    /// Fails if the `raft` crate rejects the configuration.
     pub fn in_memory(config: ReplicaConfig, now: Duration) -> Result<Replica, Fatal> {
         Replica::new(
             config,
@@ -121,7 +122,7 @@ impl Replica {
         )
     }
 
-    /// A random id of this start of the server.
+    /// A random id that identifies this run of the server process.
     pub fn process_id(&self) -> u64 {
         self.state.requests.forwarding.process()
     }
@@ -154,12 +155,15 @@ impl Replica {
         if self.is_stopped {
             return effects;
         }
-        if self.state.clock.advance(now) {
+        let has_time_gap = self.state.clock.advance(now);
+        if has_time_gap {
             self.state.leadership.lease.revoke();
         }
         if let Some(by_ms) = self.state.clock.set_wall(wall_ms) {
-            // The age clock ignores a step back by itself.
-            self.state.leadership.tasks.writes.has_clock_jumped_ahead |= by_ms > 0;
+            // Only a jump ahead is recorded, because the age clock ignores a jump back by itself.
+            if by_ms > 0 {
+                self.state.leadership.tasks.writes.has_clock_jumped_ahead = true;
+            }
             effects.push(Effect::Notice(Notice::ClockJumped { by_ms }));
         }
         let stamp_ms = self.state.log.view().system().stamp_ms;
@@ -167,6 +171,7 @@ impl Replica {
             effects.push(Effect::Notice(Notice::ClockDiffers { ahead_ms }));
         }
         self.state.leadership.tasks.writes.admission.wall_ms = wall_ms;
+
         let mut result = Ok(());
         for input in inputs {
             result = result.and_then(|()| process(&mut self.state, input, &mut effects));
@@ -222,12 +227,16 @@ fn process(
         Input::Log(event) => log_event(replica, event, effects),
         Input::SnapshotSaved { index, bytes } => {
             let space = replica.disk_space();
-            let through = snapshots::saved(&mut replica.log, now, (index, bytes), space);
-            effects.extend(through.map(|through| Effect::Compact { through }));
+            let through = snapshots::saved(&mut replica.log, now, index, bytes, space);
+            if let Some(through) = through {
+                effects.push(Effect::Compact { through });
+            }
         }
         Input::SnapshotFailed { is_disk_full } => {
             let through = replica.log.snapshots.compaction.failed(now, is_disk_full);
-            effects.extend(through.map(|through| Effect::Compact { through }));
+            if let Some(through) = through {
+                effects.push(Effect::Compact { through });
+            }
         }
         Input::SnapshotFetched(restored) => snapshots::fetched(&mut replica.log, restored),
     }
@@ -246,10 +255,11 @@ fn receive(
         replica.role.heard_at = replica.clock.driver_now();
     }
     match message.body {
-        // A server that has just started does not know whose lease it would break by a vote.
-        // One without members does not know who may ask.
+        // A server that has just started does not know whose lease its vote would break, and a
+        // server without members does not know who may ask for a vote.
         MessageBody::Raft(raft) if raft.kind.is_vote_request() && !replica.may_vote() => {}
-        // The leader counts on entries that this server has acknowledged.
+        // The leader's commit index for this server covers only entries that this server has
+        // acknowledged. If the log lacks them, the server was started with outdated data.
         MessageBody::Raft(raft)
             if raft.kind == MessageKind::Heartbeat
                 && raft.commit > replica.log.consensus.last_index() =>
@@ -259,13 +269,13 @@ fn receive(
         MessageBody::Raft(raft)
             if raft.kind.is_vote_request() && members::is_removed(replica, message.from) =>
         {
-            let process = message.process;
-            let why = Refusal::Removed;
-            replica
-                .outbox
-                .send(message.from, MessageBody::Refuse { process, why });
+            let refusal = MessageBody::Refuse {
+                process: message.process,
+                why: Refusal::Removed,
+            };
+            replica.outbox.send(message.from, refusal);
         }
-        // Only an offer may replace the log.
+        // A bare snapshot message is ignored, because only a `SnapshotOffer` may replace the log.
         MessageBody::Raft(raft) if raft.kind == MessageKind::Snapshot => {}
         MessageBody::SnapshotOffer(offer) => {
             snapshots::offered(
@@ -292,21 +302,27 @@ fn receive(
             }
         }
         MessageBody::Hello(hello) => members::receive(replica, message.from, *hello, effects)?,
-        MessageBody::Refuse { process, why } => {
-            members::refused(replica, process, why, effects)?;
+        MessageBody::Refuse {
+            process,
+            why: refusal,
+        } => {
+            members::refused(replica, process, refusal, effects)?;
         }
         MessageBody::Query(request) => {
-            effects.extend(leader_work::query(replica, message.from, request));
+            if let Some(effect) = leader_work::query(replica, message.from, request) {
+                effects.push(effect);
+            }
         }
         MessageBody::Answer(response) => replica.requests.reads.receive(response, effects),
         MessageBody::Request(request) => leader_work::serve(replica, message.from, *request),
         MessageBody::Response(response) => {
             let applied = replica.log.apply.at();
-            effects.extend(
-                replica
-                    .requests
-                    .receive(replica.clock.now(), applied, *response),
-            );
+            if let Some(effect) = replica
+                .requests
+                .receive(replica.clock.now(), applied, *response)
+            {
+                effects.push(effect);
+            }
         }
     }
     Ok(())
@@ -317,8 +333,9 @@ fn log_event(replica: &mut ReplicaState, event: LogEvent, effects: &mut Vec<Effe
     transfer::set_disk_space(replica, disk_space);
     if disk_space.is_short() {
         // Drop the log up to the newest snapshot.
-        let through = replica.log.snapshots.compaction.make_room();
-        effects.extend(through.map(|through| Effect::Compact { through }));
+        if let Some(through) = replica.log.snapshots.compaction.make_room() {
+            effects.push(Effect::Compact { through });
+        }
     }
     if matches!(event, LogEvent::Appended { .. }) {
         replica.log.consensus.persisted();
@@ -336,7 +353,8 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     replica.log.disk.update(now, role::disk_health(replica));
     replica.log.apply.lock_delays.expire(now);
     if replica.role.is_leader {
-        // The level may have risen since the pool changed.
+        // Check for standby again, because it needs a level that the cluster may have reached only
+        // after the pool last changed.
         cluster::stand_by_if_new(replica);
         let (leader, context) = replica.leader_context();
         leader.tick(context);
@@ -356,6 +374,7 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
         .verify(replica.log.apply.hash())?;
     propose_queued(replica);
     leader_work::answer_writes(replica, effects);
+
     loop {
         confirm_reads(replica, now);
         let mut output = replica.log.poll(now);
@@ -366,8 +385,10 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
         if !output.messages.is_empty() {
             replica.outbox.messages.append(&mut output.messages);
         }
+
         for &(number, committed) in &output.reads {
-            if replica.leadership.lease.acknowledge(number) {
+            let is_lease_renewed = replica.leadership.lease.acknowledge(number);
+            if is_lease_renewed {
                 replica.role.heard_at = replica.clock.driver_now();
             } else {
                 let through = committed.max(role::registered_through(replica));
@@ -377,6 +398,7 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
                     .confirm(now, number, through, replica.role.is_stuck());
             }
         }
+
         let is_idle = output.committed.is_empty();
         if !is_idle {
             apply_committed(replica, &output.committed, effects)?;
@@ -391,6 +413,7 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
             break;
         }
     }
+
     let space = replica.disk_space();
     if let Some(order) = snapshots::order(&mut replica.log, now, &replica.config, space) {
         effects.push(order);
@@ -402,10 +425,8 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
     role::publish(replica, effects);
     answer_clients(overdue, effects);
     leader_work::forward(replica, effects);
-    replica.outbox.flush(
-        (replica.config.id, replica.requests.forwarding.process()),
-        effects,
-    );
+    let process = replica.requests.forwarding.process();
+    replica.outbox.flush(replica.config.id, process, effects);
     Ok(())
 }
 
@@ -417,7 +438,8 @@ fn propose_queued(replica: &mut ReplicaState) {
     }
 }
 
-/// Confirms new reads and the lease. The lease also ends during a suspension.
+/// Asks Raft to confirm the waiting reads and to renew the lease. The lease uses the driver's
+/// clock, which keeps running during a suspension, so that it expires then too.
 fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
     let driver_now = replica.clock.driver_now();
     let leader = (replica.log.consensus.leader(), replica.log.consensus.term());
@@ -428,21 +450,26 @@ fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
         .requests
         .forwarding
         .set_leader(now, leader, replica.config.leader_wait);
+
+    // The lease is not renewed in a term in which a transfer of leadership has begun.
     let may_renew = replica.role.is_leader && replica.leadership.transfer.term != replica.role.term;
     if may_renew && replica.leadership.lease.is_renewal_due(driver_now) {
         let number = replica.requests.reads.next_number();
         replica.leadership.lease.renew(number, driver_now);
         replica.log.consensus.confirm_read(number);
     }
+
     if replica.requests.early.has_reads() && replica.leads() && !role::holds_reads(replica) {
         for (from, message) in replica.requests.early.take_reads() {
             replica.log.consensus.receive(from, message);
         }
     }
-    if replica.requests.reads.has_new()
-        && (replica.role.is_leader || replica.requests.can_ask_leader(now, &replica.log))
-        && let Some(number) = replica.requests.reads.begin(now)
-    {
+
+    if !replica.requests.reads.has_new() {
+        return;
+    }
+    let can_confirm = replica.role.is_leader || replica.requests.can_ask_leader(now, &replica.log);
+    if can_confirm && let Some(number) = replica.requests.reads.begin(now) {
         replica.log.consensus.confirm_read(number);
     }
 }
@@ -454,32 +481,32 @@ fn apply_committed(
     effects: &mut Vec<Effect>,
 ) -> Result<(), Fatal> {
     let mut answers = Vec::new();
-    let events =
-        replica.log.commit(
-            replica.clock.now(),
-            committed,
-            |entry, origin, outcome| match origin
-                .and_then(|origin| replica.requests.forwarding.take(&origin))
-            {
+    let now = replica.clock.now();
+    let events = replica
+        .log
+        .commit(now, committed, |entry, origin, outcome| {
+            // A write that this server forwarded to the leader is answered from the applied entry.
+            let forwarded = origin.and_then(|origin| replica.requests.forwarding.take(&origin));
+            match forwarded {
                 Some(request) => answers.push(Effect::Reply {
                     request,
                     result: Ok(outcome),
                 }),
                 None => replica.leadership.tasks.writes.applied(entry, outcome),
-            },
-        )?;
+            }
+        })?;
     if replica.role.is_leader {
         replica
             .leadership
             .tasks
-            .apply_events(replica.clock.now(), replica.log.view(), &events);
+            .apply_events(now, replica.log.view(), &events);
     }
     effects.push(Effect::Publish(StateUpdate {
         view: replica.log.view().clone(),
         events,
     }));
     effects.append(&mut answers);
-    // Writes may have waited for the first entries of this leader.
+    // Queued writes may have been waiting until this leader's first entries were applied.
     propose_queued(replica);
     leader_work::answer_writes(replica, effects);
     answer_clients(

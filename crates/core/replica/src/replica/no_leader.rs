@@ -1,4 +1,4 @@
-//! Why the cluster has no leader, as far as this server knows. The cause decides what an
+//! Works out why the cluster has no leader, as far as this server knows. The cause decides what an
 //! operator must do: wait, start a server, correct a setting, or recover.
 
 use tribune_ordering::Order;
@@ -14,7 +14,7 @@ use crate::disk_health::DiskHealth;
 use crate::effect::{Effect, Notice};
 use crate::no_leader::{MissingVoters, NoLeaderCause};
 
-/// Publishes the cluster of this server, and why it has no leader, if that has changed.
+/// Publishes this server's cluster tag and the reason why it has no leader, if either has changed.
 pub(super) fn publish(
     replica: &mut ReplicaState,
     members: &Members,
@@ -25,33 +25,32 @@ pub(super) fn publish(
     if let Some(tag) = replica.membership.published.changed_cluster(tag) {
         effects.push(Effect::Cluster(tag));
     }
-    let cause = (replica.log.consensus.leader() == 0).then(|| cause(replica, members, obstacle));
-    let (is_changed, is_due) = replica
+    let cause = if replica.log.consensus.leader() == 0 {
+        Some(find_cause(replica, members, obstacle))
+    } else {
+        None
+    };
+    let (is_changed, is_notice_due) = replica
         .membership
         .published
         .changed_no_leader(replica.clock.now(), &cause);
-    if is_due {
-        effects.extend(
-            cause
-                .clone()
-                .map(|cause| Effect::Notice(Notice::NoLeader(cause))),
-        );
+    if is_notice_due && let Some(cause) = &cause {
+        effects.push(Effect::Notice(Notice::NoLeader(cause.clone())));
     }
     if is_changed {
         effects.push(Effect::NoLeader(cause));
     }
 }
 
-fn cause(replica: &ReplicaState, members: &Members, obstacle: Option<Obstacle>) -> NoLeaderCause {
-    // An earlier refusal does not matter to a member, unless it was removed.
-    let is_refused = members.is_empty() || replica.membership.is_removed;
-    if let Some(why) = replica
-        .membership
-        .refused_by
-        .as_ref()
-        .filter(|_| is_refused)
-    {
-        return NoLeaderCause::Refused(why.clone());
+fn find_cause(
+    replica: &ReplicaState,
+    members: &Members,
+    obstacle: Option<Obstacle>,
+) -> NoLeaderCause {
+    // An earlier refusal does not matter to a member, unless that member has been removed.
+    let refusal_matters = members.is_empty() || replica.membership.is_removed;
+    if refusal_matters && let Some(refusal) = &replica.membership.refused_by {
+        return NoLeaderCause::Refused(refusal.clone());
     }
     if !members.is_empty() {
         return missing(replica, members).map_or(NoLeaderCause::Electing, NoLeaderCause::Missing);
@@ -70,11 +69,11 @@ fn cause(replica: &ReplicaState, members: &Members, obstacle: Option<Obstacle>) 
     if expected == 0 && others.clone().all(|other| other.bootstrap_expect == 0) {
         return NoLeaderCause::NoExpectation;
     }
-    let different = others
+    let different: Vec<_> = others
         .clone()
-        .filter(|other| other.bootstrap_expect != expected);
-    let different = different.map(|other| (other.server.name.clone(), other.bootstrap_expect));
-    let different: Vec<_> = different.collect();
+        .filter(|other| other.bootstrap_expect != expected)
+        .map(|other| (other.server.name.clone(), other.bootstrap_expect))
+        .collect();
     if !different.is_empty() {
         return NoLeaderCause::Expectations {
             own: expected,
@@ -90,38 +89,47 @@ fn cause(replica: &ReplicaState, members: &Members, obstacle: Option<Obstacle>) 
     NoLeaderCause::TooFew { expected, found }
 }
 
-/// Names the voters that do not answer, if the others are not a majority. While the voters change,
-/// the earlier ones are needed too.
+/// True if a server's disk cannot be written, so that the server cannot record a vote.
+fn is_unwritable(replica: &ReplicaState, id: u64) -> bool {
+    if id == replica.config.id {
+        return replica.log.disk.health() == DiskHealth::Unwritable;
+    }
+    let row = replica.log.view().server(id);
+    row.is_some_and(|row| replica.leadership.tasks.pool.disk(row) == DiskHealth::Unwritable)
+}
+
+/// True if a new server without data has appeared with the name, address or id of this member.
+fn has_returned_empty(replica: &ReplicaState, members: &Members, row: &ServerRow) -> bool {
+    replica
+        .membership
+        .newcomers(members)
+        .any(|hello| row.conflicts(&hello.server))
+}
+
+/// Lists the voters that cannot take part in an election, if the remaining ones are not a majority.
+/// While the voters change, a majority of the old voters is needed too.
 fn missing(replica: &ReplicaState, members: &Members) -> Option<MissingVoters> {
     let view = replica.log.view();
     let now = replica.clock.now();
-    let is_unwritable = |id: u64| match view.server(id) {
-        _ if id == replica.config.id => replica.log.disk.health() == DiskHealth::Unwritable,
-        row => {
-            row.is_some_and(|row| replica.leadership.tasks.pool.disk(row) == DiskHealth::Unwritable)
-        }
-    };
-    let is_missing = |id: &&u64| !autopilot::runs(replica, **id, now) || is_unwritable(**id);
+    let is_missing =
+        |id: &&u64| !autopilot::is_running(replica, **id, now) || is_unwritable(replica, **id);
     let has_majority =
         |ids: &[u64]| ids.is_empty() || ids.iter().filter(is_missing).count() * 2 < ids.len();
     if has_majority(&members.voters) && has_majority(&members.old_voters) {
         return None;
     }
+
     let voters: SortedSet<&u64> = members.voters.iter().chain(&members.old_voters).collect();
-    let is_empty = |row: &ServerRow| {
-        replica
-            .membership
-            .newcomers(members)
-            .any(|hello| row.conflicts(&hello.server))
-    };
     let mut silent = Vec::new();
     let mut unwritable = Vec::new();
     let mut empty = Vec::new();
     let mut gossiping = Vec::new();
     for id in voters.iter().copied().filter(is_missing) {
         match view.server(*id) {
-            Some(row) if is_empty(row) => empty.push(row.name.to_string()),
-            Some(row) if autopilot::runs(replica, *id, now) => {
+            Some(row) if has_returned_empty(replica, members, row) => {
+                empty.push(row.name.to_string())
+            }
+            Some(row) if autopilot::is_running(replica, *id, now) => {
                 unwritable.push(row.name.to_string());
             }
             Some(row) => {
@@ -130,7 +138,7 @@ fn missing(replica: &ReplicaState, members: &Members) -> Option<MissingVoters> {
                     gossiping.push(row.name.to_string());
                 }
             }
-            // The state does not have every member at first.
+            // A new member's row may not be in the state yet, so only its Raft id is known.
             None => silent.push((format!("server {id:x}"), "address unknown".to_owned())),
         }
     }

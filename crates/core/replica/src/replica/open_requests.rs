@@ -14,10 +14,11 @@ use crate::forwarding::{ClientAnswer, Forwarding, READY_AFTER};
 use crate::message::{LeaderResponse, MessageBody};
 
 pub(super) struct OpenRequests {
-    /// Writes and signals.
+    /// The writes and signals that wait for the leader's answer.
     pub forwarding: Forwarding,
     pub reads: Reads,
-    /// Requests from other servers, while this one is about to lead.
+    /// Requests from other servers that arrived after this server was elected, but before it was
+    /// ready to lead.
     pub early: EarlyRequests,
 }
 
@@ -27,17 +28,22 @@ impl OpenRequests {
         log.follows() && (log.applied_own_term() || self.forwarding.leader_age(now) >= READY_AFTER)
     }
 
-    /// A server whose state may be newer than this one's. That is the leader, or for a leader with
-    /// a slow disk a follower, since the followers commit entries without it.
+    /// Returns a server whose state may be newer than this server's. For a follower that is the
+    /// leader. For a leader with a slow disk it is a follower, since the followers can commit
+    /// entries without the leader's disk.
     fn server_ahead(&self, now: Duration, log: &ReplicatedLog) -> Option<u64> {
         let consensus = &log.consensus;
         if consensus.is_elected() && log.apply.at() < consensus.committed() {
             return consensus.best_successor(|_| true);
         }
-        self.can_ask_leader(now, log).then(|| consensus.leader())
+        if !self.can_ask_leader(now, log) {
+            return None;
+        }
+        Some(consensus.leader())
     }
 
-    /// The answer for a client, if the state has the entry that the leader's answer needs.
+    /// Processes the leader's response to a forwarded request. Returns the reply for the client, if
+    /// this server has already applied the entry that the response depends on.
     pub fn receive(
         &mut self,
         now: Duration,
@@ -48,7 +54,8 @@ impl OpenRequests {
         answer.map(client_effect)
     }
 
-    /// Ends late requests. Another server gets the queries that cannot wait for this one's state.
+    /// Fails the requests whose deadline has passed, and sends the queries that cannot wait for
+    /// this server's state to a server that is further ahead.
     pub fn tick(
         &mut self,
         now: Duration,

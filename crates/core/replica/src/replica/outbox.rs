@@ -1,5 +1,5 @@
-//! What leaves a replica at the end of a step. Followers must not learn of a commit before readers
-//! at this server can see it, so messages wait here until the state is published.
+//! Collects the messages that a replica sends at the end of a step. Followers must not learn of a
+//! commit before this server's readers can see it, so messages wait until the state is published.
 
 use crate::effect::{Effect, Role};
 use crate::message::{MessageBody, ServerMessage};
@@ -7,11 +7,12 @@ use crate::message::{MessageBody, ServerMessage};
 #[derive(Default)]
 pub(super) struct Outbox {
     pub messages: Vec<ServerMessage>,
-    /// The role that the driver knows.
+    /// The role that was last published to the driver.
     role: Role,
 }
 
 impl Outbox {
+    /// Queues a message for another server. `flush` fills in the sender.
     pub fn send(&mut self, to: u64, body: MessageBody) {
         self.messages.push(ServerMessage {
             from: 0,
@@ -29,14 +30,15 @@ impl Outbox {
         }
     }
 
-    /// Sends the messages, with the Raft id and the process of this server as their sender.
-    pub fn flush(&mut self, sender: (u64, u64), effects: &mut Vec<Effect>) {
+    /// Sends the queued messages, with this server's Raft id and process id as their sender.
+    pub fn flush(&mut self, from: u64, process: u64, effects: &mut Vec<Effect>) {
         if self.messages.is_empty() {
             return;
         }
         let mut messages = std::mem::take(&mut self.messages);
         for message in &mut messages {
-            (message.from, message.process) = sender;
+            message.from = from;
+            message.process = process;
         }
         effects.push(Effect::Send(messages));
     }

@@ -20,21 +20,19 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
             apply, consensus, ..
         },
         leadership,
-        role: before,
+        role: previous,
         ..
     } = &*replica;
     let last_index = consensus.last_index();
-    // The state before the start had nothing outside of the log, nor what a leader replaced.
-    let recovered_index = apply.recovered_index.min(last_index);
     let is_registered = apply.at() >= registered_through(replica);
-    let caught_up = before.caught_up
-        || (replica.log.applied_own_term() && apply.at() >= recovered_index && is_registered);
-    let is_pending = consensus.is_elected() && !before.is_leader;
+    let caught_up = previous.caught_up || is_state_current(replica);
+    // An elected server is not announced as the leader until it has started the leader's tasks.
+    let is_pending = consensus.is_elected() && !previous.is_leader;
     let snapshot = consensus.tail().snapshot.as_ref();
     let role = Role {
         leader: if is_pending { 0 } else { consensus.leader() },
-        heard_at: before.heard_at,
-        is_leader: before.is_leader,
+        heard_at: previous.heard_at,
+        is_leader: previous.is_leader,
         is_member: consensus.members().contains(replica.config.id),
         caught_up,
         term: consensus.term(),
@@ -56,8 +54,21 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     replica.outbox.publish_role(role, effects);
 }
 
-/// The last entry with which a new leader registered itself. Earlier states may lack its node, so
-/// that the first reads of a new cluster would find nothing.
+/// True if the state is at least as new as any that clients may have seen before this server
+/// started, and contains a new leader's own registration.
+fn is_state_current(replica: &ReplicaState) -> bool {
+    let log = &replica.log;
+    // Clients cannot have seen entries that a leader has since replaced, so this server only has
+    // to catch up as far as its present log reaches.
+    let recovered_index = log.apply.recovered_index.min(log.consensus.last_index());
+    log.applied_own_term()
+        && log.apply.at() >= recovered_index
+        && log.apply.at() >= registered_through(replica)
+}
+
+/// The index of the last entry with which this leader registered itself, or 0 on a follower. Reads
+/// wait for this index. An earlier state may lack the leader's node, so the first reads in a new
+/// cluster would find nothing.
 pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
     if replica.role.is_leader {
         replica.leadership.tasks.state.registered_through
@@ -66,9 +77,11 @@ pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
     }
 }
 
-/// True while this server is elected, but must not confirm the reads of others. Raft would confirm
-/// them while a new cluster forms, before the leader's first entries can put it in standby. Unlike
-/// its own reads, it cannot name a later index for them: a follower takes that index as committed.
+/// True while this server is elected, but must not yet confirm the reads of other servers.
+///
+/// Raft would confirm them while a new cluster forms, before the leader's first entries can put the
+/// cluster in standby. The leader makes its own reads wait for a later index, but cannot do that
+/// for a follower, which would treat the later index as committed.
 pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
     let consensus = &replica.log.consensus;
     if replica.leads() {
@@ -77,17 +90,19 @@ pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
     consensus.is_elected() && replica.log.view().system().cluster_id.is_nil()
 }
 
-/// Starts or ends the leader's tasks; true if one of them happened. They start when the leader
-/// has applied an entry of its own term. `is_idle` is true if consensus knows what is applied.
-/// Until then, Raft reports a pending change of the members, which keeps the level from rising.
+/// Starts or stops the leader's tasks, and returns true if it did either.
+///
+/// The tasks start once the elected server has applied an entry of its own term and `is_idle` is
+/// true, which means that Raft knows what has been applied. Until then, Raft reports a pending
+/// membership change, which would keep the level from rising.
 pub(super) fn update_leadership(
     replica: &mut ReplicaState,
     is_idle: bool,
     effects: &mut Vec<Effect>,
 ) -> bool {
     let is_elected = replica.log.consensus.is_elected();
-    if replica.role.is_leader && (!is_elected || replica.log.consensus.term() != replica.role.term)
-    {
+    let is_same_leadership = is_elected && replica.log.consensus.term() == replica.role.term;
+    if replica.role.is_leader && !is_same_leadership {
         replica.role.is_leader = false;
         replica.leadership.end();
         leader_work::lose_writes(replica, effects);
@@ -101,33 +116,7 @@ pub(super) fn update_leadership(
             .membership
             .is_formed(replica.log.view(), replica.log.members())
     {
-        replica.role.is_leader = true;
-        replica.role.term = replica.log.consensus.term();
-        replica
-            .leadership
-            .succession
-            .begin(replica.clock.now(), replica.role.term);
-        let ReplicatedLog {
-            consensus, apply, ..
-        } = &mut replica.log;
-        let context = LeaderContext {
-            now: replica.clock.now(),
-            consensus,
-            apply,
-        };
-        replica.leadership.tasks.begin(context, &replica.config);
-        members::begin_leading(replica, effects);
-        for OwnRequest {
-            request,
-            work,
-            origin,
-        } in replica.requests.forwarding.take_all()
-        {
-            leader_work::carry_out(replica, request, work, Some(origin), effects);
-        }
-        for (from, request) in replica.requests.early.take(replica.clock.now()) {
-            leader_work::serve(replica, from, request);
-        }
+        start_leading(replica, effects);
         return true;
     }
     if !is_elected && !replica.requests.early.is_empty() {
@@ -136,7 +125,39 @@ pub(super) fn update_leadership(
     false
 }
 
-/// The health of the disk now.
+/// Starts the leader's tasks, and carries out the requests that have been waiting for a leader.
+fn start_leading(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
+    replica.role.is_leader = true;
+    replica.role.term = replica.log.consensus.term();
+    replica
+        .leadership
+        .succession
+        .begin(replica.clock.now(), replica.role.term);
+    let ReplicatedLog {
+        consensus, apply, ..
+    } = &mut replica.log;
+    let context = LeaderContext {
+        now: replica.clock.now(),
+        consensus,
+        apply,
+    };
+    replica.leadership.tasks.begin(context, &replica.config);
+    members::begin_leading(replica, effects);
+
+    for OwnRequest {
+        request,
+        work,
+        origin,
+    } in replica.requests.forwarding.take_all()
+    {
+        leader_work::carry_out(replica, request, work, Some(origin), effects);
+    }
+    for (from, request) in replica.requests.early.take(replica.clock.now()) {
+        leader_work::serve(replica, from, request);
+    }
+}
+
+/// The current health of this server's disk.
 pub(super) fn disk_health(replica: &ReplicaState) -> DiskHealth {
     match replica.disk_space() {
         DiskSpace::Unwritable => DiskHealth::Unwritable,

@@ -23,7 +23,7 @@ pub(super) struct Snapshots {
     pub compaction: Compaction,
     /// The snapshot that is being written.
     ordered: Option<SnapshotSource>,
-    /// The offer of the leader whose snapshot is being fetched, and the leader.
+    /// The Raft id of the leader whose snapshot is being fetched, and that leader's offer.
     offer: Option<(u64, RaftMessage)>,
     /// A fetched snapshot that waits until the disk has written the last batch.
     fetched: Option<Box<RestoredState>>,
@@ -40,7 +40,7 @@ impl Snapshots {
     }
 }
 
-/// Orders a snapshot if one is due, or if a follower needs one.
+/// Returns the effect that writes a snapshot, if one is due or a follower needs one.
 pub(super) fn order(
     log: &mut ReplicatedLog,
     now: Duration,
@@ -54,16 +54,17 @@ pub(super) fn order(
         ..
     } = log;
     let index = apply.at();
-    // A server that has left and returns does not start from a snapshot without itself.
+    // A server that is not a member writes no snapshot. If it returned to the cluster, it could not
+    // start from a snapshot that does not list it.
     if !consensus.members().contains(config.id) {
         return None;
     }
     let is_wanted = consensus.tail().wants_snapshot.get();
     snapshots.compaction.is_restoring = apply.view().restore_progress().is_some();
-    if !snapshots
+    let is_due = snapshots
         .compaction
-        .due(now, index, config, disk_space, is_wanted)
-    {
+        .due(now, index, config, disk_space, is_wanted);
+    if !is_due {
         return None;
     }
     let term = consensus.term_of(index).unwrap_or_default();
@@ -82,11 +83,13 @@ pub(super) fn order(
     }))
 }
 
-/// The ordered snapshot is durable. Returns the index up to which the log may be dropped.
+/// Records that the snapshot at `index` is durable. Returns the index up to which the log may be
+/// dropped.
 pub(super) fn saved(
     log: &mut ReplicatedLog,
     now: Duration,
-    (index, bytes): (u64, u64),
+    index: u64,
+    bytes: u64,
     disk_space: DiskSpace,
 ) -> Option<u64> {
     let snapshot = log
@@ -99,7 +102,8 @@ pub(super) fn saved(
         .saved(now, index, bytes, disk_space)
 }
 
-/// The leader offers a snapshot, because it has no longer the entries that this server needs.
+/// Processes a snapshot offer, which the leader sends when it no longer has the entries that this
+/// server needs.
 pub(super) fn offered(
     log: &mut ReplicatedLog,
     now: Duration,
@@ -124,7 +128,8 @@ pub(super) fn offered(
     }
 }
 
-/// The snapshot is here; none if it could not be fetched. Then the leader offers one again.
+/// Records the result of fetching a snapshot. If the fetch failed, `restored` is `None`, and this
+/// server waits for the leader's next offer.
 pub(super) fn fetched(log: &mut ReplicatedLog, restored: Option<Box<RestoredState>>) {
     log.snapshots.fetched = restored;
     if log.snapshots.fetched.is_none() {
@@ -132,18 +137,18 @@ pub(super) fn fetched(log: &mut ReplicatedLog, restored: Option<Box<RestoredStat
     }
 }
 
-/// Continues with a fetched snapshot, once the disk is idle: the log must not get a batch from
-/// before the snapshot after it.
+/// Replaces the state with a fetched snapshot. This waits until the disk is idle, because a batch
+/// from before the snapshot must not be written to the log after it.
 ///
 /// # Errors
-/// If the `raft` crate refuses the members.
+/// Fails if the `raft` crate refuses the members.
 pub(super) fn install(log: &mut ReplicatedLog, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
     if log.snapshots.fetched.is_none() || log.consensus.is_writing() {
         return Ok(());
     }
     let fetched = log.snapshots.fetched.take();
     let offer = log.snapshots.offer.take();
-    let Some((restored, (from, offer))) = fetched.zip(offer) else {
+    let (Some(restored), Some((from, offer))) = (fetched, offer) else {
         return Ok(());
     };
     if !log.consensus.has_snapshot(&offer) {

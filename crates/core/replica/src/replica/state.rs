@@ -24,13 +24,16 @@ pub(crate) struct ReplicaState {
 }
 
 impl ReplicaState {
-    /// True if this server leads, even after the messages of this step.
+    /// True if this server is still the leader. Unlike `role.is_leader`, this takes the messages of
+    /// the current step into account, which may have deposed it.
     pub(super) fn leads(&self) -> bool {
         self.role.is_leader
             && self.log.consensus.is_elected()
             && self.log.consensus.term() == self.role.term
     }
 
+    /// False during the first election timeout after a start, when a vote could break a leader's
+    /// lease, and while this server does not know the members.
     pub(super) fn may_vote(&self) -> bool {
         self.clock.now() >= self.clock.election_timeout()
             && !self.log.consensus.members().is_empty()

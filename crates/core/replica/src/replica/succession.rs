@@ -1,9 +1,9 @@
-//! How this server came to lead, for operators. A leader that hands over puts its reason into the
-//! message that starts the election. Raft does not read that field of the message.
+//! Records how this server became the leader, so that operators can see it. A leader that hands
+//! over puts its reason into the `context` of the `TimeoutNow` message, which Raft does not read.
 
 use std::time::Duration;
 
-use tribune_state::View;
+use tribune_state::{NodeName, View};
 
 use crate::consensus::message::{MessageKind, RaftMessage};
 use crate::message::{MessageBody, ServerMessage};
@@ -11,18 +11,18 @@ use crate::request_types::{Election, ElectionCause, HandOver};
 
 #[derive(Debug, Default)]
 pub(super) struct Succession {
-    /// The Raft id of the last leader that this server knew; 0 without one.
+    /// The Raft id of the last leader that this server knew, or 0 if it has known none.
     last_leader: u64,
-    /// Why this server hands over, if it does.
+    /// The reason why this server is handing over its leadership, if it is doing so.
     pub own_reason: Option<HandOver>,
-    /// The term whose leader asked this server to take over, and why.
-    asked: Option<(u64, Option<HandOver>)>,
-    /// The leader before this one, why this one leads, and since when.
+    /// The term of the leader that asked this server to take over, and that leader's reason.
+    takeover_request: Option<(u64, Option<HandOver>)>,
+    /// The Raft id of the previous leader, the cause of this server's election, and its time.
     elected: (u64, ElectionCause, Duration),
 }
 
 impl Succession {
-    /// Adds the reason to a message that hands over.
+    /// Adds this leader's reason for handing over to each outgoing `TimeoutNow` message.
     pub fn explain(&self, messages: &mut [ServerMessage]) {
         let Some(reason) = self.own_reason else {
             return;
@@ -38,21 +38,22 @@ impl Succession {
 
     pub fn receive(&mut self, message: &RaftMessage) {
         if message.kind == MessageKind::TimeoutNow {
-            self.asked = Some((message.term, postcard::from_bytes(&message.context).ok()));
+            let reason = postcard::from_bytes(&message.context).ok();
+            self.takeover_request = Some((message.term, reason));
         }
     }
 
-    /// To be called with each role.
+    /// Remembers the current leader, if there is one. Call this whenever the role is published.
     pub fn follow(&mut self, leader: u64) {
         if leader != 0 {
             self.last_leader = leader;
         }
     }
 
-    /// To be called when this server begins to lead.
+    /// Records the cause of the election when this server starts to lead.
     pub fn begin(&mut self, now: Duration, term: u64) {
-        let cause = match self.asked.take() {
-            Some((before, reason)) if before.saturating_add(1) == term => {
+        let cause = match self.takeover_request.take() {
+            Some((request_term, reason)) if request_term.saturating_add(1) == term => {
                 ElectionCause::HandOver(reason)
             }
             _ if self.last_leader == 0 => ElectionCause::Start,
@@ -63,22 +64,23 @@ impl Succession {
     }
 
     pub fn election(&self, now: Duration, own_id: u64, view: &View) -> Election {
-        let name = |id| {
-            let left = || view.left_server(id).map(|left| &left.server);
-            view.server(id)
-                .or_else(left)
-                .map(|row| row.name.clone())
-                .unwrap_or_default()
-        };
         let (previous, cause, since) = self.elected;
         let age_ms = u64::try_from(now.saturating_sub(since).as_millis()).unwrap_or(u64::MAX);
         Election {
-            leader: name(own_id),
-            previous: name(previous),
+            leader: server_name(view, own_id),
+            previous: server_name(view, previous),
             age_ms,
             cause,
         }
     }
+}
+
+/// The name of a current or former server. It is empty if the state does not know the Raft id.
+fn server_name(view: &View, id: u64) -> NodeName {
+    view.server(id)
+        .or_else(|| view.left_server(id).map(|left| &left.server))
+        .map(|row| row.name.clone())
+        .unwrap_or_default()
 }
 
 #[cfg(test)]

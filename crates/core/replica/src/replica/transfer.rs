@@ -1,6 +1,6 @@
-//! Lets another server lead: before this one stops or leaves, when its disk is full or stalled, and
-//! when an operator asks for it. An election begins only after a time of silence. A leader that
-//! names its successor saves clients that time.
+//! Transfers the leadership to another server: before this one stops or leaves, when its disk is
+//! full or stalled, and when an operator asks for it. An ordinary election begins only after a time
+//! of silence. A leader that picks its successor saves clients that time.
 //!
 //! A leader with a bad disk still answers reads and renews sessions, but an election needs the
 //! disks of a majority. So it hands over only if its successor and a majority are doing better.
@@ -10,16 +10,16 @@ use std::time::Duration;
 use tribune_state::Command;
 use tribune_state::system::SystemCommand;
 
-use super::autopilot::{answers, has_good_disk, has_room};
+use super::autopilot::{has_disk_space, has_good_disk, is_responsive};
 use super::state::ReplicaState;
 use crate::effect::{Effect, Notice};
 use crate::leader::disk_space::DiskSpace;
 use crate::request_types::{HandOver, SignalOutcome};
 
-/// A leader with a bad disk leads for at least this time.
+/// A leader does not hand over because of a bad disk until it has led for this long.
 const BAD_DISK_AFTER: Duration = Duration::from_secs(10);
 /// While another server takes over from a leader with a full disk, writes wait for this time.
-/// Usually it needs a few tenths of a second.
+/// The takeover usually needs only a few tenths of a second.
 const TAKEOVER_MAX: Duration = Duration::from_secs(3);
 /// The leader gives up an operator's transfer after this number of election timeouts.
 const ELECTION_TIMEOUTS_MAX: u32 = 3;
@@ -34,15 +34,19 @@ const ANY_DELAY: u32 = u32::MAX;
 /// often, because each probe takes some of the remaining space.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// An operator asks for another leader than that of `term`, or for a certain one. None if the next
-/// leader has the answer.
+/// Handles an operator's request to replace the leader of `term`, either by the server `to` or by
+/// any server. Returns `None` if the transfer has started, so the next leader must answer.
 pub(super) fn request(
     replica: &mut ReplicaState,
     term: u64,
     to: Option<u64>,
 ) -> Option<SignalOutcome> {
-    // A request comes again, also to the server that has taken over.
-    if to.map_or(term < replica.role.term, |to| to == replica.config.id) {
+    // The request is repeated until it is answered, so it also reaches the server that took over.
+    let is_done = match to {
+        Some(to) => to == replica.config.id,
+        None => term < replica.role.term,
+    };
+    if is_done {
         return Some(SignalOutcome::Done);
     }
     if successor(replica, to).is_none() {
@@ -62,31 +66,33 @@ pub(super) fn time_max(replica: &ReplicaState) -> Duration {
     replica.clock.election_timeout() * ELECTION_TIMEOUTS_MAX
 }
 
-/// The server that can take over with the least delay.
+/// Returns the responsive voter that can take over with the least delay. If `to` is set, only that
+/// server is considered.
 fn successor(replica: &ReplicaState, to: Option<u64>) -> Option<u64> {
     let now = replica.clock.now();
     best_of(replica, |id| {
-        to.is_none_or(|to| to == id) && answers(replica, id, now)
+        to.is_none_or(|to| to == id) && is_responsive(replica, id, now)
     })
 }
 
 /// The successor of a leader with a bad disk, if one is doing better and can be elected.
-fn successor_for_bad_disk(replica: &ReplicaState, why: HandOver) -> Option<u64> {
+fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u64> {
     let delays = &replica.leadership.transfer.delays;
     let own_ticks = delays.ticks(replica.config.id);
     let better_ticks = own_ticks.div_ceil(BETTER_FACTOR);
-    let with_room = |id| has_room(replica, id);
-    match why {
+    let has_space = |id| has_disk_space(replica, id);
+    match reason {
         HandOver::StalledDisk => quick_successor(replica, better_ticks, |_| true),
         // A disk that is almost full is not slow, so the successor only has to keep up.
         HandOver::FullDisk if !replica.disk_space().is_blocked() => {
-            quick_successor(replica, DELAY_TICKS_MAX, with_room)
+            quick_successor(replica, DELAY_TICKS_MAX, has_space)
         }
-        _ => quick_successor(replica, better_ticks, with_room),
+        _ => quick_successor(replica, better_ticks, has_space),
     }
 }
 
-/// The best server that `is_allowed` accepts, if it and a majority have delays below `ticks_max`.
+/// Returns the best successor that `is_allowed` accepts, provided that this successor and a
+/// majority of the voters store entries in fewer than `ticks_max` ticks.
 fn quick_successor(
     replica: &ReplicaState,
     ticks_max: u32,
@@ -94,7 +100,7 @@ fn quick_successor(
 ) -> Option<u64> {
     let now = replica.clock.now();
     let delays = &replica.leadership.transfer.delays;
-    let is_quick = |id| answers(replica, id, now) && delays.ticks(id) < ticks_max;
+    let is_quick = |id| is_responsive(replica, id, now) && delays.ticks(id) < ticks_max;
     let has_majority = |voters: &[u64]| {
         voters.is_empty() || voters.iter().filter(|id| is_quick(**id)).count() > voters.len() / 2
     };
@@ -105,7 +111,8 @@ fn quick_successor(
     best_of(replica, |id| is_quick(id) && is_allowed(id))
 }
 
-/// Returns the voter with the most entries that `is_allowed` accepts. A good disk comes first.
+/// Returns the voter with the longest log among those that `is_allowed` accepts. Voters with a
+/// healthy disk are preferred.
 fn best_of(replica: &ReplicaState, is_allowed: impl Fn(u64) -> bool) -> Option<u64> {
     let is_best = |id| is_allowed(id) && has_good_disk(replica, id);
     replica
@@ -115,56 +122,57 @@ fn best_of(replica: &ReplicaState, is_allowed: impl Fn(u64) -> bool) -> Option<u
         .or_else(|| replica.log.consensus.best_successor(&is_allowed))
 }
 
-/// Sets the free space on the disk. Writes for which it has none are refused, unless another server
-/// is about to lead.
+/// Records the free disk space. Writes for which there is no space are refused, unless another
+/// server is about to take over.
 pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
     let now = replica.clock.now();
-    let is_taken_over = replica.role.is_leader
+    let expects_takeover = replica.role.is_leader
         && space != DiskSpace::Ample
-        && reason(replica, now, space).is_some()
+        && hand_over_reason(replica, now, space).is_some()
         && successor(replica, None).is_some();
     let mut until = Duration::ZERO;
-    if is_taken_over {
-        let term = replica.role.term;
-        if replica.leadership.transfer.takeover.0 != term {
-            replica.leadership.transfer.takeover = (term, now + TAKEOVER_MAX);
+    if expects_takeover {
+        let transfer = &mut replica.leadership.transfer;
+        if transfer.takeover_term != replica.role.term {
+            transfer.takeover_term = replica.role.term;
+            transfer.takeover_until = now + TAKEOVER_MAX;
         }
-        until = replica.leadership.transfer.takeover.1;
+        until = transfer.takeover_until;
     }
     replica
         .leadership
         .tasks
         .writes
         .set_disk_space(space, now, until);
-    // More space may come soon. Other servers would store the write without this one.
+
+    // Writes that are already in the log keep waiting at first, because space may be freed soon.
+    // They are given up only on a single server, since other servers could commit them without it.
     let is_late = space == DiskSpace::Unwritable || replica.log.consensus.has_stalled_disk();
     if space.is_blocked() && is_late && !replica.log.consensus.has_peers() {
         replica.leadership.tasks.writes.release_logged();
     }
 }
 
-/// To be called at each tick of a leader.
+/// Hands over the leadership if there is a reason and a suitable successor. Call this at each tick
+/// of a leader.
 pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
-    replica
-        .leadership
-        .transfer
-        .requested
-        .take_if(|(_, until)| *until <= now);
-    replica
-        .leadership
-        .transfer
-        .delays
-        .tick(&replica.log.consensus);
+    let transfer = &mut replica.leadership.transfer;
+    if transfer.requested.is_some_and(|(_, until)| until <= now) {
+        transfer.requested = None;
+    }
+    transfer.delays.tick(&replica.log.consensus);
     let space = replica.disk_space();
     if space.is_blocked() {
         probe_disks(replica);
     }
-    let reason = reason(replica, now, space);
+
+    let reason = hand_over_reason(replica, now, space);
     let has_begun = replica.leadership.transfer.term == replica.role.term;
     let to = match reason {
         Some((HandOver::Requested | HandOver::Leaves, to)) => successor(replica, to),
-        Some((why, _)) => successor_for_bad_disk(replica, why),
-        // The reason has passed, but only another term can have a lease again.
+        Some((disk_problem, _)) => successor_for_bad_disk(replica, disk_problem),
+        // The reason for the transfer has passed, but the lease cannot be renewed in this term any
+        // more, so the transfer goes ahead.
         None if has_begun => {
             quick_successor(replica, DELAY_TICKS_MAX, |id| has_good_disk(replica, id))
         }
@@ -174,12 +182,14 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
         refresh_delays(replica, now);
     }
     let Some(to) = to else { return };
-    if let Some((why, _)) = reason.filter(|_| !has_begun) {
+
+    if !has_begun && let Some((reason, _)) = reason {
         replica.leadership.transfer.term = replica.role.term;
-        replica.leadership.succession.own_reason = Some(why);
-        effects.push(Effect::Notice(Notice::HandsOver(why)));
+        replica.leadership.succession.own_reason = Some(reason);
+        effects.push(Effect::Notice(Notice::HandsOver(reason)));
     }
-    // The lease ends one step earlier: a successor does not wait for its end.
+    // Revoke the lease one tick before handing over, because the successor does not wait for the
+    // lease to expire.
     if replica.leadership.lease.until() == Duration::ZERO {
         replica.log.consensus.hand_over(to);
     } else {
@@ -199,17 +209,19 @@ fn probe_disks(replica: &mut ReplicaState) {
 }
 
 /// A leader with little space admits few writes, so the delay of one slow write may count forever.
-/// The leader measures again if only the delays keep a server with more room from taking over.
+/// The leader measures again if only the delays keep a server with more space from taking over.
 fn refresh_delays(replica: &mut ReplicaState, now: Duration) {
-    let has_candidate = quick_successor(replica, ANY_DELAY, |id| has_room(replica, id)).is_some();
+    let has_candidate =
+        quick_successor(replica, ANY_DELAY, |id| has_disk_space(replica, id)).is_some();
     if has_candidate && now >= replica.leadership.transfer.probe_due {
         replica.leadership.transfer.probe_due = now + REFRESH_INTERVAL;
         probe_disks(replica);
     }
 }
 
-/// Why another server is to lead, if it is, and which one an operator wants.
-fn reason(
+/// Returns the reason, if any, why this leader should hand over, and the successor that an operator
+/// has asked for.
+fn hand_over_reason(
     replica: &ReplicaState,
     now: Duration,
     space: DiskSpace,
@@ -221,15 +233,16 @@ fn reason(
     if replica.membership.is_leaving || has_left {
         return Some((HandOver::Leaves, None));
     }
-    // If all disks are bad, leadership must not go round in circles.
+    // A new leader keeps leading for a while despite a bad disk. Otherwise the leadership would go
+    // round in circles when all disks are bad.
     if replica.requests.forwarding.leader_age(now) < BAD_DISK_AFTER {
         return None;
     }
-    let why = match space {
+    let reason = match space {
         DiskSpace::Unwritable => HandOver::UnwritableDisk,
         _ if replica.log.consensus.has_stalled_disk() => HandOver::StalledDisk,
         DiskSpace::Low | DiskSpace::Exhausted => HandOver::FullDisk,
         DiskSpace::Ample => return None,
     };
-    Some((why, None))
+    Some((reason, None))
 }

@@ -12,12 +12,12 @@ use crate::consensus::Consensus;
 /// writes quickly.
 const REMEMBERED_TICKS: u32 = 100;
 
-/// The delays of the members, by Raft id.
+/// How long each voter takes to store an entry, by Raft id.
 #[derive(Debug, Default)]
 pub(super) struct WriteDelays(SortedMap<u64, WriteDelay>);
 
 impl WriteDelays {
-    /// To be called at each tick of a leader.
+    /// Advances the measurement for every voter. Call this at each tick of a leader.
     pub fn tick(&mut self, consensus: &Consensus) {
         let members = consensus.members();
         self.0.retain(|id, _| members.contains(*id));
@@ -30,16 +30,16 @@ impl WriteDelays {
         }
     }
 
-    /// The longest recent delay of a voter, including that of an entry which it still lacks.
+    /// The longest recent write delay of a voter, including the wait for an entry that it lacks.
     pub fn ticks(&self, id: u64) -> u32 {
         self.0.get(&id).map_or(0, WriteDelay::ticks)
     }
 }
 
-/// Times one entry after the other.
+/// Measures the write delay of one voter by timing one entry at a time.
 #[derive(Debug, Default)]
 struct WriteDelay {
-    /// The entry that is being timed. The log may not have it yet.
+    /// The index of the entry that is being timed. The log may not contain that entry yet.
     awaited_index: u64,
     waited_ticks: u32,
     /// The delay of the entry that was timed before. Unlike the longest delay, it is kept until

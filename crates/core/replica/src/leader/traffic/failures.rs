@@ -1,4 +1,5 @@
-//! Decides whether the calls of a pair fail right now. One or two failed calls are never trouble.
+//! Decides whether the calls from one service to another (a pair) are failing right now. One or two
+//! failed calls never count as an outage.
 //!
 //! A proxy with failing calls reports every two seconds, so a pair has recovered once its errors
 //! pause for longer than that.
@@ -11,53 +12,59 @@ use super::Moment;
 use super::series::Counts;
 
 const ERRORS_PERCENT_MIN: u64 = 5;
-/// Errors that are further apart have nothing to do with each other.
+/// Errors that are further apart than this are treated as unrelated.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The latest errors of one pair.
+/// The latest errors in the calls from one service to another.
 #[derive(Debug, Default)]
 pub(super) struct Failures {
     last_error: Duration,
-    /// The reports of both ends since the last success. Their sum has each error once.
+    /// The counts that the source and the destination have reported since the last successful call.
+    /// `Counts::errors` counts an error that both have reported only once.
     streak: Counts,
-    trouble: Option<Trouble>,
+    outage: Option<Outage>,
 }
 
+/// A period during which the calls of a pair count as failing.
 #[derive(Debug)]
-struct Trouble {
+struct Outage {
     failing: Failing,
     until: Duration,
 }
 
-/// What one report says about one pair.
+/// What one report of a proxy says about the calls from one service to another.
 pub(super) struct Observation {
     pub counts: Counts,
     pub cause: FailureCause,
-    /// The time within which its proxy reports again if the errors go on.
+    /// The time within which the reporting proxy will report again if the errors continue.
     pub repeats_within: Duration,
 }
 
 impl Failures {
-    /// `recent` has the last seconds of all proxies, with this report.
-    pub fn observe(&mut self, at: Moment, seen: &Observation, recent: Counts) {
+    /// Starts, extends or shortens the outage of this pair after a report. `recent` is the sum of
+    /// what all proxies have reported in the last seconds, including this report.
+    pub fn observe(&mut self, at: Moment, observation: &Observation, recent: Counts) {
         if self.is_over(at.now) {
             self.streak = Counts::default();
         }
         let earlier_in_a_row = self.streak.errors();
-        let shows_success = self.extend_streak(seen.counts);
-        let errors = seen.counts.errors();
+        let shows_success = self.extend_streak(observation.counts);
+        let errors = observation.counts.errors();
         if errors == 0 {
-            if let Some(trouble) = self.trouble.as_mut().filter(|_| shows_success) {
-                trouble.until = trouble.until.min(self.last_error + seen.repeats_within);
+            if shows_success && let Some(outage) = &mut self.outage {
+                outage.until = outage
+                    .until
+                    .min(self.last_error + observation.repeats_within);
             }
             return;
         }
         let pause = at.now.saturating_sub(self.last_error);
         self.last_error = at.now;
-        if !self.is_trouble(recent) {
+        if !self.is_outage(recent) {
             return;
         }
-        // A service that calls rarely still fails between its calls.
+
+        // If the source calls only rarely, the outage must last until its next call is due.
         let in_a_row = self.streak.errors();
         let is_rare = errors < BAD_CALLS_MIN && in_a_row > errors;
         let wait = if is_rare {
@@ -65,60 +72,63 @@ impl Failures {
         } else {
             Duration::ZERO
         };
-        let mut until = at.now + wait.max(seen.repeats_within);
-        // The second report of one call does not shorten the wait for the next call.
-        if let Some(trouble) = self
-            .trouble
-            .as_ref()
-            .filter(|_| in_a_row == earlier_in_a_row)
+        let mut until = at.now + wait.max(observation.repeats_within);
+        // Both proxies may report the same failed call. The second report must not shorten the
+        // wait for the next call.
+        if in_a_row == earlier_in_a_row
+            && let Some(outage) = &self.outage
         {
-            until = until.max(trouble.until);
+            until = until.max(outage.until);
         }
         let since_ms = self
             .current(at.now)
             .map_or(at.wall_ms, |failing| failing.since_ms);
-        self.trouble = Some(Trouble {
+        self.outage = Some(Outage {
             failing: Failing {
                 since_ms,
-                cause: seen.cause,
+                cause: observation.cause,
             },
             until,
         });
     }
 
-    /// Returns true if the report shows a success, which ends the streak.
-    fn extend_streak(&mut self, seen: Counts) -> bool {
+    /// Adds a report to the streak of errors. Returns true if the report shows a successful call,
+    /// which ends the streak.
+    fn extend_streak(&mut self, reported: Counts) -> bool {
         let has_success = |counts: Counts| counts.requests() > counts.errors();
-        // A destination sees no error in a call that its source gives up on. That source reports
-        // its successes itself.
-        let is_doubtful = seen.sent == 0 && seen.errors() == 0 && self.streak.unanswered > 0;
-        if has_success(seen) && !is_doubtful {
+        // A destination sees no error in a call that the source has given up on, so its apparent
+        // success proves nothing. Such a source reports its successes itself.
+        let is_inconclusive =
+            reported.sent == 0 && reported.errors() == 0 && self.streak.unanswered > 0;
+        if has_success(reported) && !is_inconclusive {
             self.streak = Counts::default();
             return true;
         }
-        self.streak.add(seen);
-        if seen.errors() > 0 && has_success(self.streak) {
-            self.streak = seen;
+        self.streak.add(reported);
+        if reported.errors() > 0 && has_success(self.streak) {
+            self.streak = reported;
         }
         false
     }
 
-    fn is_trouble(&self, recent: Counts) -> bool {
+    fn is_outage(&self, recent: Counts) -> bool {
         let calls = recent.requests().max(recent.sent);
         let errors = recent.errors();
         let has_share = |percent| errors.saturating_mul(100) >= calls.saturating_mul(percent);
-        errors >= BAD_CALLS_MIN && has_share(ERRORS_PERCENT_MIN)
-            || self.streak.errors() >= BAD_CALLS_MIN && has_share(50)
+        let has_many_recent_errors = errors >= BAD_CALLS_MIN && has_share(ERRORS_PERCENT_MIN);
+        let has_long_streak = self.streak.errors() >= BAD_CALLS_MIN && has_share(50);
+        has_many_recent_errors || has_long_streak
     }
 
+    /// Returns since when and why the calls are failing, if they are failing at the time `now`.
     pub fn current(&self, now: Duration) -> Option<Failing> {
-        self.trouble
+        self.outage
             .as_ref()
-            .filter(|trouble| now < trouble.until)
-            .map(|trouble| trouble.failing)
+            .filter(|outage| now < outage.until)
+            .map(|outage| outage.failing)
     }
 
-    /// True if these errors no longer matter.
+    /// True if the last error is so old that this pair's errors no longer matter.
     pub fn is_over(&self, now: Duration) -> bool {
         now > self.last_error + PAUSE_MAX
     }

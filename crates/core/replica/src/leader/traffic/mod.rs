@@ -1,6 +1,7 @@
-//! Who calls whom in the mesh, and how those calls go. The proxy of a called service counts what
-//! arrives, and repeats its callers each minute, so a new leader learns them again. The proxy of a
-//! caller adds the calls that it got no response for, and stands in for a silent destination.
+//! Tracks which services of the mesh call each other, and how those calls fare. A pair is one
+//! source and one destination. The destination's proxy counts the calls that arrive, and repeats
+//! its list of callers each minute, so that a new leader learns them again. The source's proxy adds
+//! the calls that got no response, and its counts are used if the destination does not report.
 
 mod failures;
 mod pairs;
@@ -14,36 +15,42 @@ use std::time::Duration;
 use tribune_sorted::SortedMap;
 use tribune_state::connect::{
     CallHistory, CallReport, Calls, FailureCause, Latencies, PairCalls, PairList, PairSelection,
-    ReceivedCalls, SentCalls,
 };
 
 use self::failures::{Failures, Observation};
 use self::pairs::{Pair, Pairs};
 use self::series::{Counts, Series, Tally};
 
-/// Enough for an hour of about 1,500 busy pairs. Beyond it, the oldest minutes are dropped.
+/// The memory for the call history, which is enough for an hour of about 1,500 busy pairs of
+/// services. Beyond this limit, the oldest minutes are dropped.
 const CALL_HISTORY_BYTES_MAX: usize = 32 << 20;
-/// Beyond this, the last minute takes no more latencies. The number of pairs limits its counts.
+/// Once the statistics of the last minute use this much memory, no more latencies are added to
+/// them. Their counts need no such limit, because the number of pairs is limited.
 const MINUTE_BYTES_MAX: usize = 16 << 20;
-/// With more pairs, each point of a response covers several minutes.
+/// The most pairs for which a response has one data point per minute. With more pairs, each point
+/// covers several minutes.
 const PAIRS_BY_MINUTE_MAX: u64 = 250;
-/// Proxies report errors every two seconds, and older proxies every ten.
+/// The time within which a proxy reports again while errors continue. It does so every two seconds.
 const ERRORS_REPEAT_WITHIN: Duration = Duration::from_secs(5);
+/// The time within which a proxy of an earlier version reports continuing errors again. Such a
+/// proxy reports every ten seconds.
 const EARLIER_ERRORS_REPEAT_WITHIN: Duration = Duration::from_secs(12);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The call statistics of the mesh, which only the leader holds.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     pairs: Pairs,
     failures: SortedMap<Arc<Pair>, Failures>,
-    /// Every busy proxy reports within this time.
+    /// The counts of the last eleven seconds, within which every busy proxy reports at least once.
     recent: Series<1, 11>,
     minute: Series<10, 6>,
-    /// Only this follows the wall clock, since people read its times.
+    /// The counts of the last hour. Only this series follows the wall clock, because its times are
+    /// shown to users.
     hour: Series<60, 60>,
-    /// When this server began to lead.
+    /// The time at which this server became the leader.
     began: Duration,
-    /// The wall time up to which minutes were dropped for lack of room.
+    /// The wall time up to which the history was dropped because of its memory limit.
     dropped_until_s: u64,
     next_cleanup: Duration,
 }
@@ -67,7 +74,7 @@ impl Traffic {
         self.add_report(at, report, ERRORS_REPEAT_WITHIN);
     }
 
-    /// Takes a report in the form of earlier versions.
+    /// Adds a report that a proxy sent in the format of earlier versions.
     pub fn add_counts(&mut self, at: Moment, destination: &str, sources: &[(String, Calls)]) {
         let report = CallReport::of_counts(destination, sources);
         self.add_report(at, &report, EARLIER_ERRORS_REPEAT_WITHIN);
@@ -75,68 +82,45 @@ impl Traffic {
 
     fn add_report(&mut self, at: Moment, report: &CallReport, repeats_within: Duration) {
         self.advance(at);
-        let room = self.pairs.room_for(&report.service);
-        for ReceivedCalls {
-            source,
-            calls,
-            late_errors,
-            latencies,
-            cause,
-        } in &report.received
-        {
-            let pair = Pair::local(&report.service, source);
-            let pair = self.pairs.receive(at.now, pair, room, calls.was_allowed);
-            let counts = Counts {
-                received: calls.requests,
-                error_responses: calls.errors,
-                late_errors: *late_errors,
-                denied: calls.denied,
-                ..Counts::default()
-            };
-            let cause = cause.unwrap_or(FailureCause::ErrorResponses);
-            self.count(
-                at,
-                pair,
-                &Observation {
-                    counts,
-                    cause,
-                    repeats_within,
+        let pairs_max = self.pairs.room_for(&report.service);
+        for received in &report.received {
+            let calls = &received.calls;
+            let pair = Pair::local(&report.service, &received.source);
+            let pair = self
+                .pairs
+                .receive(at.now, pair, pairs_max, calls.was_allowed);
+            let observation = Observation {
+                counts: Counts {
+                    received: calls.requests,
+                    error_responses: calls.errors,
+                    late_errors: received.late_errors,
+                    denied: calls.denied,
+                    ..Counts::default()
                 },
-                Some(latencies),
-            );
+                cause: received.cause.unwrap_or(FailureCause::ErrorResponses),
+                repeats_within,
+            };
+            self.count(at, pair, &observation, Some(&received.latencies));
         }
+
         for sent in &report.sent {
-            let SentCalls {
-                calls,
-                unreached,
-                unanswered,
-                cause,
-                ..
-            } = *sent;
             let pair = Pair {
                 datacenter: sent.datacenter.clone(),
                 ..Pair::local(&sent.destination, &report.service)
             };
             let pair = self.pairs.send(at.now, pair);
-            let returned_errors = sent.error_responses;
-            let counts = Counts {
-                sent: calls,
-                returned_errors,
-                unreached,
-                unanswered,
-                ..Counts::default()
-            };
-            let cause = cause.unwrap_or(FailureCause::ErrorResponses);
-            self.count(
-                at,
-                pair,
-                &Observation {
-                    counts,
-                    cause,
-                    repeats_within,
+            let observation = Observation {
+                counts: Counts {
+                    sent: sent.calls,
+                    returned_errors: sent.error_responses,
+                    unreached: sent.unreached,
+                    unanswered: sent.unanswered,
+                    ..Counts::default()
                 },
-                None,
-            );
+                cause: sent.cause.unwrap_or(FailureCause::ErrorResponses),
+                repeats_within,
+            };
+            self.count(at, pair, &observation, None);
         }
         self.trim_history(CALL_HISTORY_BYTES_MAX);
     }
@@ -153,33 +137,37 @@ impl Traffic {
         &mut self,
         at: Moment,
         pair: Arc<Pair>,
-        seen: &Observation,
-        timed: Option<&Latencies>,
+        observation: &Observation,
+        latencies: Option<&Latencies>,
     ) {
-        if seen.counts == Counts::default() && timed.is_none_or(Latencies::is_empty) {
+        let counts = observation.counts;
+        if counts == Counts::default() && latencies.is_none_or(Latencies::is_empty) {
             return;
         }
-        let has_room = self.minute.bytes() < MINUTE_BYTES_MAX;
-        self.recent.add(at.now.as_secs(), &pair, seen.counts, None);
-        self.minute.add(
-            at.now.as_secs(),
-            &pair,
-            seen.counts,
-            timed.filter(|_| has_room),
-        );
-        self.hour.add(at.wall_ms / 1000, &pair, seen.counts, timed);
-        if seen.counts.errors() > 0 || self.failures.contains_key(&pair) {
-            let recent = self.recent.total(&pair).counts;
-            // The destination knows better why it returns errors, as long as it reports them.
-            let is_echo = seen.counts.returned_errors == seen.counts.errors()
-                && seen.counts.returned_errors > 0
-                && recent.error_responses > 0;
-            if !is_echo {
-                self.failures
-                    .entry(pair)
-                    .or_default()
-                    .observe(at, seen, recent);
-            }
+        let minute_latencies = if self.minute.bytes() < MINUTE_BYTES_MAX {
+            latencies
+        } else {
+            None
+        };
+        self.recent.add(at.now.as_secs(), &pair, counts, None);
+        self.minute
+            .add(at.now.as_secs(), &pair, counts, minute_latencies);
+        self.hour.add(at.wall_ms / 1000, &pair, counts, latencies);
+
+        if counts.errors() == 0 && !self.failures.contains_key(&pair) {
+            return;
+        }
+        let recent = self.recent.total(&pair).counts;
+        // Ignore a source that only echoes error responses which the destination reports too,
+        // because the destination knows their cause better.
+        let is_echo = counts.returned_errors == counts.errors()
+            && counts.returned_errors > 0
+            && recent.error_responses > 0;
+        if !is_echo {
+            self.failures
+                .entry(pair)
+                .or_default()
+                .observe(at, observation, recent);
         }
     }
 
@@ -200,7 +188,7 @@ impl Traffic {
         let failing = |pair: &Pair| self.failures.get(pair)?.current(at.now);
         let selected = self.pairs.select(|pair| match selection {
             PairSelection::All => true,
-            PairSelection::Service(name) => pair.has(name),
+            PairSelection::Service(name) => pair.involves(name),
             PairSelection::Failing => {
                 failing(pair).is_some() || self.minute.total(pair).counts.denied > 0
             }
@@ -217,9 +205,11 @@ impl Traffic {
             failing: failing(pair),
             hour: has_history.then(|| self.history(pair, step_s).into()),
         });
+
         let now_s = at.wall_ms / 1000;
-        let led_s = at.now.saturating_sub(self.began).as_secs();
-        let kept_s = led_s.min(59 * 60 + now_s % 60);
+        let leading_s = at.now.saturating_sub(self.began).as_secs();
+        // The history holds at most 59 whole minutes and the current one.
+        let kept_s = leading_s.min(59 * 60 + now_s % 60);
         let since_s = now_s
             .saturating_sub(kept_s)
             .max(self.dropped_until_s.min(now_s));
@@ -241,7 +231,9 @@ impl Traffic {
                 .add(tally);
         }
         let mut total = Tally::default();
-        points.values().for_each(|tally| total.add(tally));
+        for tally in points.values() {
+            total.add(tally);
+        }
         let points = points
             .iter()
             .map(|(start_s, tally)| (*start_s, tally.summary()));
@@ -251,33 +243,22 @@ impl Traffic {
         }
     }
 
-    /// Each destination and source with the calls of the last minute, for an earlier version.
+    /// Lists each local destination and source with the calls of the last minute, in the format
+    /// that earlier versions understand.
     pub fn list_counts(&mut self, at: Moment) -> Vec<(String, String, Calls)> {
-        let counts = |PairCalls {
-                          destination,
-                          source,
-                          minute,
-                          was_allowed,
-                          ..
-                      }| {
-            let requests = minute.requests;
-            let errors = minute.errors;
-            let denied = minute.denied;
-            (
-                destination,
-                source,
-                Calls {
-                    requests,
-                    errors,
-                    denied,
-                    was_allowed,
-                },
-            )
-        };
-        let pairs = self.list(at, &PairSelection::All).pairs.into_iter();
-        pairs
-            .filter(|pair| pair.datacenter.is_empty())
-            .map(counts)
-            .collect()
+        let mut counts = Vec::new();
+        for pair in self.list(at, &PairSelection::All).pairs {
+            if !pair.datacenter.is_empty() {
+                continue;
+            }
+            let calls = Calls {
+                requests: pair.minute.requests,
+                errors: pair.minute.errors,
+                denied: pair.minute.denied,
+                was_allowed: pair.was_allowed,
+            };
+            counts.push((pair.destination, pair.source, calls));
+        }
+        counts
     }
 }

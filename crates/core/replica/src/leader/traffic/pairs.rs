@@ -1,7 +1,9 @@
-//! The pairs of services that the leader knows.
+//! The pairs of services that the leader knows, each made of a caller (the source) and the service
+//! that it calls (the destination).
 //!
-//! Invariant: only a destination's proxy can say that a call was allowed. The pairs that only their
-//! sources name have room of their own, so they cannot displace any that a destination has seen.
+//! Invariant: only a destination's proxy can say that a call was allowed. Pairs that only their
+//! source has reported are unconfirmed. They have their own limit, so they cannot displace a pair
+//! that a destination has seen.
 
 use std::ops::Bound::Included;
 use std::sync::Arc;
@@ -10,25 +12,28 @@ use std::time::Duration;
 use tribune_sorted::SortedMap;
 use tribune_state::config_entry::WILDCARD;
 
-/// Twenty callers for each of a thousand services.
+/// The limit on the pairs that destinations report: twenty callers for each of a thousand services.
 const PAIRS_MAX: usize = 20_000;
-/// So that one service cannot take the room of all others.
+/// Limits the callers of one destination, so that a single service cannot use up `PAIRS_MAX`.
 pub(super) const CALLERS_MAX: usize = 2000;
-/// The same two limits for the pairs whose calls have never arrived.
+/// The limit on the pairs that only their source has reported.
 const UNCONFIRMED_PAIRS_MAX: usize = 5000;
+/// Limits the unconfirmed destinations of one source, so that a single service cannot use up
+/// `UNCONFIRMED_PAIRS_MAX`.
 pub(super) const DESTINATIONS_MAX: usize = 1000;
 pub(super) const NAME_BYTES_MAX: usize = 256;
-/// A pair is forgotten if no proxy has named it for this long.
+/// A pair of services is forgotten if no proxy has reported it for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 const UNCONFIRMED_SILENCE_MAX: Duration = Duration::from_secs(3600);
-/// A proxy repeats its callers each minute. One that misses two turns has stopped reporting.
+/// A proxy repeats its list of callers each minute. After two missed reports, the proxy counts as
+/// having stopped reporting.
 const REMINDER_PAUSE_MAX: Duration = Duration::from_secs(130);
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Pair {
     pub destination: String,
     pub source: String,
-    /// That of the destination; empty for the own one.
+    /// The datacenter of the destination. It is empty for the local datacenter.
     pub datacenter: String,
 }
 
@@ -44,10 +49,13 @@ impl Pair {
         }
     }
 
-    /// A destination in another datacenter is another service.
-    pub fn has(&self, service: &str) -> bool {
-        self.source.eq_ignore_ascii_case(service)
-            || self.datacenter.is_empty() && self.destination.eq_ignore_ascii_case(service)
+    /// True if the local `service` is the source or the destination of this pair. A destination
+    /// with the same name in another datacenter is a different service.
+    pub fn involves(&self, service: &str) -> bool {
+        if self.source.eq_ignore_ascii_case(service) {
+            return true;
+        }
+        self.datacenter.is_empty() && self.destination.eq_ignore_ascii_case(service)
     }
 
     fn fits(&self) -> bool {
@@ -58,7 +66,8 @@ impl Pair {
             <= NAME_BYTES_MAX
     }
 
-    /// It tells readers that the list is incomplete.
+    /// The pair `*` to `*`, which collects the calls of pairs that exceed a limit. Its presence
+    /// tells readers that the list of pairs is incomplete.
     fn of_wildcards() -> Pair {
         Pair::local(WILDCARD, WILDCARD)
     }
@@ -66,8 +75,9 @@ impl Pair {
 
 #[derive(Debug, Default)]
 pub(super) struct Pairs {
+    /// The pairs that the destination's proxy has reported.
     received: Sightings,
-    /// By source.
+    /// The pairs that the source's proxy has reported first, by the name of the source.
     unconfirmed: SortedMap<String, Sightings>,
     /// The number of pairs in `unconfirmed`, over all sources.
     unconfirmed_count: usize,
@@ -90,73 +100,84 @@ impl Sighting {
 }
 
 impl Pairs {
-    /// How many pairs there may be while this service adds its callers.
+    /// Returns the total number of pairs up to which `destination` may add new callers.
     pub fn room_for(&self, destination: &str) -> usize {
         let first = Pair::local(destination, "");
         let from_first = self.received.iter_from::<Pair>(Included(&first));
-        let own = from_first
+        let caller_count = from_first
             .take_while(|(pair, _)| pair.destination == destination)
             .count();
-        PAIRS_MAX.min(self.received.len() - own + CALLERS_MAX)
+        PAIRS_MAX.min(self.received.len() - caller_count + CALLERS_MAX)
     }
 
-    /// Notes a pair that its destination reports, and returns the one that gets the counts. Without
-    /// room, a wildcard stands for the source, and then for both.
-    pub fn receive(&mut self, now: Duration, pair: Pair, room: usize, allows: bool) -> Arc<Pair> {
-        let has_room = |pair: &Pair, room| {
-            pair.fits() && (self.received.len() < room || self.received.contains_key(pair))
-        };
-        let pair = if has_room(&pair, room) {
-            pair
-        } else {
-            Some(Pair {
-                source: WILDCARD.to_owned(),
-                ..pair
-            })
-            .filter(|others| has_room(others, PAIRS_MAX + CALLERS_MAX))
-            .unwrap_or_else(Pair::of_wildcards)
-        };
-        let (pair, sighting) = note(&mut self.received, pair, now);
+    /// Records a pair that its destination reports, and returns the pair under which the calls are
+    /// counted. If `pairs_max` is reached, a wildcard replaces the source, and as a last resort the
+    /// destination too.
+    pub fn receive(
+        &mut self,
+        now: Duration,
+        mut pair: Pair,
+        pairs_max: usize,
+        was_allowed: bool,
+    ) -> Arc<Pair> {
+        if !self.can_receive(&pair, pairs_max) {
+            pair.source = WILDCARD.to_owned();
+            if !self.can_receive(&pair, PAIRS_MAX + CALLERS_MAX) {
+                pair = Pair::of_wildcards();
+            }
+        }
+        let (pair, sighting) = record_sighting(&mut self.received, pair, now);
         sighting.is_received = true;
-        sighting.was_allowed |= allows;
+        sighting.was_allowed |= was_allowed;
         pair
     }
 
-    /// The same for a pair that its source reports.
+    fn can_receive(&self, pair: &Pair, pairs_max: usize) -> bool {
+        if !pair.fits() {
+            return false;
+        }
+        self.received.len() < pairs_max || self.received.contains_key(pair)
+    }
+
+    /// Records a pair that its source reports, and returns the pair under which the calls are
+    /// counted. If a limit is reached, that is the pair of wildcards.
     pub fn send(&mut self, now: Duration, pair: Pair) -> Arc<Pair> {
         if let Some((known, _)) = self.received.get_key_value(&pair) {
             return known.clone();
         }
-        let own = self.unconfirmed.get(&pair.source);
-        let is_known = own.is_some_and(|own| own.contains_key(&pair));
-        let has_room = own.map_or(0, SortedMap::len) < DESTINATIONS_MAX
-            && self.unconfirmed_count < UNCONFIRMED_PAIRS_MAX;
-        let pair = if is_known || (has_room && pair.fits()) {
+        let destinations = self.unconfirmed.get(&pair.source);
+        let is_known = destinations.is_some_and(|sightings| sightings.contains_key(&pair));
+        let can_add = destinations.map_or(0, SortedMap::len) < DESTINATIONS_MAX
+            && self.unconfirmed_count < UNCONFIRMED_PAIRS_MAX
+            && pair.fits();
+        let pair = if is_known || can_add {
             pair
         } else {
             Pair::of_wildcards()
         };
-        let own = self.unconfirmed.entry(pair.source.clone()).or_default();
-        if !own.contains_key(&pair) {
+
+        let destinations = self.unconfirmed.entry(pair.source.clone()).or_default();
+        if !destinations.contains_key(&pair) {
             self.unconfirmed_count += 1;
         }
-        note(own, pair, now).0
+        let (pair, _) = record_sighting(destinations, pair, now);
+        pair
     }
 
     pub fn forget_silent(&mut self, now: Duration) {
         self.received
             .retain(|_, sighting| now < sighting.last + SILENCE_MAX);
-        self.unconfirmed.retain(|_, own| {
-            own.retain(|_, sighting| now < sighting.last + UNCONFIRMED_SILENCE_MAX);
-            !own.is_empty()
+        self.unconfirmed.retain(|_, destinations| {
+            destinations.retain(|_, sighting| now < sighting.last + UNCONFIRMED_SILENCE_MAX);
+            !destinations.is_empty()
         });
         self.unconfirmed_count = self.unconfirmed.values().map(SortedMap::len).sum();
     }
 
-    /// The pairs that a reader wants.
+    /// Returns the pairs that `is_wanted` accepts, each with its latest sighting.
     pub fn select(&self, is_wanted: impl Fn(&Pair) -> bool) -> SortedMap<&Pair, Sighting> {
         let mut found = SortedMap::new();
-        // What the destination says comes last, and replaces the other.
+        // The destinations' sightings come last, so that they replace those of the sources.
         for (pair, sighting) in self.unconfirmed.values().flatten().chain(&self.received) {
             if is_wanted(pair) {
                 found.insert(&**pair, *sighting);
@@ -166,8 +187,13 @@ impl Pairs {
     }
 }
 
-/// Returns the pair as the map has it, so that all counts share its names.
-fn note(sightings: &mut Sightings, pair: Pair, now: Duration) -> (Arc<Pair>, &mut Sighting) {
+/// Records that a pair was seen at `now`. Returns the map's own key for the pair, so that all
+/// series share one copy of its names.
+fn record_sighting(
+    sightings: &mut Sightings,
+    pair: Pair,
+    now: Duration,
+) -> (Arc<Pair>, &mut Sighting) {
     let entry = sightings.entry(Arc::new(pair));
     let shared = entry.key().clone();
     let sighting = entry.or_default();

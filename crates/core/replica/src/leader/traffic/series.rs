@@ -1,4 +1,4 @@
-//! The counts of all pairs of services in the last steps of time.
+//! A time series of call counts for all pairs of services, over a fixed number of intervals.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,7 +8,8 @@ use tribune_state::connect::{CallSummary, Latencies};
 
 use super::pairs::Pair;
 
-/// Holds `STEPS` steps of `STEP_S` seconds each, the last of which is under way.
+/// Holds the call counts of the last `STEPS` intervals (steps) of `STEP_S` seconds each. The newest
+/// step is still being filled.
 #[derive(Debug, Default)]
 pub(super) struct Series<const STEP_S: u64, const STEPS: u64>(VecDeque<Step>);
 
@@ -19,17 +20,23 @@ struct Step {
     bytes: usize,
 }
 
-/// An entry in a map whose chunks are two thirds full.
+/// The estimated memory of one entry in `Step::tallies`, if the map's chunks are two thirds full.
 const TALLY_BYTES: usize = size_of::<(Arc<Pair>, Tally)>() * 3 / 2;
 
 impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
-    /// Drops the steps that are over, and those that lie ahead because the clock was set back.
+    /// Drops the steps that are too old, and those in the future after the clock was set back.
     pub fn advance(&mut self, now_s: u64) {
         self.0
             .retain(|step| (step.start_s..step.start_s + STEPS * STEP_S).contains(&now_s));
     }
 
-    pub fn add(&mut self, now_s: u64, pair: &Arc<Pair>, counts: Counts, timed: Option<&Latencies>) {
+    pub fn add(
+        &mut self,
+        now_s: u64,
+        pair: &Arc<Pair>,
+        counts: Counts,
+        latencies: Option<&Latencies>,
+    ) {
         let start_s = now_s - now_s % STEP_S;
         if self.0.back().is_none_or(|last| last.start_s != start_s) {
             self.0.push_back(Step {
@@ -46,7 +53,7 @@ impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
             Tally::default()
         });
         tally.counts.add(counts);
-        if let Some(latencies) = timed {
+        if let Some(latencies) = latencies {
             *bytes -= tally.latencies.heap_bytes();
             tally.latencies.merge(latencies);
             *bytes += tally.latencies.heap_bytes();
@@ -57,17 +64,16 @@ impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
         self.0.iter().map(|step| step.bytes).sum()
     }
 
-    /// Returns the end of the dropped step. The last step always stays.
+    /// Drops the oldest step and returns its end time. The newest step is always kept.
     pub fn drop_oldest(&mut self) -> Option<u64> {
-        let oldest = if self.0.len() > 1 {
-            self.0.pop_front()
-        } else {
-            None
-        };
-        oldest.map(|step| step.start_s + STEP_S)
+        if self.0.len() <= 1 {
+            return None;
+        }
+        let oldest = self.0.pop_front()?;
+        Some(oldest.start_s + STEP_S)
     }
 
-    /// The steps in which a pair has calls, each with its start, the oldest first.
+    /// Returns the start time and tally of each step in which `pair` had calls, oldest first.
     pub fn steps(&self, pair: &Pair) -> impl Iterator<Item = (u64, &Tally)> {
         self.0
             .iter()
@@ -76,7 +82,9 @@ impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
 
     pub fn total(&self, pair: &Pair) -> Tally {
         let mut total = Tally::default();
-        self.steps(pair).for_each(|(_, tally)| total.add(tally));
+        for (_, tally) in self.steps(pair) {
+            total.add(tally);
+        }
         total
     }
 }
@@ -104,18 +112,25 @@ impl Tally {
     }
 }
 
-/// What the proxies at the two ends of a pair have counted.
+/// The calls from one service to another, as the proxies at both ends have counted them. The
+/// source's proxy reports only around the time of its failures.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
-    /// This and the next three are from the destination.
+    /// The calls that the destination received.
     pub received: u64,
+    /// The calls that the destination counted as errors.
     pub error_responses: u64,
+    /// The destination's errors that the source also counts as unanswered.
     pub late_errors: u64,
+    /// The calls that the destination denied.
     pub denied: u64,
-    /// This and the next three are from the source, which reports only around its failures.
+    /// The calls that the source made, including those that failed.
     pub sent: u64,
+    /// The error responses that the source received.
     pub returned_errors: u64,
+    /// The source's calls that never arrived at the destination.
     pub unreached: u64,
+    /// The source's calls that were sent but got no complete response.
     pub unanswered: u64,
 }
 
@@ -131,18 +146,23 @@ impl Counts {
         self.unanswered = self.unanswered.saturating_add(more.unanswered);
     }
 
-    /// Each call counts once: at its destination if it arrived. The source's own number stands in
-    /// if nobody counts there, as with Envoy or in another datacenter.
+    /// Returns the number of calls, counting each call once. A call that arrived is counted at its
+    /// destination. The source's count is used if the destination does not report, for example
+    /// because it runs Envoy or is in another datacenter.
     pub fn requests(self) -> u64 {
-        let is_counted = self.received > 0 || self.denied > 0;
         let arrived = self.received.max(self.failed_at_source());
-        arrived
-            .saturating_add(self.unreached)
-            .max(if is_counted { 0 } else { self.sent })
+        let requests = arrived.saturating_add(self.unreached);
+        let destination_reports = self.received > 0 || self.denied > 0;
+        if destination_reports {
+            requests
+        } else {
+            requests.max(self.sent)
+        }
     }
 
-    /// A call that its source gave up on may still end with an error at its destination, and counts
-    /// once. Earlier proxies do not say which errors were late, so the arrived calls cap them.
+    /// Returns the number of failed calls. A call that the source gave up on may also fail at the
+    /// destination, and counts only once. Proxies of earlier versions do not report which errors
+    /// were late, so the number of calls that arrived caps the sum.
     pub fn errors(self) -> u64 {
         let arrived = self.received.max(self.unanswered).max(self.error_responses);
         let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
@@ -155,7 +175,7 @@ impl Counts {
             .saturating_add(self.unreached)
     }
 
-    /// Of the calls that arrived.
+    /// The number of calls that arrived at the destination, and that the source saw fail.
     fn failed_at_source(self) -> u64 {
         self.unanswered.saturating_add(self.returned_errors)
     }

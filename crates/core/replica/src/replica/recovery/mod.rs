@@ -2,8 +2,9 @@
 //!
 //! The server keeps all entries in its log, and gets a new Raft id. So no message to its former
 //! self reaches it, and the other servers of the old cluster have to join again without their data.
-//! Invariant: the new state is one snapshot file that the log does not lead to. The directory has
-//! either the old state or, once that file has its name, the new one.
+//!
+//! Invariant: the new state is a single snapshot file, independent of the old log. The directory
+//! contains either the old state or, once that file has been given its final name, the new one.
 
 use std::time::Duration;
 
@@ -27,10 +28,10 @@ pub struct Survivor {
     hard_state: HardState,
     /// The index of the last entry in the newest snapshot; 0 if there is none.
     pub snapshot_index: u64,
-    /// The index and the term of the last entry. The server with the highest term, and of those
-    /// the highest index, has the most data.
+    /// The index of the last entry. Among survivors with the same `last_term`, the one with the
+    /// highest index has the most data.
     pub last_index: u64,
-    /// See `last_index`.
+    /// The term of the last entry. The survivor with the highest term has the most data.
     pub last_term: u64,
 }
 
@@ -38,25 +39,25 @@ pub struct Survivor {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormerMember {
     pub raft_id: u64,
-    /// Its name and address, if the data has them.
+    /// The member's name and address, if the survivor's data contains them.
     pub server: Option<ServerRow>,
-    /// True if it had a vote.
+    /// True if the member was a voter.
     pub is_voter: bool,
 }
 
 /// Why a server cannot continue alone.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
-    /// It never belonged to a cluster, or has no data yet.
+    /// The server never belonged to a cluster, or has no data yet.
     #[error(
         "the directory contains no cluster data: choose the directory of a server that was a \
          member"
     )]
     NoCluster,
-    /// It has a majority.
+    /// The server is the only member of its cluster, so it has a majority without any recovery.
     #[error("this server is the only one in its cluster: start it, and it will become the leader")]
     Alone,
-    /// The indexes would not fit into the numbers of JSON.
+    /// After another recovery, the indexes would be too large for JSON numbers.
     #[error("the cluster was recovered too often, and has no indexes left: start a new cluster")]
     NoIndex,
     /// The new state cannot be written. The old one is unchanged.
@@ -68,7 +69,7 @@ impl Survivor {
     /// Loads the recovered data of the server with this Raft id.
     ///
     /// # Errors
-    /// If the data cannot be loaded, or belongs to another server.
+    /// Fails if the data cannot be loaded, or belongs to another server.
     pub fn load(
         disk: &dyn Disk,
         mut recovered: RecoveredLog,
@@ -85,7 +86,7 @@ impl Survivor {
             .last()
             .map(|entry| (entry.index, entry.term));
         let (last_index, last_term) = last.unwrap_or((snapshot_index, snapshot_term));
-        // Entries that were perhaps never committed are kept.
+        // Recovery keeps every entry in the log, including any that may never have been committed.
         recovered.hard_state.commit = last_index;
         let config = ReplicaConfig {
             id,
@@ -111,7 +112,7 @@ impl Survivor {
         self.hard_state.commit
     }
 
-    /// The other members of the cluster by its log, sorted by name.
+    /// The other members of the cluster according to this server's log, sorted by name.
     pub fn others(&self) -> Vec<FormerMember> {
         let Members {
             voters,
@@ -119,28 +120,30 @@ impl Survivor {
             old_voters,
             ..
         } = self.replica.members();
-        let ids = [voters, learners, old_voters]
-            .into_iter()
-            .flatten()
+        let ids = voters
+            .iter()
+            .chain(learners)
+            .chain(old_voters)
             .copied()
             .collect_set();
-        let former = |id: u64| FormerMember {
-            raft_id: id,
-            server: self.view().server(id).cloned(),
-            is_voter: !learners.contains(&id),
-        };
-        let others = ids
-            .into_iter()
-            .filter(|id| *id != self.replica.state.config.id);
-        let mut others: Vec<FormerMember> = others.map(former).collect();
+        let mut others = Vec::new();
+        for id in ids {
+            if id != self.replica.state.config.id {
+                others.push(FormerMember {
+                    raft_id: id,
+                    server: self.view().server(id).cloned(),
+                    is_voter: !learners.contains(&id),
+                });
+            }
+        }
         others.order_by_key(|other| other.server.as_ref().map(|row| row.name.to_string()));
         others
     }
 
-    /// Checks that this server can and must be made the only member.
+    /// Checks that a recovery is both possible and necessary for this server.
     ///
     /// # Errors
-    /// If it has no data, or leads without this.
+    /// Fails if the server has no cluster data, or is already the only member.
     pub fn check(&self) -> Result<(), RecoveryError> {
         if self.view().system().cluster_id.is_nil() {
             return Err(RecoveryError::NoCluster);
@@ -156,7 +159,8 @@ impl Survivor {
     /// random.
     ///
     /// # Errors
-    /// If [`Survivor::check`] fails, or the new state cannot be written. The old one remains.
+    /// Fails if [`Survivor::check`] fails, if no indexes are left, or if the new state cannot be
+    /// written. The old state then remains.
     pub fn recover(
         self,
         disk: &mut dyn Disk,
