@@ -9,7 +9,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Stable sorts. `order` behaves like `sort`, `order_by` like `sort_by`, and so on.
+/// Stable sorts for slices. `order` behaves like `sort`, `order_by` like `sort_by`, and so on.
 pub trait Order<T> {
     fn order(&mut self)
     where
@@ -17,10 +17,10 @@ pub trait Order<T> {
 
     fn order_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
 
-    /// Computes the key of an item for each comparison.
+    /// Sorts by a key, which is computed again for each comparison.
     fn order_by_key<K: Ord>(&mut self, key: impl FnMut(&T) -> K);
 
-    /// Computes the key of each item once, from the first item to the last.
+    /// Sorts by a key, which is computed once for each item, from the first item to the last.
     fn order_by_cached_key<K: Ord>(&mut self, key: impl FnMut(&T) -> K);
 }
 
@@ -53,8 +53,9 @@ impl<T> Order<T> for [T] {
 
 /// Builds ordered collections by inserting one item after the other.
 pub trait CollectOrdered: Iterator + Sized {
-    /// If several items have equal keys, the map keeps the first key and the last value.
-    /// `collect` keeps the last key, which matters only if equal keys can be told apart.
+    /// Collects pairs into a map. If several pairs have equal keys, the map keeps the first key and
+    /// the last value. `collect` keeps the last key, which matters only if equal keys can be told
+    /// apart.
     fn collect_map<K: Ord, V>(self) -> BTreeMap<K, V>
     where
         Self: Iterator<Item = (K, V)>,
@@ -66,7 +67,8 @@ pub trait CollectOrdered: Iterator + Sized {
         map
     }
 
-    /// If several items are equal, the set keeps the first, whereas `collect` keeps the last.
+    /// Collects items into a set. If several items are equal, the set keeps the first, whereas
+    /// `collect` keeps the last.
     fn collect_set(self) -> BTreeSet<Self::Item>
     where
         Self::Item: Ord,
@@ -81,7 +83,7 @@ pub trait CollectOrdered: Iterator + Sized {
 
 impl<I: Iterator> CollectOrdered for I {}
 
-/// Returns the positions below `len`, in the order of the items at these positions.
+/// Returns the positions `0..len`, sorted by comparing the items at those positions.
 #[inline(never)]
 fn sorted_positions(len: usize, compare: &mut dyn FnMut(usize, usize) -> Ordering) -> Vec<usize> {
     let mut positions: Vec<usize> = (0..len).collect();

@@ -1,12 +1,12 @@
-//! The derive macro of `tribune-positional`. That crate explains its purpose, and tests it.
+//! The derive macro of `tribune-positional`, which explains the macro's purpose and tests it.
 //!
-//! For `enum Change { Clear, Move { to: u8 } }`, it writes three functions:
+//! For `enum Change { Clear, Move { to: u8 } }`, the macro generates three functions:
 //!
 //! - `deserialize` asks the format for an enum, and passes it an `EnumVisitor`.
 //! - `from_variant` returns `Clear` for variant 0. For variant 1, it asks the format for fields.
 //! - `from_fields` reads them: `Move { to: next_field(&mut fields)? }`.
 //!
-//! A struct needs only the first and the last.
+//! A struct needs only `deserialize` and `from_fields`.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
@@ -28,8 +28,8 @@ pub fn derive_deserialize_positional(input: proc_macro::TokenStream) -> proc_mac
 fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
     let name = &input.ident;
     if !input.generics.params.is_empty() || has_serde_attribute(input) {
-        let why = "a type with generics or `#[serde(…)]` needs serde's own `Deserialize`";
-        return Err(Error::new_spanned(name, why));
+        let message = "a type with generics or `#[serde(…)]` needs serde's own `Deserialize`";
+        return Err(Error::new_spanned(name, message));
     }
     match &input.data {
         Data::Struct(data) if matches!(data.fields, Fields::Named(_)) => {
@@ -43,31 +43,42 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
     }
 }
 
-/// `Serialize` would obey such an attribute, and write bytes that this macro reads wrongly.
+/// Returns true if the type, a variant or a field has a `#[serde(…)]` attribute. `Serialize` would
+/// obey such an attribute, and write bytes that the code from this macro reads incorrectly.
 fn has_serde_attribute(input: &DeriveInput) -> bool {
-    let in_list = |list: &[Attribute]| list.iter().any(|item| item.path().is_ident("serde"));
-    let in_fields = |fields: &Fields| fields.iter().any(|field| in_list(&field.attrs));
-    let in_parts = match &input.data {
-        Data::Struct(data) => in_fields(&data.fields),
+    if contains_serde(&input.attrs) {
+        return true;
+    }
+    match &input.data {
+        Data::Struct(data) => has_serde_field(&data.fields),
         Data::Enum(data) => data
             .variants
             .iter()
-            .any(|variant| in_list(&variant.attrs) || in_fields(&variant.fields)),
+            .any(|variant| contains_serde(&variant.attrs) || has_serde_field(&variant.fields)),
         Data::Union(_) => false,
-    };
-    in_list(&input.attrs) || in_parts
+    }
+}
+
+fn has_serde_field(fields: &Fields) -> bool {
+    fields.iter().any(|field| contains_serde(&field.attrs))
+}
+
+fn contains_serde(attributes: &[Attribute]) -> bool {
+    attributes
+        .iter()
+        .any(|attribute| attribute.path().is_ident("serde"))
 }
 
 fn expand_struct(name: &Ident, fields: &Fields) -> TokenStream {
-    let type_name = text_of(name);
-    let field_names = names_of(fields);
+    let type_name = ident_string(name);
+    let field_names = field_name_slice(fields);
     let visitor = quote!(::tribune_positional::FieldsVisitor::OF_STRUCT);
     let call = quote!(deserialize_struct(#type_name, #field_names, #visitor));
     let values = read_fields(fields);
-    TokenStream::from_iter([
-        impl_deserialize(name, &call),
-        impl_from_fields(name, &quote!(Ok(Self #values))),
-    ])
+
+    let mut code = impl_deserialize(name, &call);
+    code.extend(impl_from_fields(name, &quote!(Ok(Self #values))));
+    code
 }
 
 fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
@@ -90,8 +101,11 @@ fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
         from_variant_arms.push(quote!(#variant_index => #read,));
     }
 
-    let type_name = text_of(name);
-    let variant_names = data.variants.iter().map(|variant| text_of(&variant.ident));
+    let type_name = ident_string(name);
+    let variant_names = data
+        .variants
+        .iter()
+        .map(|variant| ident_string(&variant.ident));
     let visitor = quote!(::tribune_positional::EnumVisitor::default());
     let call = quote!(deserialize_enum(#type_name, &[#(#variant_names),*], #visitor));
     let mut code = impl_deserialize(name, &call);
@@ -108,11 +122,12 @@ fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
     code
 }
 
-/// Asks the format for the fields of a variant. The visitor then calls `from_fields`.
+/// Generates the call that asks the format for the fields of a variant. The visitor that the call
+/// passes then calls `from_fields`.
 fn visit_fields_of_variant(variant_index: u32, fields: &Fields) -> TokenStream {
     let visitor = quote!(::tribune_positional::FieldsVisitor::of_variant(#variant_index));
     if let Fields::Named(_) = fields {
-        let field_names = names_of(fields);
+        let field_names = field_name_slice(fields);
         quote!(content.struct_variant(#field_names, #visitor))
     } else {
         let count = fields.len();
@@ -120,7 +135,8 @@ fn visit_fields_of_variant(variant_index: u32, fields: &Fields) -> TokenStream {
     }
 }
 
-/// `{ a: next_field(…)?, … }`. The fields of a tuple variant are named by their numbers.
+/// Generates the field list `{ a: next_field(…)?, … }`. The fields of a tuple variant are named by
+/// their numbers.
 fn read_fields(fields: &Fields) -> TokenStream {
     let members = fields.members();
     quote!({ #(#members: ::tribune_positional::next_field(&mut fields)?),* })
@@ -176,15 +192,15 @@ fn impl_from_variant(name: &Ident, body: &TokenStream) -> TokenStream {
     }
 }
 
-/// The list of field names. Postcard uses only its length.
-fn names_of(fields: &Fields) -> TokenStream {
+/// Generates the slice of field names. Postcard uses only the length of this slice.
+fn field_name_slice(fields: &Fields) -> TokenStream {
     let names = fields
         .iter()
         .filter_map(|field| field.ident.as_ref())
-        .map(text_of);
+        .map(ident_string);
     quote!(&[#(#names),*])
 }
 
-fn text_of(name: &Ident) -> String {
+fn ident_string(name: &Ident) -> String {
     name.unraw().to_string()
 }

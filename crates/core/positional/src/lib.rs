@@ -11,7 +11,7 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
-// The generated code names this crate, also in its own tests.
+// The generated code refers to this crate by name, so the name must also resolve in its own tests.
 #[cfg(test)]
 extern crate self as tribune_positional;
 
@@ -24,7 +24,8 @@ use std::marker::PhantomData;
 use serde::de::{self, Deserialize, EnumAccess, SeqAccess, VariantAccess, Visitor};
 pub use tribune_positional_derive::DeserializePositional;
 
-/// A struct, or an enum of which some variants have a list of fields.
+/// A type that can be read from a sequence of fields: a struct, or an enum in which some variants
+/// have a list of fields.
 pub trait FromFields: Sized {
     /// Reads the fields of the variant at `variant_index`. A struct counts as an enum with one
     /// variant.
@@ -32,7 +33,7 @@ pub trait FromFields: Sized {
     -> Result<Self, A::Error>;
 }
 
-/// An enum.
+/// An enum that can be read once the index of its variant is known.
 pub trait FromVariant: Sized {
     /// Reads the content of the variant at `variant_index`.
     fn from_variant<'de, A: VariantAccess<'de>>(
@@ -41,7 +42,7 @@ pub trait FromVariant: Sized {
     ) -> Result<Self, A::Error>;
 }
 
-/// Hands a list of fields to [`FromFields`].
+/// A serde visitor that passes a sequence of fields to [`FromFields`].
 pub struct FieldsVisitor<T> {
     variant_index: u32,
     result: PhantomData<T>,
@@ -72,7 +73,7 @@ impl<'de, T: FromFields> Visitor<'de> for FieldsVisitor<T> {
     }
 }
 
-/// Hands a variant to [`FromVariant`].
+/// A serde visitor that reads the index of a variant and passes the variant to [`FromVariant`].
 pub struct EnumVisitor<T>(PhantomData<T>);
 
 impl<T> Default for EnumVisitor<T> {
@@ -94,11 +95,12 @@ impl<'de, T: FromVariant> Visitor<'de> for EnumVisitor<T> {
     }
 }
 
-/// Reads the next field, which must be there.
+/// Reads the next field of a sequence. A missing field is an error.
 pub fn next_field<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(
     fields: &mut A,
 ) -> Result<T, A::Error> {
-    // This is compiled for each type of field, and `?` would add two more functions each time.
+    // This function is compiled for each field type. Using `?` instead of `match` would instantiate
+    // two more functions for each of them.
     match fields.next_element_seed(PhantomData) {
         Ok(Some(value)) => Ok(value),
         Ok(None) => Err(de::Error::custom("a field is missing")),
@@ -106,7 +108,7 @@ pub fn next_field<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(
     }
 }
 
-/// The error for an index at which the enum has no such variant.
+/// Returns the error for a variant index that the enum does not have.
 pub fn unknown_variant<E: de::Error>(variant_index: u32) -> E {
     E::custom(format_args!("there is no variant {variant_index}"))
 }

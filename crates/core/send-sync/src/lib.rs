@@ -35,7 +35,7 @@ use syn::{Data, DeriveInput, Error, parse_macro_input};
 /// }
 /// ```
 ///
-/// Nor does it compile if a field is not `Sync`:
+/// The struct also fails to compile if a field is not `Sync`:
 ///
 /// ```compile_fail
 /// #[derive(tribune_send_sync::SendSync)]
@@ -64,7 +64,7 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
         ));
     }
 
-    // These form a pattern such as `Node { port: field_0, name: field_1 }`.
+    // `members` and `bindings` form a pattern such as `Node { port: field_0, name: field_1 }`.
     let members = data.fields.members();
     let bindings: Vec<_> = (0..data.fields.len())
         .map(|index| format_ident!("field_{index}"))

@@ -4,7 +4,7 @@
 use std::{slice, vec};
 
 pub struct Iter<'a, K, V> {
-    /// The rest of the current chunk.
+    /// The entries of the current chunk that have not been yielded yet.
     pub(crate) entries: &'a [(K, V)],
     /// The chunks after the current one.
     pub(crate) chunks: &'a [Vec<(K, V)>],

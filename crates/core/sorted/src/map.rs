@@ -1,4 +1,6 @@
-//! The ordered map: a sorted list of entries, cut into chunks so that an insertion moves few.
+//! The ordered map: a sorted list of entries, split into chunks so that an insertion moves only a
+//! few entries.
+//!
 //! Invariants: no chunk is empty, the keys ascend within each chunk and from chunk to chunk, and
 //! two neighbouring chunks together have more entries than half of a full one.
 
@@ -85,8 +87,8 @@ impl<K, V> SortedMap<K, V> {
         self.iter().next()
     }
 
-    /// Returns the last entry whose key is low enough. If `is_low` is true for a key, it must be
-    /// true for all smaller keys.
+    /// Returns the last entry for whose key `is_low` returns true. If `is_low` is true for a key,
+    /// it must be true for all smaller keys.
     pub fn last_where(&self, is_low: impl Fn(&K) -> bool) -> Option<(&K, &V)> {
         let compare = |key: &K| {
             if is_low(key) {
@@ -100,7 +102,7 @@ impl<K, V> SortedMap<K, V> {
         Some(self.entry_at(Position { offset, ..at }))
     }
 
-    /// Returns the value that the key had before.
+    /// Inserts an entry, and returns the previous value of the key, if any.
     pub fn insert(&mut self, key: K, value: V) -> Option<V>
     where
         K: Ord,
@@ -148,7 +150,8 @@ impl<K, V> SortedMap<K, V> {
         self.remove_each(&mut |key, value| !is_kept(key, value), &mut |_| {});
     }
 
-    /// Removes the matching entries at once, and returns them in order.
+    /// Removes the matching entries and returns them in key order. The entries are removed even if
+    /// the returned iterator is never used.
     pub fn remove_if(
         &mut self,
         mut matches: impl FnMut(&K, &mut V) -> bool,
@@ -223,8 +226,9 @@ impl<K, V> SortedMap<K, V> {
         self.search_by(|other| Q::cmp(<K as Borrow<Q>>::borrow(other), key))
     }
 
-    /// A missing key between two chunks belongs at the end of the earlier one. So its offset is 0
-    /// only if it is smaller than all keys.
+    /// Returns `Ok` with the position of a key, or `Err` with the position at which to insert it. A
+    /// missing key that falls between two chunks belongs at the end of the earlier chunk, so its
+    /// offset is 0 only if it is smaller than all keys in the map.
     fn search_by(&self, compare: impl Fn(&K) -> Ordering) -> Result<Position, Position> {
         let [_, later @ ..] = self.chunks.as_slice() else {
             return Err(Position::default());
@@ -253,12 +257,13 @@ impl<K, V> SortedMap<K, V> {
         &mut self.chunks.as_mut_slice()[at.chunk]
     }
 
-    /// Returns the position of the new entry, which differs from `at` if its chunk was split.
+    /// Inserts an entry and returns its position, which may differ from `at` if a chunk was split.
     fn insert_at(&mut self, mut at: Position, key: K, value: V) -> Position {
         if self.is_empty() {
             self.chunks.insert(0, Vec::new());
         } else if self.chunk_mut(at).len() == CHUNK_ENTRIES_MAX {
-            // Keys often arrive in ascending order, which would leave every chunk half empty.
+            // Keys often arrive in ascending order, and splitting in the middle would then leave
+            // every chunk half empty. A new highest key therefore starts a new chunk.
             let is_highest = at.chunk + 1 == self.chunks.len() && at.offset == CHUNK_ENTRIES_MAX;
             let cut = if is_highest {
                 CHUNK_ENTRIES_MAX
@@ -296,7 +301,8 @@ impl<K, V> SortedMap<K, V> {
         entry
     }
 
-    /// Without merging, a few lasting entries could each keep the memory of a full chunk.
+    /// Returns true if a chunk and the next one together fill at most half a chunk. Without
+    /// merging, a few long-lived entries could each hold on to the memory of a full chunk.
     fn should_merge_with_next(&self, chunk: usize) -> bool {
         let chunks = self.chunks.as_slice();
         chunk + 1 < chunks.len()
@@ -345,7 +351,7 @@ impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for SortedMap<K, V> {
     }
 }
 
-/// Equal maps may be cut into chunks at different places.
+/// Compares entry by entry, because equal maps may be split into chunks at different places.
 impl<K: PartialEq, V: PartialEq> PartialEq for SortedMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
         self.len == other.len && self.iter().eq(other.iter())
@@ -420,7 +426,7 @@ pub struct Entry<'a, K, V> {
 }
 
 impl<'a, K, V> Entry<'a, K, V> {
-    /// Returns the map's own copy of the key, if it has one.
+    /// Returns the key that is stored in the map, or else the key that was passed to `entry`.
     pub fn key(&self) -> &K {
         match self.found {
             Ok(at) => self.map.entry_at(at).0,
@@ -456,8 +462,8 @@ impl<'a, K, V> Entry<'a, K, V> {
     }
 }
 
-/// A binary search among the indexes below `len`, with the result of `slice::binary_search_by`.
-/// It is not generic, so that all maps share it.
+/// Runs a binary search over the indexes `0..len`, and returns what `slice::binary_search_by`
+/// would. This function is not generic, so that all maps share its machine code.
 fn bisect(len: usize, compare: &dyn Fn(usize) -> Ordering) -> Result<usize, usize> {
     let mut low = 0;
     let mut high = len;
@@ -472,6 +478,6 @@ fn bisect(len: usize, compare: &dyn Fn(usize) -> Ordering) -> Result<usize, usiz
     Err(low)
 }
 
-/// An insertion or a removal moves up to this many entries. If it adds or removes a chunk, it also
-/// moves the list of chunks, which takes 75 to 300 kB for 200,000 entries.
+/// The maximum number of entries in a chunk, and so the most that an insertion or a removal moves.
+/// Adding or removing a chunk also moves the list of chunks: 75 to 300 kB for 200,000 entries.
 pub(crate) const CHUNK_ENTRIES_MAX: usize = 64;

@@ -39,7 +39,7 @@ impl<T> SortedSet<T> {
         self.iter().next()
     }
 
-    /// Returns true if the item is new.
+    /// Adds an item. Returns true if the set did not contain it yet.
     pub fn insert(&mut self, item: T) -> bool
     where
         T: Ord,
@@ -47,7 +47,7 @@ impl<T> SortedSet<T> {
         self.0.insert(item, ()).is_none()
     }
 
-    /// Returns true if the set contained the item.
+    /// Removes an item. Returns true if the set contained it.
     pub fn remove<Q: Ord + ?Sized>(&mut self, item: &Q) -> bool
     where
         T: Borrow<Q>,

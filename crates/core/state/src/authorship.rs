@@ -32,13 +32,15 @@ impl From<&Stamp> for Authorship {
     }
 }
 
+/// Identifies who made a change, as precisely as the stamp of its log entry allows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Author {
     #[default]
     Unknown,
     Server,
-    /// Its accessor.
+    /// The accessor id of the ACL token that made the change.
     Token(Uuid),
+    /// The IP address of the client, used when the change carries no token.
     Address(IpAddr),
 }
 
@@ -60,8 +62,8 @@ pub(crate) struct Creation {
     pub by: Arc<Authorship>,
 }
 
-/// The history's note in the row of a new key. It is not part of the row's value or encoding, so
-/// all slots are equal.
+/// A slot in a key's row where the history records who created the key, and when. The slot is not
+/// part of the row's value or encoding, so all slots compare as equal.
 #[derive(Clone, Default)]
 pub(crate) struct CreationSlot(pub OnceLock<Creation>);
 

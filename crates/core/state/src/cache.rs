@@ -1,12 +1,14 @@
-//! A cache that keeps what is in use, without a list of uses.
+//! A cache that keeps recently used values without tracking the order of their use.
 //!
-//! It has two generations. New values, and old ones that are used, go to the young one. When that
-//! has half of the limit, it becomes the old one, and the one before is dropped.
-//! Invariant: the sizes of the values add up to at most `SIZE_MAX`. The user chooses their unit.
+//! The cache has two generations. New values, and old values that are used again, go into the young
+//! generation. When the young generation fills half of the limit, it replaces the old generation,
+//! whose values are dropped.
+//!
+//! Invariant: the sizes of the values add up to at most `SIZE_MAX`. The caller chooses the unit.
 
 use std::collections::BTreeMap;
 
-/// Values by key, each with its size.
+/// A map of recently used values whose sizes add up to at most `SIZE_MAX`.
 #[derive(Debug)]
 pub struct Cache<K, V, const SIZE_MAX: usize> {
     young: BTreeMap<K, (V, usize)>,
@@ -25,7 +27,8 @@ impl<K, V, const SIZE_MAX: usize> Default for Cache<K, V, SIZE_MAX> {
 }
 
 impl<K: Ord, V, const SIZE_MAX: usize> Cache<K, V, SIZE_MAX> {
-    /// What `read` takes from a value. It returns none for one that is outdated.
+    /// Looks up a key and returns what `read` extracts from its value. `read` should return `None`
+    /// for an outdated value, which then does not count as used.
     pub fn find<T>(&mut self, key: &K, read: impl FnOnce(&mut V) -> Option<T>) -> Option<T> {
         if let Some((value, _)) = self.young.get_mut(key) {
             return read(value);
@@ -38,10 +41,13 @@ impl<K: Ord, V, const SIZE_MAX: usize> Cache<K, V, SIZE_MAX> {
 
     pub fn remove(&mut self, key: &K) {
         self.old.remove(key);
-        self.young_size -= self.young.remove(key).map_or(0, |(_, size)| size);
+        if let Some((_, size)) = self.young.remove(key) {
+            self.young_size -= size;
+        }
     }
 
-    /// Replaces the value of a key. One that is too large only removes the earlier one.
+    /// Sets the value of a key. A value larger than half of `SIZE_MAX` is not stored, but the key's
+    /// previous value is still removed.
     pub fn insert(&mut self, key: K, value: V, size: usize) {
         self.remove(&key);
         if size > SIZE_MAX / 2 {
@@ -54,18 +60,18 @@ impl<K: Ord, V, const SIZE_MAX: usize> Cache<K, V, SIZE_MAX> {
         self.young.insert(key, (value, size));
     }
 
-    /// Drops the old generation, and begins a new one.
+    /// Drops the old generation, makes the young generation the old one, and starts an empty one.
     pub fn age(&mut self) {
         self.old = std::mem::take(&mut self.young);
         self.young_size = 0;
     }
 
-    /// The sum of all sizes.
+    /// Returns the total size of all cached values.
     pub fn size(&self) -> usize {
         self.young_size + self.old.values().map(|(_, size)| size).sum::<usize>()
     }
 
-    /// All values.
+    /// Iterates over the values of both generations.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.young
             .values()

@@ -1,4 +1,7 @@
-//! Every write. A released variant never changes: a new rule needs a new variant.
+//! The commands that change the state, and the level that each of them needs.
+//!
+//! Old logs must replay with the same result, so a released variant never changes. A new rule needs
+//! a new variant.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +21,7 @@ use crate::push::PushCommand;
 use crate::system::SystemCommand;
 use crate::{acl, catalog, coordinate, kv, session, txn};
 
-/// One write. Variants are appended, never reordered: their numbers are in the log.
+/// One write. Variants are only appended, never reordered, because the log stores their numbers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub enum Command {
@@ -28,36 +31,38 @@ pub enum Command {
     Session(session::SessionCommand),
     /// A registration or deregistration in the catalog.
     Catalog(catalog::CatalogCommand),
-    /// Several operations, all or none.
+    /// A transaction, which applies either all of its operations or none.
     Txn(txn::TxnCommand),
-    /// The certificate authority's roots.
+    /// Changes the roots or the settings of the certificate authority.
     Connect(ConnectCommand),
-    /// The cluster's own settings and maintenance.
+    /// Changes the cluster's own settings or servers, or performs maintenance.
     System(SystemCommand),
-    /// The coordinates of nodes.
+    /// Updates the network coordinates of nodes.
     Coordinate(Vec<coordinate::CoordinateRow>),
     /// A step of a restore, or the result of a scheduled backup.
     Backup(BackupCommand),
-    /// Tokens, policies and so on.
+    /// Changes ACL data, such as tokens and policies.
     Acl(acl::AclCommand),
     /// An undo, or a change of the history of keys.
     History(HistoryCommand),
-    /// A part of a push, or a step of one.
+    /// A part of a push (a write of many keys at one index), or a step of a staged rollout.
     Push(PushCommand),
     /// Stores or deletes a prepared query.
     Prepared(PreparedCommand),
     /// Stores or deletes configuration entries.
     Entries(Box<EntryCommand>),
-    /// A step of copying from another datacenter, or a move of the primary.
+    /// A step of replication from another datacenter, or a change of the primary datacenter.
     Copies(Box<CopyCommand>),
 }
 
 crate::codec::compile_once!(Command);
 
-/// Whether a cluster of this level may write a command; leaders check it before they propose.
+/// Checks that a cluster at level `have` may write a command. The leader calls this before it
+/// proposes the command.
 ///
 /// # Errors
-/// If it needs a higher level, or raises the level to one that this program cannot apply.
+/// Fails if the command needs a higher level, or raises the level to one that this program cannot
+/// apply.
 pub fn may_write(have: Level, command: &Command) -> Result<(), Refusal> {
     let need = level_of(command);
     if need > have {
@@ -72,7 +77,7 @@ pub fn may_write(have: Level, command: &Command) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The level a command needs.
+/// Returns the lowest cluster level at which a command may be written.
 fn level_of(command: &Command) -> Level {
     match command {
         Command::System(SystemCommand::Autopilot(_) | SystemCommand::Leave { .. }) => {
@@ -80,13 +85,11 @@ fn level_of(command: &Command) -> Level {
         }
         Command::System(SystemCommand::FeatureGates(_)) => LEVEL_GATES,
         Command::System(SystemCommand::Mode(_)) => LEVEL_STANDBY,
-        Command::Copies(command)
-            if matches!(**command, crate::copies::CopyCommand::DeleteIntention(_)) =>
-        {
+        Command::Copies(command) if matches!(**command, CopyCommand::DeleteIntention(_)) => {
             LEVEL_DELETIONS
         }
         Command::Copies(command) if matches!(**command, CopyCommand::BeginEpoch { .. }) => {
-            crate::level::LEVEL_EXPIRY
+            LEVEL_EXPIRY
         }
         Command::Copies(_) | Command::Connect(ConnectCommand::Inherit(..)) => LEVEL_COPIES,
         Command::Acl(acl::AclCommand::Create(row) | acl::AclCommand::Update(row))

@@ -1,5 +1,5 @@
-//! Keys with a deadline each, in order of time. The core has no timers that run: it keeps times
-//! here, and asks at each step which of them have passed.
+//! A set of keys ordered by their deadlines. The core runs no timers. Instead, it stores deadlines
+//! here and checks at each step which of them have passed.
 
 use std::iter;
 use std::ops::Bound;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tribune_sorted::SortedMap;
 
-/// The deadlines of keys. A key has at most one.
+/// Tracks at most one deadline for each key.
 #[derive(Debug)]
 pub struct Deadlines<K> {
     by_key: SortedMap<K, Duration>,
@@ -28,7 +28,7 @@ impl<K: Clone + Ord> Deadlines<K> {
         self.by_key.get(key).copied()
     }
 
-    /// Sets the deadline of a key, which replaces an earlier one.
+    /// Sets the deadline of a key, replacing its previous deadline.
     pub fn set(&mut self, key: K, deadline: Duration) {
         if let Some(old) = self.by_key.insert(key.clone(), deadline) {
             self.by_time.remove(&(old, key.clone()));
@@ -42,7 +42,7 @@ impl<K: Clone + Ord> Deadlines<K> {
         }
     }
 
-    /// The keys with their deadlines, the latest first.
+    /// Iterates over the deadlines and their keys, starting with the latest deadline.
     pub fn latest(&self) -> impl Iterator<Item = &(Duration, K)> {
         let last = self.last_before(None);
         iter::successors(last, move |later| self.last_before(Some(*later)))
@@ -53,20 +53,22 @@ impl<K: Clone + Ord> Deadlines<K> {
         Some(*deadline)
     }
 
-    /// The keys from this one on.
+    /// Iterates in key order over the keys that are not less than `first`, with their deadlines.
     pub fn keys_from(&self, first: K) -> impl Iterator<Item = (&K, &Duration)> {
         self.by_key.iter_from::<K>(Bound::Included(&first))
     }
 
     /// Removes and returns the earliest deadline with its key, if it has passed.
     pub fn pop_expired(&mut self, now: Duration) -> Option<(Duration, K)> {
-        self.earliest().filter(|deadline| *deadline <= now)?;
+        if self.earliest()? > now {
+            return None;
+        }
         let ((deadline, key), ()) = self.by_time.pop_first()?;
         self.by_key.remove(&key);
         Some((deadline, key))
     }
 
-    /// The entry that precedes another one. Without `next`, that is the last of all.
+    /// Returns the entry just before `next` in time order, or the last entry if `next` is `None`.
     fn last_before(&self, next: Option<&(Duration, K)>) -> Option<&(Duration, K)> {
         let (entry, _) = self
             .by_time

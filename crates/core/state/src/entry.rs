@@ -7,10 +7,9 @@ use crate::stamp::Stamp;
 /// One committed change with its position in the log and its author.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
-    /// Its position in the Raft log.
+    /// The position of the entry in the Raft log.
     pub at: LogIndex,
-    /// Its author, time and reason.
+    /// The author, time and reason of the change.
     pub stamp: Stamp,
-    /// The change.
     pub command: Command,
 }

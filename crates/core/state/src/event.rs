@@ -1,65 +1,58 @@
-//! The typed events of an entry. They wake waiting queries, and tell the leader of ended sessions.
+//! The typed events that applying a log entry produces. Events wake blocking queries, and tell the
+//! leader which sessions have ended.
 
 use crate::ids::{CheckId, Key, NodeName, ServiceId, ServiceName, SessionId};
 
-/// One change by an entry.
+/// One change that a log entry made to the state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Event {
-    /// A key was written, or removed.
+    /// A key was written or removed.
     Kv {
-        /// Which key.
         key: Key,
-        /// True if it was removed.
+        /// True if the key was removed.
         removed: bool,
     },
-    /// A session began or ended.
+    /// A session was created or has ended.
     Session {
-        /// Which session.
         id: SessionId,
-        /// True if it was removed.
+        /// True if the session has ended.
         removed: bool,
-        /// The keys it held when it ended; their lock delay begins now.
+        /// The keys that the session held when it ended. Their lock delay starts now.
         released: Vec<Key>,
-        /// How long those stay locked, in milliseconds.
+        /// How long the released keys cannot be locked again, in milliseconds.
         lock_delay_ms: u64,
     },
     /// A node was registered, changed or removed.
     Node {
-        /// Which node.
         node: NodeName,
-        /// True if it was removed.
+        /// True if the node was removed.
         removed: bool,
     },
     /// A service instance was registered, changed or removed.
     Service {
-        /// On which node.
+        /// The node on which the instance is registered.
         node: NodeName,
-        /// Which instance.
         id: ServiceId,
-        /// Of which service.
         service: ServiceName,
-        /// True if it was removed.
+        /// True if the instance was removed.
         removed: bool,
     },
-    /// A check was registered, changed or removed; node checks name no service.
+    /// A check was registered, changed or removed.
     Check {
-        /// On which node.
+        /// The node on which the check is registered.
         node: NodeName,
-        /// Which check.
         id: CheckId,
-        /// Of which service, if any.
+        /// The service that the check belongs to, or `None` for a node check.
         service: Option<ServiceName>,
-        /// True if it was removed.
+        /// True if the check was removed.
         removed: bool,
     },
-    /// The index of a service moved because its node or a check of its node changed.
-    ServiceTouched {
-        /// Which service.
-        service: ServiceName,
-    },
-    /// A mesh endpoint of a service, its node or a check of it changed.
+    /// The index of a service advanced because the node of one of its instances, or a check of that
+    /// node, changed.
+    ServiceTouched { service: ServiceName },
+    /// A mesh endpoint of a service changed, or the endpoint's node or one of its checks did.
     MeshTouched {
-        /// The service of the endpoint.
+        /// The service that the mesh endpoint accepts connections for.
         service: ServiceName,
     },
     /// The certificate authority's roots changed.
@@ -70,21 +63,23 @@ pub enum Event {
     Coordinates,
     /// The whole state was replaced: every waiting query must run again.
     Reset,
-    /// A backup has replaced the data. A reset follows.
+    /// A restore has replaced data with that of a backup. After a full restore, an `Event::Reset`
+    /// follows.
     Restored,
-    /// A token, policy or similar changed.
+    /// An ACL object, such as a token or a policy, changed.
     Acl {
-        /// False if it is new, so that all tokens keep their permissions.
+        /// False if the object is new, in which case all existing tokens keep their permissions.
         changes_rights: bool,
     },
-    /// Half of the feed's journal is new: its readers must move on.
+    /// The feed's journal of recent changes was cleared, or half of it was overwritten. Readers of
+    /// the feed must advance their positions before the journal drops them.
     JournalTurned,
-    /// A staged rollout has begun a step, or has ended.
+    /// A staged rollout has started a step, or has ended.
     Rollout,
     /// A prepared query was stored or deleted.
     PreparedQueries,
     /// A configuration entry was stored or deleted.
     ConfigEntry(Box<crate::config_entry::EntryKey>),
-    /// Another datacenter has something new to copy, or the primary has moved.
+    /// There is new data for other datacenters to copy, or the primary datacenter has changed.
     Copies,
 }

@@ -20,21 +20,20 @@ pub struct LogIndex(pub u64);
 #[serde(transparent)]
 pub struct Index(pub u64);
 
-/// A namespace and partition, interned; only the default exists today. Its place in stored data and
-/// in other tables: docs/adr/0007-tenancy-seam.md.
+/// The interned id of a namespace and partition. Only the default exists today.
+/// docs/adr/0007-tenancy-seam.md explains where it belongs in stored data and in the tables.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(transparent)]
 pub struct Tenancy(pub u32);
 
-/// A KV key or prefix: bytes, since real keys are not always UTF-8.
+/// A KV key or prefix. It is stored as bytes, because keys in real use are not always valid UTF-8.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Key(pub Bytes);
 
 impl Key {
-    /// The key's bytes.
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
@@ -66,7 +65,7 @@ impl AsRef<[u8]> for Key {
     }
 }
 
-/// Keys print as text, with bytes that are not UTF-8 replaced.
+/// Prints the key as a string, replacing any bytes that are not valid UTF-8.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&String::from_utf8_lossy(&self.0), f)
@@ -92,6 +91,7 @@ impl fmt::Display for SessionId {
     }
 }
 
+/// Defines a newtype for a name or an id, backed by a string that is cheap to clone.
 macro_rules! name_type {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -100,26 +100,25 @@ macro_rules! name_type {
         pub struct $name(EcoString);
 
         impl $name {
-            /// The name as text.
             #[inline]
             pub fn as_str(&self) -> &str {
                 &self.0
             }
 
-            /// True for the empty name.
             #[inline]
             pub fn is_empty(&self) -> bool {
                 self.0.is_empty()
             }
 
-            /// Uses the memory of another name, if that is equal.
+            /// Makes this name share the allocation of `other` if the two are equal, to save
+            /// memory.
             pub fn share(&mut self, other: &$name) {
                 if self == other {
                     self.clone_from(other);
                 }
             }
 
-            /// The name in lower case, the form in which rows are found.
+            /// Returns the name in lower case, which is the form that the tables use for lookups.
             #[must_use]
             pub fn folded(&self) -> $name {
                 if has_upper_case(&self.0) {
@@ -169,7 +168,7 @@ macro_rules! name_type {
 }
 
 name_type! {
-    /// A node's name; compared without regard to case in the catalog.
+    /// A node's name. The catalog compares node names case-insensitively.
     NodeName
 }
 name_type! {
@@ -186,13 +185,14 @@ name_type! {
 }
 
 impl ServiceId {
-    /// The same text as the name of a service, in the same memory.
+    /// Returns the id as a service name, without copying the string to a new allocation.
     pub(crate) fn as_service_name(&self) -> ServiceName {
         ServiceName(self.0.clone())
     }
 }
 
-/// True if a name has an upper-case letter. Only the rare names beyond ASCII are decoded.
+/// Returns true if a name contains an upper-case letter. For speed, the name is decoded as UTF-8
+/// only in the rare case that it is not ASCII.
 fn has_upper_case(name: &str) -> bool {
     for byte in name.as_bytes() {
         match byte {
@@ -204,8 +204,8 @@ fn has_upper_case(name: &str) -> bool {
     false
 }
 
-/// Datacenters are the same in any case: an agent keeps the name of its own in lower case, and
-/// clients send it as their configuration has it.
+/// Compares two datacenter names case-insensitively. An agent stores the name of its datacenter in
+/// lower case, but clients send the name as it is spelled in their configuration.
 pub fn is_same_datacenter(one: &str, other: &str) -> bool {
     one.eq_ignore_ascii_case(other)
 }

@@ -1,8 +1,8 @@
-//! The replicated `level`: what the cluster may write.
+//! The replicated `level`, which decides which commands the cluster may write.
 //!
 //! A command belongs to the level that introduced it. The leader refuses commands above the
-//! replicated level, which rises only when every server advertises it: until then, a downgrade is
-//! possible. A program refuses state of a level that it does not know.
+//! replicated level. That level rises only when every server advertises support for the next one,
+//! so servers can be downgraded until then. A server refuses to load state of an unknown level.
 
 use serde::{Deserialize, Serialize};
 use tribune_positional::DeserializePositional;
@@ -14,79 +14,86 @@ use tribune_positional::DeserializePositional;
 #[serde(transparent)]
 pub struct Level(pub u32);
 
-/// The first release's commands.
+/// The level of the commands in the first release.
 pub const LEVEL_FIRST: Level = Level(1);
 
-/// This level has the settings of autopilot, and servers that leave.
+/// This level adds the autopilot settings, and the command with which a server leaves the cluster.
 pub const LEVEL_OPERATOR: Level = Level(2);
 
-/// This level has feature gates.
+/// This level adds feature gates.
 pub const LEVEL_GATES: Level = Level(3);
 
-/// This level has restores and scheduled backups.
+/// This level adds restores and scheduled backups.
 pub const LEVEL_BACKUP: Level = Level(4);
 
-/// This level has access control.
+/// This level adds access control.
 pub const LEVEL_ACL: Level = Level(5);
 
-/// This level rotates the root of the built-in CA.
+/// This level adds the rotation of the built-in CA's root.
 pub const LEVEL_ROOTS: Level = Level(6);
 
-/// At this level, leaders pass requests on to agents, and say why they were elected.
+/// From this level on, the leader relays requests to agents, and can report why it was elected.
 pub const LEVEL_RELAY: Level = Level(7);
 
-/// This level has the history of keys, pushes, and the reports of what nodes have applied.
+/// This level adds the history of keys, pushes (writes of many keys at one index), and the reports
+/// in which nodes say which version of the keys they have applied.
 pub const LEVEL_HISTORY: Level = Level(8);
 
-/// At this level, the state enforces the safety rules of pushes and undo, keeps lock delays, and
-/// follows a clock that was set back.
+/// From this level on, the state enforces the safety rules for pushes and undo, and stores lock
+/// delays. The cluster's time also follows a leader's clock that was set back.
 pub const LEVEL_SAFETY: Level = Level(9);
 
-/// This level has prepared queries, and copies of the primary datacenter's tokens and policies.
+/// This level adds prepared queries, and copies of the primary datacenter's tokens and policies.
 pub const LEVEL_QUERIES: Level = Level(10);
 
-/// This level has configuration entries, and certificates for services.
+/// This level adds configuration entries, and certificates for services.
 pub const LEVEL_MESH: Level = Level(11);
 
-/// This level records the lineage of copied rows, and which datacenter is the primary.
+/// From this level on, the state records which datacenter is the primary, and the lineage (origin
+/// and version) of the rows that are copied between datacenters.
 pub const LEVEL_COPIES: Level = Level(12);
 
-/// At this level, a primary records the deletion of what it lacks, and repeats its deletions after
-/// a restore.
+/// From this level on, the primary datacenter records the deletion of a row even if it does not
+/// have that row, because another datacenter may. It also repeats its deletions after a restore.
 pub const LEVEL_DELETIONS: Level = Level(13);
 
-/// At this level, no push, undo or partial restore changes a held lock, the history says when a key
-/// was deleted with its session, and the leader knows which agents have reported their tokens for a
-/// restore.
+/// This level adds three rules:
+///
+/// - No push, undo or partial restore changes a key whose lock is held.
+/// - The history records when a key was deleted because its session ended.
+/// - The leader tracks which agents have reported their tokens for a restore.
 pub const LEVEL_LOCKS: Level = Level(14);
 
-/// At this level, the leader keeps the latencies and the last hour of the calls in the mesh, with
-/// those that fail in the proxy of their caller.
+/// From this level on, the leader keeps the latencies of calls between mesh services, and the last
+/// hour of their counts. The counts include calls that fail in the caller's proxy.
 pub const LEVEL_CALLS: Level = Level(15);
 
-/// At this level, a cluster can be in standby.
+/// From this level on, a cluster can be in standby, where it accepts no writes except restores.
 pub const LEVEL_STANDBY: Level = Level(16);
 
-/// At this level, a service keeps its virtual address while any configuration entry names it, also
-/// with capitals beyond ASCII.
+/// From this level on, a service keeps its virtual address for as long as any configuration entry
+/// refers to it, even if its name contains non-ASCII capital letters.
 pub const LEVEL_ADDRESSES: Level = Level(17);
 
-/// This level has the rules that decide when old state is no longer valid:
+/// This level adds the rules that decide when old state is no longer valid:
 ///
-/// - The age clock, and not the date, decides when history, tokens and lock delays are removed.
-/// - Each leader begins an epoch, so that a copy notices when its source has gone back in time.
+/// - The cluster's running time (the age clock), and not the date, decides when history, tokens and
+///   lock delays are removed.
+/// - Each leader begins an epoch, so that a datacenter notices when the one that it copies from has
+///   returned to an earlier state.
 /// - The deletion of an auth method revokes its tokens in every datacenter.
 /// - The CA keeps a ledger of what depends on each root, and a restore keeps the later roots.
 pub const LEVEL_EXPIRY: Level = Level(18);
 
-/// At this level, an entry touches the instances of a node only once, however many of the node's
-/// checks it changes. That needs a level because events are part of the chain hash.
+/// From this level on, a log entry updates the indexes of a node's instances only once, however
+/// many of the node's checks it changes. This optimisation needs a level because it changes the
+/// entry's events, which are part of the hash that servers compare.
 pub const LEVEL_TOUCH_ONCE_PER_ENTRY: Level = Level(19);
 
 /// The highest level that this program can apply.
 pub const LEVEL_MAX: Level = LEVEL_TOUCH_ONCE_PER_ENTRY;
 
-/// State of a level that this program does not know: a later program wrote it.
+/// The error for state whose level this program does not know, because a newer version wrote it.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, DeserializePositional, thiserror::Error,
 )]
@@ -98,10 +105,10 @@ pub struct UnknownLevel {
     pub known: u32,
 }
 
-/// Refuses a level that this program cannot apply.
+/// Checks that this program can apply a level.
 ///
 /// # Errors
-/// If the level is above [`LEVEL_MAX`].
+/// Fails if the level is above [`LEVEL_MAX`].
 pub fn known(level: Level) -> Result<(), UnknownLevel> {
     if level > LEVEL_MAX {
         return Err(UnknownLevel {

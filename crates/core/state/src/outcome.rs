@@ -7,23 +7,23 @@ use crate::ids::{Index, SessionId};
 use crate::level::UnknownLevel;
 use crate::txn::TxnOutcome;
 
-/// The result of one applied command. Variants are appended, never reordered: snapshots and other
-/// servers have their numbers.
+/// The result of one applied command. Variants are only appended, never reordered, because their
+/// numbers are stored in snapshots and sent to other servers.
 #[derive(Clone, Debug, PartialEq, Hash, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub enum Outcome {
     Done,
-    /// A conditional write: whether its condition held.
+    /// The result of a conditional write: true if its condition held.
     Flag(bool),
     /// A session was created.
     SessionCreated(SessionId),
     /// A transaction's results or errors.
     Txn(Box<TxnOutcome>),
-    /// Refused: nothing has changed.
+    /// The command was refused, and nothing has changed.
     Refused(Refusal),
-    /// A token, policy or similar was written.
+    /// An ACL object, such as a token or a policy, was written.
     Acl(Box<crate::acl::AclRow>),
-    /// A push or an undo has changed so many keys at this index.
+    /// A push (a write of many keys) or an undo changed `keys` keys at `index`.
     Written {
         index: Index,
         keys: u64,
@@ -32,32 +32,32 @@ pub enum Outcome {
 
 crate::codec::compile_once!(Outcome);
 
-/// Why a command was refused. Variants are appended, never reordered. A released text is never
-/// reworded: servers of different versions compare the hashes of refusals.
+/// Why a command was refused. Variants are only appended, never reordered. A released message is
+/// never reworded, because servers of different versions compare the hashes of refusals.
 ///
 /// Source: transcripts kv/errors, session/basic, catalog/basic for the texts behind them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, DeserializePositional, thiserror::Error)]
 pub enum Refusal {
-    /// A lock operation names a session that does not exist.
+    /// A lock operation refers to a session that does not exist.
     #[error("invalid session {0:?}")]
     InvalidSession(String),
-    /// A lock operation names no session.
+    /// A lock operation does not specify a session.
     #[error("missing session")]
     MissingSession,
-    /// A session or check names a node that is not registered.
+    /// A session or check refers to a node that is not registered.
     #[error("Missing node registration")]
     MissingNode,
-    /// A check names a service that is not registered on its node.
+    /// A check refers to a service that is not registered on the check's node.
     #[error("Missing service registration")]
     MissingService,
-    /// A registration's check names a service that its node does not have.
+    /// A check in a registration refers to a service instance that the node does not have.
     #[error("Unknown service ID '{service}' for check ID '{check}'")]
     UnknownService {
-        /// The service instance it names.
+        /// The id of the service instance that the check refers to.
         service: String,
         check: String,
     },
-    /// A registration's check names a node other than the registration.
+    /// A check in a registration refers to a different node than the registration does.
     #[error("Node '{other}' for check '{check}' doesn't match register request node '{node}'")]
     OtherNode {
         /// The check's node.
@@ -72,10 +72,10 @@ pub enum Refusal {
          index error: object is missing a value for this index"
     )]
     MissingCheckId(String),
-    /// A session names a check that does not exist.
+    /// A session refers to a check that does not exist.
     #[error("Missing check '{0}' registration")]
     MissingCheck(String),
-    /// A session names a check that is critical.
+    /// A session refers to a check that is critical. The fields are the check's id and status.
     #[error("Check '{0}' is in {1} state")]
     CheckNotPassing(String, String),
     #[error("session {0} already exists")]
@@ -91,39 +91,41 @@ pub enum Refusal {
         /// The level the command needs.
         need: u32,
     },
-    /// The level is not raised to one that the leader could not apply.
+    /// The command would raise the cluster's level to one that the leader cannot apply.
     #[error("the level cannot rise: {0}")]
     UnknownLevel(UnknownLevel),
-    /// Another copy of the write came before. This one changes nothing.
+    /// The write may be a duplicate of an earlier one whose result is no longer stored, so it was
+    /// not applied.
     #[error("the write may already be applied: read the data before you repeat it")]
     ResultUnknown,
-    /// Without this server, the cluster could not go on.
+    /// A server may not leave, because the remaining servers would not have a quorum.
     #[error(
         "the cluster needs this server: only {running} of the {voters} other voting servers run. \
          Start or add another one first"
     )]
     TooFewServers {
-        /// The number of other voters that run.
+        /// The number of other voters that are running.
         running: u32,
         /// The number of other voters.
         voters: u32,
     },
-    /// A restore has ended without a change.
+    /// A restore failed without changing any data.
     #[error("{0}")]
     Restore(String),
-    /// A token, policy or similar is invalid.
+    /// An ACL object, such as a token or a policy, is invalid.
     #[error("{0}")]
     Acl(String),
-    /// The first management token was made at this index.
+    /// ACLs are already bootstrapped: the first management token was created at this index.
     #[error("Permission denied: ACL bootstrap no longer allowed (reset index: {0})")]
     Bootstrapped(u64),
-    /// A push or an undo is not possible.
+    /// A push (a write of many keys) or an undo is not possible, for the given reason.
     #[error("{0}")]
     Invalid(String),
-    /// Another write is in the way of a push or an undo.
+    /// A push (a write of many keys) or an undo conflicts with another write.
     #[error("{0}")]
     Conflict(String),
-    /// The rows are copies of those in this datacenter. The server passes the write on to it.
+    /// The rows are copies, and the named datacenter owns the originals. The server forwards the
+    /// write to that datacenter.
     #[error("the primary datacenter {0:?} must make this change")]
     NotOwner(String),
 }

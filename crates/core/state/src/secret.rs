@@ -4,21 +4,20 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Stands for a token that the caller may not see.
+/// The placeholder that is shown instead of a token that the caller may not see.
 pub const HIDDEN: &str = "<hidden>";
 
-/// Holds key material. It serialises as it is, since the log must keep it. No answer has
-/// one: it has [`HiddenText`] instead.
+/// Holds key material. The value is serialised unchanged, because the log must store it. Answers to
+/// queries contain a [`HiddenText`] in its place.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret<T>(T);
 
 impl<T> Secret<T> {
-    /// Wraps a value.
     pub fn new(value: T) -> Secret<T> {
         Secret(value)
     }
 
-    /// The value itself; the name makes each use easy to find.
+    /// Returns the secret value. The method's name makes every use easy to search for.
     pub fn expose(&self) -> &T {
         &self.0
     }
@@ -30,8 +29,8 @@ impl<T> fmt::Debug for Secret<T> {
     }
 }
 
-/// Stands in an answer where the state has a secret text. Its encoding is an empty text; that of a
-/// server of an earlier version may have the secret, which is dropped.
+/// Takes the place of a secret string in the answer to a query, and is encoded as an empty string.
+/// A server of an earlier version may send the real secret instead, which decoding discards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HiddenText;
 

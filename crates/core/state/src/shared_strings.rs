@@ -1,7 +1,7 @@
-//! Compact texts that similar rows share: metadata, tags, and fields that only clients read.
+//! Compact strings that similar rows share: metadata, tags, and fields that only clients read.
 //!
-//! A `BTreeMap` takes the memory of eleven pairs even for one pair, and most maps of a catalog have
-//! one.
+//! `TextMap` exists because a `BTreeMap` allocates space for eleven pairs even if it holds only
+//! one, and most maps in a catalog hold only one.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,34 +16,35 @@ use tribune_ordering::CollectOrdered;
 /// The encoding is that of a `String`.
 pub type Text = ecow::EcoString;
 
-/// Tags as sent.
+/// The tags of a service instance, exactly as the client sent them.
 pub type Tags = Arc<[String]>;
 
-/// The registered fields that the state does not use, as a JSON object with the names of the API.
-/// Empty if all of them have their defaults.
+/// The fields of a registration that the state stores but does not use, as a JSON object with the
+/// field names of the HTTP API. The string is empty if all of these fields have their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct OtherFields(pub Arc<str>);
 
 impl OtherFields {
-    /// The fields in which a value differs from its type's default.
+    /// Collects the fields in which `value` differs from the default of its type.
     pub fn of<T: Default + PartialEq + Serialize>(value: &T) -> OtherFields {
         let default = T::default();
         if *value == default {
             return OtherFields::default();
         }
-        let members = |value: &T| match serde_json::to_value(value) {
+        let to_object = |value: &T| match serde_json::to_value(value) {
             Ok(Value::Object(members)) => members,
             _ => Map::new(),
         };
-        let mut fields = members(value);
-        let default = members(&default);
-        fields.retain(|name, member| default.get(name) != Some(member));
+        let mut fields = to_object(value);
+        let default_fields = to_object(&default);
+        fields.retain(|name, member| default_fields.get(name) != Some(member));
         OtherFields(Value::Object(fields).to_string().into())
     }
 
-    /// A value with these fields and no others.
-    // Other crates then use the decoders of this one, instead of compiling their own.
+    /// Decodes the stored fields into a `T`, whose other fields get their defaults.
+    // This function is never inlined, so that other crates call the decoders compiled in this crate
+    // instead of compiling their own.
     #[inline(never)]
     pub fn read<T: Default + DeserializeOwned>(&self) -> T {
         if self.0.is_empty() {
@@ -52,7 +53,7 @@ impl OtherFields {
         serde_json::from_slice(self.0.as_bytes()).unwrap_or_default()
     }
 
-    /// As [`OtherFields::read`], for a type in which the names of these fields begin with `prefix`.
+    /// Works like [`OtherFields::read`], for a type whose field names start with `prefix`.
     pub(crate) fn read_as<T: Default + DeserializeOwned>(&self, prefix: &str) -> T {
         if self.0.is_empty() {
             return T::default();
@@ -61,22 +62,23 @@ impl OtherFields {
         let members = members
             .into_iter()
             .map(|(name, value)| (format!("{prefix}{name}"), value));
-        // Through a string, since `from_value` compiles a second decoder for every nested type.
+        // The value is decoded from a string, because `serde_json::from_value` would compile a
+        // second decoder for every nested type.
         let text = members.collect::<Value>().to_string();
         serde_json::from_slice(text.as_bytes()).unwrap_or_default()
     }
 }
 
-/// The name of this field in serialised rows, where filters search it. It is the last field.
+/// The name under which a row serialises its `OtherFields`. That field must come last, because a
+/// filter searches its JSON for any selector that the earlier fields have not matched.
 pub(crate) const OTHER_FIELDS: &str = "*";
 
-/// Pairs of texts, ascending by unique key. Clones share the memory. The encoding is that of a
-/// `BTreeMap`.
+/// An immutable map from strings to strings, stored as a slice sorted by key. Clones share the
+/// allocation. The map is encoded like a `BTreeMap`.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TextMap(Arc<[(Box<str>, Box<str>)]>);
 
 impl TextMap {
-    /// The text under a key.
     pub fn get(&self, key: &str) -> Option<&str> {
         let at = self
             .0
@@ -85,14 +87,13 @@ impl TextMap {
         self.0.get(at).map(|(_, text)| text.as_ref())
     }
 
-    /// The pairs, ascending by key.
+    /// Iterates over the pairs in ascending order of their keys.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&str, &str)> + Clone {
         self.0
             .iter()
             .map(|(key, text)| (key.as_ref(), text.as_ref()))
     }
 
-    /// True if there is no pair.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -141,7 +142,7 @@ pub(crate) fn share<T: ?Sized + PartialEq>(value: &mut Arc<T>, other: &Arc<T>) {
     }
 }
 
-/// The same for optional values.
+/// Lets `value` share the memory of `other` if both are present and equal.
 pub(crate) fn share_some<T: ?Sized + PartialEq>(
     value: &mut Option<Arc<T>>,
     other: Option<&Arc<T>>,
@@ -151,7 +152,7 @@ pub(crate) fn share_some<T: ?Sized + PartialEq>(
     }
 }
 
-/// The same for pairs of texts.
+/// Lets the map `value` share the memory of `other` if both are present and equal.
 pub(crate) fn share_map(value: &mut Option<TextMap>, other: Option<&TextMap>) {
     if let (Some(value), Some(other)) = (value, other) {
         share(&mut value.0, &other.0);

@@ -1,47 +1,51 @@
-//! The author, time and reason of an entry. Only the leader's admission makes stamps.
+//! The author, time and reason of a log entry. Only the leader creates stamps, when it admits a
+//! write.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
 
-/// What every entry has besides its command. Of the tables, only the history keeps it.
+/// The metadata that every log entry carries next to its command. The history of keys is the only
+/// table that stores it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Stamp {
     /// The leader's wall time in milliseconds since 1970.
     pub wall_ms: u64,
-    /// The accessor id of the author's token; none while access lists are off.
+    /// The accessor id of the author's token, or `None` while ACLs are disabled.
     pub author: Option<uuid::Uuid>,
     /// The component that sent the write.
     pub source: Source,
-    /// A free text given by the author, empty if none.
+    /// The free-form reason that the author gave, or an empty string.
     pub reason: String,
-    /// Names a write that may arrive twice, so that it is applied once. A single server needs none.
+    /// Identifies a write that may arrive twice, so that it is applied only once. A cluster with a
+    /// single server does not need this.
     pub origin: Option<Origin>,
 }
 
-/// Names one write: every copy of it has the same process and sequence.
+/// Identifies one write. Every retry of the write has the same `process` and `sequence`.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
 pub struct Origin {
-    /// A random id of one start of the server that got the write from a client.
+    /// A random id of the process that received the write from a client. It changes on a restart.
     pub process: u64,
-    /// The number of the write in that process, from 1.
+    /// The number of the write within that process, starting at 1.
     pub sequence: u64,
-    /// The process has answered all of its writes up to this sequence: it will not ask for their
-    /// results again, and they must not be applied any more.
+    /// The process has answered all of its writes up to this sequence number. It will not ask for
+    /// their results again, and late duplicates of those writes must not be applied.
     pub answered: u64,
 }
 
 /// The component that sent a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, DeserializePositional)]
 pub enum Source {
-    /// The server itself: its periodic tasks and first entries.
+    /// The server itself sent the write, from a periodic task or as one of its first entries.
     #[default]
     Server,
     /// The HTTP API.
     Http,
-    /// An agent's anti-entropy.
+    /// An agent's anti-entropy, which syncs its local services and checks to the catalog.
     Agent,
-    /// The HTTP API, with the address of its client. Only stamps have this.
+    /// The HTTP API, with the IP address of the client. This variant appears only in stamps: a
+    /// request carries `Http` and the address separately.
     Client(std::net::IpAddr),
 }

@@ -1,5 +1,5 @@
-//! The number of rows in the tables, and the first rows: what a page for people shows of a state of
-//! any size. Nodes and instances with a check that does not pass come first.
+//! A summary of the state for an overview page: the number of rows in each table, and a limited
+//! number of its first rows. Nodes and instances with a failing check are listed first.
 
 use std::collections::BTreeSet;
 
@@ -19,14 +19,15 @@ pub const INSTANCES_MAX: usize = 1_000;
 /// The maximum number of keys in a summary.
 pub const KEYS_MAX: usize = 500;
 
-/// The number of rows in the tables, and the first rows.
+/// An overview of the state: the number of rows in each table, and the first rows of each.
 #[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct Summary {
     /// The number of services.
     pub services: usize,
-    /// The nodes by name, failing ones first. Each has its own checks, and no services.
+    /// The nodes, ordered by name with failing ones first. Each includes its node checks, but not
+    /// its services.
     pub nodes: First<NodeInfo>,
-    /// The instances of services, by service, node and id, failing ones first.
+    /// The service instances, ordered by service, node and id, with failing ones first.
     pub instances: First<Instance>,
     /// The keys in byte order.
     pub keys: First<Key>,
@@ -35,9 +36,8 @@ pub struct Summary {
 /// The first rows of a table.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct First<T> {
-    /// The number of all rows.
+    /// The total number of rows, including those that are not in `rows`.
     pub total: usize,
-    /// The first ones.
     pub rows: Vec<T>,
 }
 
@@ -50,16 +50,19 @@ impl<T> Default for First<T> {
     }
 }
 
+/// Builds the summary from the rows that `filter` lets the caller see.
 pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
     let catalog = &tables.catalog;
     let kv = &tables.kv;
-    // A node has the empty id.
+
+    // The owners of failing checks. A node check is listed under the empty service id.
     let failing: BTreeSet<InstanceKey> = catalog
         .failing_checks()
         .map(|(node, row)| (node.clone(), row.service_id.clone()))
         .collect_set();
     let node_fails = |name: &NodeName| failing.contains(&(name.clone(), ServiceId::default()));
-    let fails = |key: &InstanceKey| failing.contains(key) || node_fails(&key.0);
+    let instance_fails = |key: &InstanceKey| failing.contains(key) || node_fails(&key.0);
+
     let nodes = failing_first(|| catalog.nodes.iter(), |(name, _)| node_fails(name))
         .map(|(_, row)| row)
         .filter(|row| filter.shows(Resource::Node, &row.node));
@@ -71,18 +74,21 @@ pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
             .cloned()
             .collect(),
     });
+
     let instances = failing_first(
         || catalog.by_service.iter(),
-        |row| fails(&(row.node.folded(), row.id.clone())),
+        |row| instance_fails(&(row.node.folded(), row.id.clone())),
     )
     .filter(|row| filter.shows_instance(row))
     .take(INSTANCES_MAX);
     let instances = catalog.with_checks(instances);
+
     let shown_keys = || {
         kv.scan(&Key::default())
             .filter(|row| filter.shows(Resource::Key, row.key()))
     };
     let keys = shown_keys().take(KEYS_MAX).map(|row| Key::from(row.key()));
+
     let mut summary = Summary {
         services: catalog.indexes.service_count(),
         nodes: First {
@@ -98,6 +104,8 @@ pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
             rows: keys.collect(),
         },
     };
+
+    // The totals must not count rows that the caller may not see.
     if !filter.shows_all(Resource::Key) {
         summary.keys.total = shown_keys().count();
     }
@@ -117,6 +125,7 @@ pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
     summary
 }
 
+/// Yields the rows that fail, and then the other rows. `rows` is called once for each pass.
 fn failing_first<I: Iterator>(
     rows: impl Fn() -> I,
     fails: impl Fn(&I::Item) -> bool + Copy,

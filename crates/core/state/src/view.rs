@@ -25,7 +25,7 @@ use crate::{
     summary, system, txn,
 };
 
-/// The state after one entry. A clone is cheap.
+/// The immutable state after one log entry. Cloning a view is cheap.
 #[derive(Clone, Debug)]
 pub struct View {
     tables: Arc<Tables>,
@@ -52,7 +52,7 @@ impl View {
     /// Answers a query from this state.
     pub fn answer(&self, query: &Query, rights: &Rights) -> Answer {
         let filter = &RowFilter::new(rights);
-        let (index, body) = self.rows(query, rights, filter);
+        let (index, body) = self.index_and_body(query, rights, filter);
         let index_min = self.tables.index_min();
         let index = index.max(index_min);
         let index_without_wait = match query {
@@ -70,7 +70,12 @@ impl View {
         }
     }
 
-    fn rows(&self, query: &Query, rights: &Rights, filter: &RowFilter<'_>) -> (Index, Body) {
+    fn index_and_body(
+        &self,
+        query: &Query,
+        rights: &Rights,
+        filter: &RowFilter<'_>,
+    ) -> (Index, Body) {
         let tables = &*self.tables;
         let too_costly = Body::Catalog(catalog::CatalogBody::TooCostly);
         match query {
@@ -89,7 +94,7 @@ impl View {
                     .max(gateways::index(tables, query));
                 (index, Body::Catalog(catalog::body(tables, query, filter)))
             }
-            Query::Txn(query) => (Index(1), Body::Txn(self.txn(query, rights, filter))),
+            Query::Txn(query) => (Index(1), Body::Txn(self.answer_txn(query, rights, filter))),
             Query::ConnectRoots => (
                 tables.connect.index,
                 Body::ConnectRoots(tables.connect.public_roots()),
@@ -118,6 +123,8 @@ impl View {
             ),
             Query::BackupSchedule => (Index(1), Body::BackupSchedule(self.backup_schedule())),
             Query::TxnBytes(query) => {
+                // The size is only an estimate, and operations that cannot be decoded return no
+                // rows.
                 let ops = codec::decode_ops(&query.ops).unwrap_or_default();
                 (Index(1), Body::Bytes(txn::answer_bytes(&tables.kv, &ops)))
             }
@@ -133,7 +140,7 @@ impl View {
                 Some((index, batch)) => (index, Body::Feed(Box::new(batch))),
                 None => (self.index(), too_costly),
             },
-            Query::History(query) => (self.index(), self.past(query, filter)),
+            Query::History(query) => (self.index(), self.answer_history(query, filter)),
             Query::Push(query) => {
                 let (index, rows) = push::answer(tables, query, filter);
                 (index, Body::Push(rows))
@@ -152,7 +159,7 @@ impl View {
         }
     }
 
-    fn past(&self, query: &history::HistoryQuery, filter: &RowFilter<'_>) -> Body {
+    fn answer_history(&self, query: &history::HistoryQuery, filter: &RowFilter<'_>) -> Body {
         Body::History(history::answer(
             &self.tables,
             &self.journal,
@@ -162,20 +169,28 @@ impl View {
         ))
     }
 
-    fn txn(
+    fn answer_txn(
         &self,
         query: &txn::TxnQuery,
         rights: &Rights,
         filter: &RowFilter<'_>,
     ) -> Box<txn::TxnOutcome> {
-        let ops = codec::decode_ops(&query.ops).unwrap_or_default();
+        let Ok(ops) = codec::decode_ops(&query.ops) else {
+            // An empty outcome would tell the client that all checks in its transaction passed.
+            let message = "this server cannot decode the operations of the transaction";
+            return Box::new(txn::TxnOutcome {
+                errors: vec![(0, message.to_owned())],
+                ..txn::TxnOutcome::default()
+            });
+        };
         let refused = acl::refused_ops(&self.tables.catalog, rights, &ops);
         let mut outcome = refused.unwrap_or_else(|| Box::new(txn::read(&self.tables, &ops)));
         filter.filter_results(&mut outcome);
         outcome
     }
 
-    /// The rows of the answer alone. This is faster for reads of the catalog.
+    /// Returns only the rows of the answer to a query. For catalog reads this is faster than
+    /// `answer`, because it does not compute the indexes.
     pub fn body(&self, query: &Query, rights: &Rights) -> Body {
         match query {
             Query::Catalog(query) => {
@@ -185,8 +200,9 @@ impl View {
         }
     }
 
-    /// The topics whose events wake a client that waits for another answer to this query. They are
-    /// valid until the first such event: an absent row needs more topics than an existing one.
+    /// Returns the topics whose events should wake a client that blocks on this query. The list is
+    /// valid only until the first such event, because it depends on the state: for example, a
+    /// missing row needs more topics than an existing one.
     pub fn topics(&self, query: &Query) -> Vec<Topic> {
         match query {
             Query::Kv(query) => query.topics(&self.tables.kv),
@@ -209,7 +225,8 @@ impl View {
         }
     }
 
-    /// The indexes of a query's answer, where they are cheaper to find than the answer.
+    /// Returns the indexes of a query's answer without computing the answer. This shortcut exists
+    /// only for catalog queries; all others return `None`.
     pub fn indexes(&self, query: &Query) -> Option<ReadIndexes> {
         let Query::Catalog(query) = query else {
             return None;
@@ -225,30 +242,31 @@ impl View {
         })
     }
 
-    /// The position of the last entry in it.
+    /// Returns the log position of the last entry that this view includes.
     pub fn at(&self) -> LogIndex {
         self.at
     }
 
-    /// The index that clients know for that entry.
+    /// Returns the index that clients see for the last entry that this view includes.
     pub fn index(&self) -> Index {
         Index(self.tables.system.index_base + self.at.0)
     }
 
-    /// The content of a backup.
+    /// Iterates over the rows that a backup of this state contains.
     pub fn backup_rows(&self) -> impl Iterator<Item = backup::Row> {
         backup::rows(&self.tables).filter(|row| self.is_in_backup(row))
     }
 
-    /// The length of [`View::backup_rows`], with or without the secret ones. It visits no key,
-    /// instance or check.
+    /// Returns the encoded size of [`View::backup_rows`], with or without the secret rows. This is
+    /// cheap, because it does not visit keys, instances or checks.
     pub fn backup_bytes(&self, has_secrets: bool) -> u64 {
         backup::bytes(&self.tables, |row| {
             self.is_in_backup(row) && (has_secrets || !row.is_secret())
         })
     }
 
-    /// Servers that do not know access control cannot restore the CA.
+    /// Decides whether a backup includes a row. The CA's roots are left out until ACLs or the mesh
+    /// are available, because servers that predate access control cannot restore them.
     fn is_in_backup(&self, row: &backup::Row) -> bool {
         match row {
             backup::Row::CaRoot(_) => {
@@ -261,12 +279,12 @@ impl View {
         }
     }
 
-    /// How scheduled backups go; none without them.
+    /// Returns the status of scheduled backups, or `None` if backups are not scheduled.
     pub fn backup_schedule(&self) -> Option<Arc<backup::Schedule>> {
         self.tables.backup.history.schedule.clone()
     }
 
-    /// The restore that is under way.
+    /// Returns the progress of the restore that is running, if there is one.
     pub fn restore_progress(&self) -> Option<&backup::RestoreProgress> {
         self.tables
             .backup
@@ -275,7 +293,8 @@ impl View {
             .map(|staged| &staged.progress)
     }
 
-    /// The chain hash after that entry.
+    /// Returns the running hash of all entries in this view. Servers compare it to detect that
+    /// their states have diverged.
     pub fn chain(&self) -> u64 {
         self.chain
     }
@@ -298,17 +317,16 @@ impl View {
         &self.journal
     }
 
-    /// The size of the recent changes that the feed can send.
+    /// Returns the size of the journal, which holds the recent changes that the feed can send.
     pub fn journal_bytes(&self) -> usize {
         self.journal.bytes()
     }
 
-    /// The key/value tables.
     pub fn kv(&self) -> &kv::KvTables {
         &self.tables.kv
     }
 
-    /// Staged rollouts, and the prefixes that nodes apply.
+    /// Returns the tables of staged rollouts, and of the key prefixes that nodes apply.
     pub fn pushes(&self) -> &push::PushTables {
         &self.tables.pushes
     }
@@ -317,7 +335,7 @@ impl View {
         &self.tables.sessions
     }
 
-    /// Tokens, policies and so on.
+    /// Returns the tables of tokens, policies and other ACL objects.
     pub fn acl(&self) -> &acl::AclTables {
         &self.tables.acl
     }
@@ -327,7 +345,8 @@ impl View {
         self.tables.settings.has_acl_copies
     }
 
-    /// What this datacenter copies from others, and the lineage of its rows.
+    /// Returns the tables that track what this datacenter copies from other datacenters, and the
+    /// origin and version of its rows.
     pub fn copies(&self) -> &CopyTables {
         &self.tables.copies
     }
@@ -340,7 +359,8 @@ impl View {
         copies::find_rows(&self.tables, scope).map(|row| self.copies().with_version(row))
     }
 
-    /// A copy of keys that has seen this write has all purges and limits of their history.
+    /// Returns the position of the last write that purged or limited the history of keys. Another
+    /// datacenter whose copy of the keys has reached this position has seen every such write.
     pub fn last_erasure(&self) -> copies::EpochIndex {
         self.copies()
             .own_write(RowFamily::Keys, self.copies().erased_at)
@@ -355,19 +375,19 @@ impl View {
         &self.tables.catalog
     }
 
-    /// Moves whenever a node, a service or a check changes.
+    /// Returns an index that advances whenever a node, a service or a check changes.
     pub fn catalog_index(&self) -> Index {
         listing::ListSource::Catalog
             .index(&self.tables)
             .max(self.tables.index_min())
     }
 
-    /// The instances of each service by their health. This walks the whole catalog.
+    /// Counts the instances of each service by their health. This walks the whole catalog.
     pub fn health_counts(&self) -> BTreeMap<&str, HealthCounts> {
         listing::health_counts(&self.tables.catalog)
     }
 
-    /// The certificate authority's roots.
+    /// Returns the certificate authority's roots and the tables of the mesh.
     pub fn connect(&self) -> &connect::ConnectTables {
         &self.tables.connect
     }
@@ -384,22 +404,21 @@ impl View {
         &self.tables.connect.mesh.entries
     }
 
-    /// The number of sidecars, and of instances that join the mesh without one.
+    /// Returns the number of sidecars plus the instances that join the mesh without a sidecar.
     pub fn mesh_endpoint_count(&self) -> usize {
         self.tables.catalog.by_connect.len()
     }
 
-    /// The coordinates of nodes.
     pub fn coordinates(&self) -> &coordinate::CoordinateTables {
         &self.tables.coordinates
     }
 
-    /// The cluster's settings.
+    /// Returns the cluster's own data, such as its id, level and time.
     pub fn system(&self) -> &system::System {
         &self.tables.system
     }
 
-    /// The settings of autopilot; none in a new cluster.
+    /// Returns the autopilot settings, or `None` in a new cluster that has not stored any yet.
     pub fn autopilot(&self) -> Option<&system::AutopilotSettings> {
         self.tables
             .settings
@@ -408,12 +427,12 @@ impl View {
             .map(|row| &row.settings)
     }
 
-    /// The feature gates; none until all servers know them.
+    /// Returns the feature gates, or `None` until all servers support them.
     pub fn feature_gates(&self) -> Option<&system::FeatureGates> {
         self.tables.settings.feature_gates.as_ref()
     }
 
-    /// None in a cluster that has always served.
+    /// Returns whether the cluster is serving or in standby, or `None` if its mode was never set.
     pub fn mode(&self) -> Option<system::Mode> {
         self.mode_row().map(|row| row.mode)
     }
@@ -422,23 +441,22 @@ impl View {
         self.tables.settings.mode
     }
 
-    /// The servers of the cluster, by Raft id.
+    /// Iterates over the servers of the cluster in the order of their Raft ids.
     pub fn servers(&self) -> impl Iterator<Item = &system::ServerRow> {
         self.tables.members.servers.values().map(|row| &**row)
     }
 
-    /// The server with a Raft id.
     pub fn server(&self, raft_id: u64) -> Option<&system::ServerRow> {
         self.tables.members.servers.get(&raft_id).map(|row| &**row)
     }
 
-    /// The servers that have not left the cluster, and are not about to.
+    /// Iterates over the servers that have not left the cluster and are not about to leave.
     pub fn current_servers(&self) -> impl Iterator<Item = &system::ServerRow> {
         self.servers()
             .filter(|row| self.left_server(row.raft_id).is_none())
     }
 
-    /// The servers that have left the cluster or are about to, by Raft id.
+    /// Iterates over the servers that have left the cluster or are about to, ordered by Raft id.
     pub fn left_servers(&self) -> impl Iterator<Item = &system::LeftServer> {
         self.tables
             .members
@@ -447,7 +465,7 @@ impl View {
             .map(|left| &**left)
     }
 
-    /// The server with a Raft id, if it has left or is about to.
+    /// Returns the server with this Raft id if it has left the cluster or is about to.
     pub fn left_server(&self, raft_id: u64) -> Option<&system::LeftServer> {
         self.tables
             .members
@@ -456,13 +474,14 @@ impl View {
             .map(|left| &**left)
     }
 
-    /// The outcome of a write that was already applied; none if it is new, or very old.
+    /// Returns the outcome of a write that was already applied. Returns `None` if the write is new,
+    /// or so old that its process has been forgotten.
     pub fn result_of(&self, origin: &Origin) -> Option<Outcome> {
         self.tables.write_results.get(origin)
     }
 
-    /// The whole state as records: the header first, then every row. Lazy, so that a snapshot is
-    /// written without holding it in memory.
+    /// Returns the whole state as snapshot records: the header first, then every row. The iterator
+    /// is lazy, so that a snapshot can be written without holding all of it in memory.
     pub fn records(&self) -> impl Iterator<Item = SnapshotRecord> {
         let records = codec::record_count(&self.tables) as u64;
         let header = Header {
@@ -488,8 +507,29 @@ impl fmt::Debug for SnapshotRecord {
 }
 
 impl SnapshotRecord {
-    /// Appends its bytes. There is no separator between records.
+    /// Appends the encoded record to `out`. Records need no separator between them.
     pub fn put(&self, out: &mut Vec<u8>) {
         codec::put_record(&self.0, out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Store;
+
+    fn txn_error_count(ops: Vec<u8>) -> usize {
+        let query = Query::Txn(txn::TxnQuery { ops });
+        let Body::Txn(outcome) = Store::default().view().body(&query, &Rights::All) else {
+            panic!("a transaction is answered with its outcome");
+        };
+        outcome.errors.len()
+    }
+
+    #[test]
+    fn a_transaction_that_cannot_be_decoded_fails() {
+        assert_eq!(txn_error_count(codec::encode_ops(&[])), 0);
+        // One operation, whose variant number does not exist.
+        assert_eq!(txn_error_count(vec![1, 99]), 1);
     }
 }

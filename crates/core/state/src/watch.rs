@@ -8,12 +8,12 @@ use crate::config_entry::{EntryKey, kind};
 use crate::event::Event;
 use crate::ids::{Key, NodeName, ServiceName, SessionId};
 
-/// Something a waiting query depends on.
+/// A part of the state that a blocking query depends on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Topic {
-    /// One key.
+    /// A single key in the KV store.
     KvKey(Key),
-    /// Every key that begins with this.
+    /// Every key that starts with this prefix.
     KvPrefix(Key),
     /// The session table.
     Sessions,
@@ -41,9 +41,10 @@ pub enum Topic {
     System,
     /// The coordinates of nodes.
     Coordinates,
-    /// Tokens, policies and so on.
+    /// Tokens, policies and other ACL objects.
     Acl,
-    /// The turns of the feed's journal.
+    /// The feed's journal of recent changes. This topic fires when the journal is cleared or half
+    /// overwritten.
     FeedJournal,
     /// The staged rollouts.
     Rollouts,
@@ -55,16 +56,16 @@ pub enum Topic {
     Gateways,
     /// The configuration entries that apply to every service.
     GlobalEntries,
-    /// The entries of one service that discovery chains are made of.
+    /// The configuration entries of one service from which discovery chains are built.
     ChainEntries(ServiceName),
-    /// The intentions of one destination, or of the wildcard.
+    /// The intentions for one destination service, or for the wildcard destination.
     Intentions(ServiceName),
-    /// What other datacenters copy, besides keys.
+    /// The data that other datacenters copy from this one, except for KV keys.
     Copies,
 }
 
 impl Topic {
-    /// The narrowest topic that a change of this entry touches.
+    /// Returns the most specific topic that a change of this configuration entry affects.
     pub(crate) fn of_entry(key: &EntryKey) -> Topic {
         let service = || ServiceName::from(key.name.as_str()).folded();
         match key.kind.as_str() {
@@ -77,7 +78,8 @@ impl Topic {
     }
 }
 
-/// The topics an event touches, without the prefixes of a key: those are found from the key.
+/// Calls `wake` for each topic that an event affects. `Topic::KvPrefix` is never reported: the
+/// caller must find the matching prefixes from the key.
 pub fn touched(event: &Event, mut wake: impl FnMut(Topic)) {
     match event {
         Event::Kv { key, .. } => wake(Topic::KvKey(key.clone())),

@@ -1,9 +1,10 @@
-//! The results of writes that name their origin, so that a write which arrives twice is applied
-//! once.
+//! Stores the results of writes that carry an `Origin`, so that a write which arrives twice is
+//! applied only once.
 //!
-//! A result is kept until its process says that it answered the write. After that, or if the space
-//! was needed, the write is still recognised and not applied again. All of this depends only on the
-//! entries, never on time: the clocks of two leaders differ.
+//! A result is kept until the process that sent the write reports that it has answered its client.
+//! After that, or if the result was evicted to save memory, a duplicate is still recognised and is
+//! not applied. All of this depends only on the log entries and never on time, because the clocks
+//! of two leaders differ.
 
 use std::sync::Arc;
 
@@ -17,41 +18,41 @@ use crate::outcome::{Outcome, Refusal};
 use crate::stamp::Origin;
 use crate::table::{HotSet, HotTable};
 
-/// The memory for all results. The oldest are dropped first.
+/// The memory limit for all stored results together. Above it, the oldest results are dropped.
 pub const RESULTS_BYTES_MAX: usize = 16 << 20;
 
-/// The maximum number of processes. Every start of a server or client agent adds one. Those that
-/// have not written for the longest time are dropped.
+/// The maximum number of processes whose writes are tracked. Every start of a server or client
+/// agent adds one. Above the limit, the processes that have been idle longest are dropped.
 pub const PROCESSES_MAX: usize = 16_384;
 
-/// The number of processes that are dropped at a time, since to find the oldest takes long.
+/// The number of idle processes that are dropped at once, because finding the oldest ones is slow.
 const PROCESSES_DROPPED: usize = PROCESSES_MAX / 16;
 
-/// The maximum number of ranges of dropped results of one process. Beyond it, the writes before the
-/// end of the first range count as answered.
+/// The maximum number of ranges in which one process records its dropped results. Above the limit,
+/// all writes up to the end of the first range are treated as answered.
 const RANGES_MAX: usize = 64;
 
-/// The memory of a result, or of one row in it, besides its encoded content.
+/// The estimated memory overhead of a result, and of each row in it, on top of the encoded size.
 const ROW_BYTES: usize = 256;
 
-/// The results by process and sequence.
+/// The results of recent writes, by process id and sequence number.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteResults {
     pub processes: HotTable<u64, Process>,
     pub results: HotTable<(u64, u64), WriteResult>,
-    /// The same by age.
+    /// The keys of `results`, ordered by the log position of their writes.
     by_age: HotSet<(LogIndex, (u64, u64))>,
     bytes: usize,
 }
 
-/// One start of a server or client agent that sent writes.
+/// The writes of one process, which is one run of a server or client agent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, DeserializePositional)]
 pub(crate) struct Process {
-    /// It answered its writes up to this sequence.
+    /// The process has answered all of its writes up to this sequence number.
     answered: u64,
-    /// The entry of its last write.
+    /// The log position of the last write from this process.
     last_write: LogIndex,
-    /// The later writes whose results were dropped, as ranges of sequences with both ends.
+    /// The unanswered writes whose results were dropped, as inclusive ranges of sequence numbers.
     dropped: Vec<(u64, u64)>,
 }
 
@@ -63,7 +64,7 @@ pub(crate) struct WriteResult {
 }
 
 impl WriteResults {
-    /// The outcome of a write that must not be applied again; none for a new write.
+    /// Returns the outcome of a write that must not be applied again, or `None` for a new write.
     pub fn get(&self, origin: &Origin) -> Option<Outcome> {
         let Origin {
             process, sequence, ..
@@ -71,14 +72,12 @@ impl WriteResults {
         if let Some(result) = self.results.get(&(process, sequence)) {
             return Some(Outcome::clone(&result.outcome));
         }
-        let is_known = self
-            .processes
-            .get(&process)
-            .is_some_and(|results| results.contains(sequence));
-        is_known.then_some(Outcome::Refused(Refusal::ResultUnknown))
+        let was_seen = self.processes.get(&process)?.contains(sequence);
+        was_seen.then_some(Outcome::Refused(Refusal::ResultUnknown))
     }
 
-    /// Takes note of a write before it is applied: its process needs no results of answered writes.
+    /// Updates the process that sent a write, before the write is applied. This frees the results
+    /// of all writes that the process reports as answered.
     pub fn begin(&mut self, at: LogIndex, origin: &Origin) {
         let Origin {
             process: id,
@@ -91,24 +90,30 @@ impl WriteResults {
         process.dropped.retain(|(_, last)| *last > answered);
         self.remove_through(id, answered);
         if self.processes.len() > PROCESSES_MAX {
-            let by_age = self
-                .processes
-                .iter()
-                .map(|(id, process)| (process.last_write, *id));
-            let mut by_age: Vec<(LogIndex, u64)> = by_age.collect();
-            by_age.order();
-            for (_, oldest) in by_age.into_iter().take(PROCESSES_DROPPED) {
-                self.processes.remove(&oldest);
-                self.remove_through(oldest, u64::MAX);
-            }
+            self.drop_idle_processes();
         }
     }
 
-    /// Keeps the outcome of a write that was applied.
+    /// Forgets the processes that have not written for the longest time, and their results.
+    fn drop_idle_processes(&mut self) {
+        let mut by_age: Vec<(LogIndex, u64)> = self
+            .processes
+            .iter()
+            .map(|(id, process)| (process.last_write, *id))
+            .collect();
+        by_age.order();
+        for (_, oldest) in by_age.into_iter().take(PROCESSES_DROPPED) {
+            self.processes.remove(&oldest);
+            self.remove_through(oldest, u64::MAX);
+        }
+    }
+
+    /// Stores the outcome of an applied write, and drops the oldest results if memory runs out.
     pub fn add(&mut self, at: LogIndex, origin: &Origin, outcome: &Outcome) {
         let id = (origin.process, origin.sequence);
         if result_bytes(outcome) > RESULTS_BYTES_MAX {
-            return self.mark_dropped(id);
+            self.mark_dropped(id);
+            return;
         }
         self.load(
             id,
@@ -126,22 +131,25 @@ impl WriteResults {
         }
     }
 
-    /// Adds the result of a write that has none.
+    /// Stores a result without enforcing the memory limit. The write must not have a result yet.
     pub fn load(&mut self, id: (u64, u64), result: WriteResult) {
         self.bytes += result_bytes(&result.outcome);
         self.by_age.insert((result.at, id));
         self.results.insert(id, result);
     }
 
-    /// Puts a process in place.
+    /// Inserts a process that was read from a snapshot.
     pub fn load_process(&mut self, id: u64, process: Process) {
         self.processes.insert(id, process);
     }
 
+    /// Removes the results of a process up to and including a sequence number.
     fn remove_through(&mut self, process: u64, sequence: u64) {
         let results = self.results.range((process, 0)..=(process, sequence));
         let answered: Vec<(u64, u64)> = results.map(|(id, _)| *id).collect();
-        answered.into_iter().for_each(|id| self.remove(id));
+        for id in answered {
+            self.remove(id);
+        }
     }
 
     fn remove(&mut self, id: (u64, u64)) {
@@ -159,7 +167,7 @@ impl WriteResults {
 }
 
 impl Process {
-    /// True for a write that may have been applied and whose result is dropped.
+    /// Returns true for a write that may have been applied, but whose result is no longer stored.
     fn contains(&self, sequence: u64) -> bool {
         let in_range = |(first, last): &(u64, u64)| (*first..=*last).contains(&sequence);
         sequence <= self.answered || self.dropped.iter().any(in_range)
@@ -168,6 +176,8 @@ impl Process {
     fn mark_dropped(&mut self, sequence: u64) {
         let position = self.dropped.partition_point(|(first, _)| *first < sequence);
         self.dropped.insert(position, (sequence, sequence));
+
+        // Merge the ranges that now overlap or touch.
         self.dropped.dedup_by(|next, range| {
             let is_adjacent = next.0 <= range.1.saturating_add(1);
             if is_adjacent {
@@ -175,13 +185,16 @@ impl Process {
             }
             is_adjacent
         });
+
         if self.dropped.len() > RANGES_MAX {
-            self.answered = self.answered.max(self.dropped.remove(0).1);
+            let (_, end_of_first_range) = self.dropped.remove(0);
+            self.answered = self.answered.max(end_of_first_range);
         }
     }
 }
 
-/// The memory that a result takes, the same on every server.
+/// Estimates the memory that a result takes. The estimate is the same on every server, so that all
+/// of them drop the same results.
 fn result_bytes(outcome: &Outcome) -> usize {
     let rows = match outcome {
         Outcome::Txn(outcome) => outcome.results.len(),
@@ -202,7 +215,7 @@ mod tests {
 
     const UNKNOWN: Option<Outcome> = Some(Outcome::Refused(Refusal::ResultUnknown));
 
-    /// An outcome of about this size; clones share it.
+    /// Builds an outcome of about the given size, whose clones share their memory.
     fn outcome(mib: usize) -> Outcome {
         let row = KvRow::new(
             Tenancy::default(),
@@ -303,7 +316,7 @@ mod tests {
                 process.mark_dropped(sequence);
                 model[usize::try_from(sequence).unwrap()] = true;
                 prop_assert!(process.dropped.len() <= RANGES_MAX);
-                // The whole set at each step, without a search for each number.
+                // Rebuild the whole set after each step, instead of searching for each number.
                 let mut known = [false; 400];
                 let index = |sequence: u64| usize::try_from(sequence).unwrap();
                 for (first, last) in &process.dropped {

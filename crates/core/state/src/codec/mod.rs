@@ -1,10 +1,10 @@
 //! The encoding of log entries, of snapshot records, and of queries and answers between servers.
-//! Each begins with a mark of its format.
+//! Each encoded value starts with a byte that marks its format.
 //!
 //! Enum variants are numbered by position: they are appended, never reordered, and a released
 //! variant's fields never change. Any other change is a new format, with a migration from this one:
 //! see [ADR 16](../../../../../docs/adr/0016-data-formats.md).
-//! `tests/store/encoding/shape.rs` checks that.
+//! `tests/store/encoding/shape.rs` checks that the released types stay the same.
 
 mod value;
 
@@ -41,21 +41,21 @@ use crate::table::section;
 use crate::txn::TxnOp;
 use crate::write_results::{Process, WriteResult, WriteResults};
 
-/// The formats of logs and snapshots. The metadata of a snapshot begins with this number.
+/// The data formats of logs and snapshots. The metadata of a snapshot starts with this number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DataFormat {
-    /// That of the first servers: see `format1`.
+    /// The format that the earliest servers wrote. The `format1` module reads it.
     One = 1,
-    /// That of this program.
+    /// The format that this program writes.
     #[default]
     Two = 2,
 }
 
-/// The mark in front of what this program writes. It is that of format 2, and was that of format 1.
-/// Later formats have their number as their mark.
+/// The first byte of every value that this program encodes. Formats 1 and 2 both use the mark 1.
+/// Later formats will use their own number as their mark.
 const MARK: u8 = 1;
 
-/// Why bytes do not decode.
+/// The reason why bytes could not be decoded.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// The format is not known to this program.
@@ -66,7 +66,7 @@ pub enum CodecError {
     Bytes,
 }
 
-/// The bytes of an entry, without its position.
+/// Encodes a log entry. The entry's position in the log is not part of the bytes.
 pub fn encode_entry(stamp: &Stamp, command: &Command) -> Bytes {
     let bytes = encode(&(stamp, command), usize::MAX).unwrap_or_default();
     assert!(
@@ -76,16 +76,16 @@ pub fn encode_entry(stamp: &Stamp, command: &Command) -> Bytes {
     bytes
 }
 
-/// Reads an entry back.
+/// Decodes a log entry.
 ///
 /// # Errors
-/// If the format is unknown, or the bytes are not exactly one entry.
+/// Fails if the format is unknown, or the bytes are not exactly one entry.
 pub fn decode_entry(bytes: &[u8]) -> Result<(Stamp, Command), CodecError> {
     decode(bytes)
 }
 
-/// True if only a server of format 2 or later can have written this entry: each start of such a
-/// server begins with one.
+/// Returns true for a `PutServer` entry, which only a server of format 2 or later can have written.
+/// Such a server writes one each time it starts, so the entry shows where format 1 ends in a log.
 pub fn is_since_format_2(bytes: &[u8]) -> bool {
     matches!(
         decode_entry(bytes),
@@ -93,6 +93,7 @@ pub fn is_since_format_2(bytes: &[u8]) -> bool {
     )
 }
 
+/// Checks the format mark in the first byte, and returns the bytes after it.
 pub(crate) fn without_mark(bytes: &[u8]) -> Result<&[u8], CodecError> {
     match bytes.split_first() {
         Some((&MARK, rest)) => Ok(rest),
@@ -101,20 +102,21 @@ pub(crate) fn without_mark(bytes: &[u8]) -> Result<&[u8], CodecError> {
     }
 }
 
-/// The bytes of a query, for another server.
+/// Encodes a query and its caller, to be sent to a server.
 pub fn encode_query(query: &Query, caller: &Caller) -> Bytes {
     append(&(query, caller), vec![MARK]).into()
 }
 
-/// Reads a query back. This compiles its filter, which may take long.
+/// Decodes a query and its caller. This compiles the query's filter, which may be slow.
 ///
 /// # Errors
-/// If the format is unknown, or the bytes are not exactly one query.
+/// Fails if the format is unknown, or the bytes are not exactly one query.
 pub fn decode_query(bytes: &[u8]) -> Result<(Query, Caller), CodecError> {
     decode(bytes)
 }
 
-/// The bytes of an answer, for another server; none if they are more than `bytes_max`.
+/// Encodes the answer to a query, or returns `None` if it would be larger than `bytes_max`. An
+/// answer that ACLs have filtered gets one extra byte at the end.
 pub fn encode_answer(answer: &Answer, bytes_max: usize) -> Option<Bytes> {
     if answer.is_filtered {
         encode(&(answer, true), bytes_max)
@@ -123,20 +125,22 @@ pub fn encode_answer(answer: &Answer, bytes_max: usize) -> Option<Bytes> {
     }
 }
 
-/// The size comes first, so that the bytes take no more memory than they need.
+/// Encodes a value after the format mark, unless that needs more than `bytes_max` bytes. The size
+/// is computed first, so that the buffer is no larger than necessary.
 fn encode(value: &impl Serialize, bytes_max: usize) -> Option<Bytes> {
-    let bytes = encoded_bytes(value)
-        .checked_add(1)
-        .filter(|bytes| *bytes <= bytes_max)?;
-    let mut encoded = Vec::with_capacity(bytes);
+    let total_bytes = encoded_bytes(value).checked_add(1)?;
+    if total_bytes > bytes_max {
+        return None;
+    }
+    let mut encoded = Vec::with_capacity(total_bytes);
     encoded.push(MARK);
     Some(append(value, encoded).into())
 }
 
-/// Reads an answer back.
+/// Decodes the answer to a query.
 ///
 /// # Errors
-/// If the format is unknown, or the bytes are not exactly one answer.
+/// Fails if the format is unknown, or the bytes are not exactly one answer.
 pub fn decode_answer(bytes: &[u8]) -> Result<Answer, CodecError> {
     match postcard::take_from_bytes(without_mark(bytes)?) {
         Ok((answer, [])) => Ok(answer),
@@ -155,7 +159,7 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Codec
     }
 }
 
-/// The bytes of the operations of a transaction that only reads.
+/// Encodes the operations of a read-only transaction.
 pub fn encode_ops(ops: &[TxnOp]) -> Vec<u8> {
     append(ops, Vec::new())
 }
@@ -172,7 +176,7 @@ pub(crate) struct Header {
     pub records: u64,
 }
 
-/// The indexes of whole tables.
+/// The snapshot record that holds the index of each table as a whole.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Indexes {
     pub kv: Index,
@@ -183,7 +187,7 @@ pub(crate) struct Indexes {
     pub coordinates: Index,
 }
 
-/// One record of a snapshot. Rows are shared with the tables.
+/// One record of a snapshot. A record shares its row with the tables instead of copying it.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) enum Record {
     Header(Header),
@@ -226,20 +230,21 @@ pub(crate) enum Record {
     CaLedger(Box<CaLedger>),
 }
 
-/// Appends the bytes of a record.
+/// Appends the format mark and the encoded record to `out`.
 pub(crate) fn put_record(record: &Record, out: &mut Vec<u8>) {
     out.push(MARK);
     *out = append(record, std::mem::take(out));
 }
 
+/// Decodes the record at the start of `bytes`, and advances `bytes` past it.
 pub(crate) fn take_record(bytes: &mut &[u8]) -> Result<Record, CodecError> {
-    let taken = postcard::take_from_bytes(without_mark(bytes)?);
-    let (record, rest) = taken.map_err(|_| CodecError::Bytes)?;
+    let decoded = postcard::take_from_bytes(without_mark(bytes)?);
+    let (record, rest) = decoded.map_err(|_| CodecError::Bytes)?;
     *bytes = rest;
     Ok(record)
 }
 
-/// Every row as a record, settings and indexes first.
+/// Returns every row of the tables as a snapshot record. The settings and indexes come first.
 pub(crate) fn records(tables: &Tables) -> impl Iterator<Item = Record> {
     let Tables {
         kv,
@@ -266,13 +271,15 @@ pub(crate) fn records(tables: &Tables) -> impl Iterator<Item = Record> {
         .chain(records_after_keys(tables))
 }
 
-/// The number of [`records`]. It does not visit the keys, which may be millions.
+/// Returns the number of [`records`] without visiting the keys, of which there may be millions.
 pub(crate) fn record_count(tables: &Tables) -> usize {
-    let others = Tables {
+    let without_history = Tables {
         history: Default::default(),
         ..tables.clone()
     };
-    2 + tables.kv.len() + tables.history.row_count() + records_after_keys(&others).count()
+    let other_records = records_after_keys(&without_history).count();
+    // The first two records are `Record::System` and `Record::Indexes`.
+    2 + tables.kv.len() + tables.history.row_count() + other_records
 }
 
 fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
@@ -282,9 +289,6 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
         catalog,
         connect,
         coordinates,
-        ..
-    } = tables;
-    let Tables {
         settings,
         write_results,
         prepared,
@@ -294,19 +298,23 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
         servers,
         left_servers,
     } = &tables.members;
-    let (
-        indexes,
-        WriteResults {
-            processes, results, ..
-        },
-    ) = (&catalog.indexes, write_results);
-    // Earlier versions do not know these two records, so they are absent until they are needed.
-    let backup_history = Some(&tables.backup.history).filter(|it| **it != BackupHistory::default());
-    let acl_indexes = (tables.acl.index().0 > 0).then_some(&tables.acl.indexes);
+    let WriteResults {
+        processes, results, ..
+    } = write_results;
+    let indexes = &catalog.indexes;
+
+    // Earlier versions cannot read the backup history or the ACL indexes, so a snapshot omits these
+    // records until they contain something.
+    let has_backup_history = tables.backup.history != BackupHistory::default();
+    let backup_history = has_backup_history.then_some(&tables.backup.history);
+    let has_acl_writes = tables.acl.index().0 > 0;
+    let acl_indexes = has_acl_writes.then_some(&tables.acl.indexes);
+
     let staged = tables.backup.staged.iter().flat_map(|staged| {
         let rows = backup::rows(&staged.tables).map(Record::StagedRow);
         std::iter::once(Record::Staged(staged.progress.clone())).chain(rows)
     });
+
     let sections = vec![
         section(
             kv.tombstones()
@@ -421,8 +429,12 @@ fn records_of_mesh(tables: &Tables) -> Vec<Record> {
         .cloned()
         .map(Record::Entry)
         .collect();
-    records.extend((entries.indexes.all.0 > 0).then_some(Record::EntryIndexes(entries.indexes)));
-    records.extend((*ca != MeshCa::default()).then(|| Record::MeshCa(ca.clone().into())));
+    if entries.indexes.all.0 > 0 {
+        records.push(Record::EntryIndexes(entries.indexes));
+    }
+    if *ca != MeshCa::default() {
+        records.push(Record::MeshCa(Box::new(ca.clone())));
+    }
     let ledger = tables.connect.ledger();
     if *ledger != CaLedger::default() {
         records.push(Record::CaLedger(Box::new(ledger.clone())));
@@ -430,6 +442,7 @@ fn records_of_mesh(tables: &Tables) -> Vec<Record> {
     records
 }
 
+/// Inserts one record of a snapshot into the tables.
 pub(crate) fn load(tables: &mut Tables, record: Record) {
     match record {
         Record::Header(_) => {}
@@ -443,7 +456,9 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
             tables.connect.index = indexes.connect;
             tables.coordinates.index = indexes.coordinates;
         }
-        Record::Kv(row) => drop(tables.kv.put(row)),
+        Record::Kv(row) => {
+            tables.kv.put(row);
+        }
         Record::Tombstone(key, tombstone) => tables.kv.add_tombstone(key, tombstone),
         Record::Session(row) => tables.sessions.put(row),
         Record::Node(row) => tables.catalog.load_node(row),
@@ -473,7 +488,9 @@ pub(crate) fn load(tables: &mut Tables, record: Record) {
         Record::FeatureGates(row) => tables.settings.feature_gates = Some(row),
         Record::AclIndexes(indexes) => tables.acl.indexes = indexes,
         Record::Acl(row) => tables.acl.put(row),
-        Record::History(row) => drop(tables.history.load(&tables.kv, row)),
+        Record::History(row) => {
+            tables.history.load(&tables.kv, row);
+        }
         Record::Push(record) => tables.pushes.load(record),
         Record::LockDelay(delay) => tables.sessions.lock_delays.0.insert(delay),
         Record::PreparedIndex(index) => Arc::make_mut(&mut tables.prepared).index = index,

@@ -1,13 +1,14 @@
-//! The bytes and the size of any value, without the mark of a format.
+//! Encodes and measures any value with postcard, without a format mark in front.
 
 use serde::Serialize;
 
-/// The size of a command, or of a part such as a row, in an entry.
+/// Returns the encoded size of a value, such as a command or a row.
 pub fn encoded_bytes(value: &impl Serialize) -> usize {
     postcard::experimental::serialized_size(value).unwrap_or(usize::MAX)
 }
 
-/// Appends the bytes of a value. `postcard::to_extend` would copy its texts byte by byte.
+/// Appends the encoded value to `out`. `postcard::to_extend` is not used, because it would copy
+/// strings byte by byte.
 pub fn append(value: &(impl Serialize + ?Sized), mut out: Vec<u8>) -> Vec<u8> {
     let is_encoded = postcard::serialize_with_flavor(value, Appender(&mut out)).is_ok();
     assert!(

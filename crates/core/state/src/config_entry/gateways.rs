@@ -1,4 +1,5 @@
-//! How entries change reads of the catalog: a gateway's instances stand in for its services.
+//! How configuration entries affect catalog reads. A query for the mesh or ingress endpoints of a
+//! service also returns the instances of the gateways that lead to that service.
 
 use tribune_sorted::SortedSet;
 
@@ -7,8 +8,9 @@ use crate::catalog::{Catalog, CatalogQuery};
 use crate::store::Tables;
 use crate::{Index, ServiceName, Topic};
 
-/// The kind of the gateways that a query includes, and their service.
-fn subject(query: &CatalogQuery) -> Option<(&'static str, &ServiceName)> {
+/// Returns the kind of gateway that a query includes, and the service that the query asks for.
+/// Returns `None` if the answer never contains gateways.
+fn gateway_kind_and_service(query: &CatalogQuery) -> Option<(&'static str, &ServiceName)> {
     match &query.what {
         Catalog::Service(read) | Catalog::ServiceStatus(read) if read.connect => {
             Some((kind::TERMINATING, &read.service))
@@ -18,6 +20,7 @@ fn subject(query: &CatalogQuery) -> Option<(&'static str, &ServiceName)> {
     }
 }
 
+/// Returns the gateway entries of one kind that list a service, by name or through a wildcard.
 fn candidates<'a>(tables: &'a Tables, kind: &str, service: &ServiceName) -> Vec<&'a EntryRow> {
     let all = tables
         .connect
@@ -30,10 +33,11 @@ fn candidates<'a>(tables: &'a Tables, kind: &str, service: &ServiceName) -> Vec<
         .collect()
 }
 
-/// The kind and the names of the gateways in the answer. A wildcard stands for the services in the
-/// mesh at an ingress gateway, and for all others at a terminating one.
+/// Returns the kind and name of each gateway that belongs in the answer to a query. At an ingress
+/// gateway, a wildcard covers the services in the mesh. At a terminating gateway, it covers the
+/// services outside the mesh.
 pub(crate) fn of(tables: &Tables, query: &CatalogQuery) -> Vec<(&'static str, ServiceName)> {
-    let Some((kind, service)) = subject(query) else {
+    let Some((kind, service)) = gateway_kind_and_service(query) else {
         return Vec::new();
     };
     let rows = candidates(tables, kind, service);
@@ -57,45 +61,50 @@ pub(crate) fn of(tables: &Tables, query: &CatalogQuery) -> Vec<(&'static str, Se
     rows.map(|row| (kind, row.name.as_str().into())).collect()
 }
 
-/// The services whose instances decide which gateways an answer has.
+/// Returns the services whose instances decide which gateways appear in the answer to a query, or
+/// `None` if the query never includes gateways.
 fn dependencies(tables: &Tables, query: &CatalogQuery) -> Option<Vec<ServiceName>> {
-    let (kind, service) = subject(query)?;
+    let (kind, service) = gateway_kind_and_service(query)?;
     let mut names = Vec::new();
     for row in candidates(tables, kind, service) {
         names.push(ServiceName::from(&*row.name).folded());
-        names.extend(row.links_to(WILDCARD).then(|| service.folded()));
+        if row.links_to(WILDCARD) {
+            names.push(service.folded());
+        }
     }
     Some(names)
 }
 
-/// The lowest index of the answer.
+/// Returns a lower bound for the index of a catalog answer: the last change of the configuration
+/// entries and gateways that the answer depends on.
 pub(crate) fn index(tables: &Tables, query: &CatalogQuery) -> Index {
     let entries = tables.connect.mesh.entries.indexes;
     let catalog = &tables.catalog.indexes;
     match (&query.what, dependencies(tables, query)) {
         (Catalog::VirtualAddress(_), _) => entries.all,
         (what, Some(names)) => {
-            let own = match what {
+            let endpoints_index = match what {
                 Catalog::Ingress(read) if !names.is_empty() => catalog.of_connect(&read.service),
                 _ => Index(0),
             };
             names
                 .iter()
                 .map(|name| catalog.of_service(name))
-                .fold(entries.gateways.max(own), Index::max)
+                .fold(entries.gateways.max(endpoints_index), Index::max)
         }
         (_, None) => Index(0),
     }
 }
 
-/// All topics of a query of the catalog.
+/// Returns all topics of a catalog query, including those of the gateways in its answer.
 pub(crate) fn topics(tables: &Tables, query: &CatalogQuery) -> Vec<Topic> {
     let mut topics = query.topics(&tables.catalog);
     if let Some(names) = dependencies(tables, query) {
         topics.push(Topic::Gateways);
         let mut known: SortedSet<Topic> = topics.iter().cloned().collect();
         for topic in names.into_iter().map(Topic::Service) {
-            if known.insert(topic.clone()) {
+            let is_new = known.insert(topic.clone());
+            if is_new {
                 topics.push(topic);
             }
         }

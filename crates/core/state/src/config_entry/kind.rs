@@ -7,7 +7,7 @@ use tribune_positional::DeserializePositional;
 
 use crate::acl::{Access, Need, Resource};
 
-/// Stands for every service.
+/// The name that matches every service.
 pub const WILDCARD: &str = "*";
 
 pub const DEFAULTS: &str = "service-defaults";
@@ -20,22 +20,24 @@ pub const MESH: &str = "mesh";
 pub const INGRESS: &str = "ingress-gateway";
 pub const TERMINATING: &str = "terminating-gateway";
 pub const EXPORTS: &str = "exported-services";
-/// The addresses of `/v1/internal/service-virtual-ip`. The API has no such kind.
+/// The kind that stores the addresses set through `/v1/internal/service-virtual-ip`. The config
+/// API does not expose this kind.
 pub const MANUAL_ADDRESSES: &str = "service-virtual-ips";
+/// The kind that stores exported services written through Consul's experimental resource API.
 pub const EXPORT_RESOURCE: &str = "exported-services-resource";
-/// Consul has no entries of these kinds.
+/// The kinds that exist only in Tribune. Consul has no configuration entries of these kinds.
 pub const OWN: [&str; 2] = [MANUAL_ADDRESSES, EXPORT_RESOURCE];
 
 /// The name of the only entry of `proxy-defaults`.
 pub const GLOBAL: &str = "global";
 
 pub const GATEWAYS: [&str; 2] = [INGRESS, TERMINATING];
-/// What the discovery chain of a service is made of.
+/// The kinds of entries from which the discovery chain of a service is built.
 pub const OF_CHAIN: [&str; 5] = [DEFAULTS, ROUTER, SPLITTER, RESOLVER, MANUAL_ADDRESSES];
-/// A service with one of these has a virtual address, even without an instance.
+/// The kinds of entries that give their service a virtual address, even if it has no instances.
 pub(super) const WITH_ADDRESS: [&str; 5] = [DEFAULTS, ROUTER, SPLITTER, RESOLVER, INTENTIONS];
 
-/// The permission for an entry; none if everybody has it.
+/// Returns the permission needed to read or write an entry, or `None` if everyone may do so.
 pub fn need<'a>(kind: &str, name: &'a str, access: Access) -> Option<Need<'a>> {
     Some(match (kind, access) {
         (INTENTIONS, Access::Write) if name == WILDCARD => {
@@ -51,10 +53,11 @@ pub fn need<'a>(kind: &str, name: &'a str, access: Access) -> Option<Need<'a>> {
     })
 }
 
+/// Identifies a configuration entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct EntryKey {
     pub kind: String,
-    /// In lower case.
+    /// The name of the entry, with ASCII letters in lower case.
     pub name: String,
 }
 

@@ -1,5 +1,5 @@
-//! Stores the configuration entries of the mesh, which include its intentions. `mesh/rules`
-//! knows what they mean, and checks them before they enter the log. See ADR 30.
+//! Stores the configuration entries of the mesh, which include its intentions. The `mesh/rules`
+//! crate interprets the entries, and validates them before they enter the log. See ADR 30.
 
 pub(crate) mod gateways;
 pub mod kind;
@@ -19,9 +19,11 @@ use crate::level::LEVEL_ADDRESSES;
 use crate::store::{Tables, Writer};
 use crate::{Event, Index, Outcome, ServiceName};
 
-/// Changes that a server has checked. They apply only to the table that it has checked them with.
+/// Changes to configuration entries that a server has validated. They are applied only if no entry
+/// has changed since the validation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct EntryCommand {
+    /// The index that the table of entries had when the server validated the changes.
     pub checked_at: Index,
     pub put: Vec<EntryRow>,
     pub delete: Vec<EntryKey>,
@@ -31,35 +33,34 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &EntryCommand) -> Outcome 
     if writer.tables.connect.mesh.entries.indexes.all != command.checked_at {
         return Outcome::Flag(false);
     }
-    let mut addressed = Vec::new();
+
+    // The services whose virtual addresses were reserved by a replaced or deleted entry.
+    let mut previous_services = Vec::new();
     for row in &command.put {
         let old = writer.tables.connect.mesh.entries.get(&row.kind, &row.name);
         let create_index = old.map_or(writer.index, |old| old.create_index);
-        let modify_index = writer.index;
-        let addresses = Vec::new();
-        addressed.append(&mut remove(writer.tables, &row.key()));
-        insert(
-            writer.tables,
-            EntryRow {
-                create_index,
-                modify_index,
-                addresses,
-                ..row.clone()
-            },
-        );
+        previous_services.append(&mut remove(writer.tables, &row.key()));
+        let new_row = EntryRow {
+            create_index,
+            modify_index: writer.index,
+            addresses: Vec::new(),
+            ..row.clone()
+        };
+        insert(writer.tables, new_row);
         touch(writer, row.key());
     }
     for key in &command.delete {
-        addressed.append(&mut remove(writer.tables, key));
+        previous_services.append(&mut remove(writer.tables, key));
         touch(writer, key.clone());
     }
-    addressed
-        .iter()
-        .for_each(|service| release_unused(writer.tables, service));
+
+    for service in &previous_services {
+        release_unused(writer.tables, service);
+    }
     Outcome::Flag(true)
 }
 
-/// Puts a row of a snapshot or a backup in place.
+/// Inserts a row from a snapshot or a backup, replacing any row with the same key.
 pub(crate) fn load(tables: &mut Tables, row: EntryRow) {
     for service in remove(tables, &row.key()) {
         tables.catalog.virtuals.unpin(&service);
@@ -67,7 +68,8 @@ pub(crate) fn load(tables: &mut Tables, row: EntryRow) {
     insert(tables, row);
 }
 
-/// Below [`LEVEL_ADDRESSES`], reservations are not counted down, and some are lost.
+/// Rebuilds the reservations of virtual addresses when the cluster reaches [`LEVEL_ADDRESSES`].
+/// Below that level, the reservation counts are never decremented, and some reservations are lost.
 pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
     let entries = writer.tables.connect.mesh.entries.clone();
     for service in entries.list("").into_iter().flat_map(|row| row.addressed()) {
@@ -75,19 +77,17 @@ pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
     }
     for row in entries.list("") {
         insert(writer.tables, EntryRow::clone(row));
-        // Not only where an address was lost: that depends on when a server has restarted.
-        if !row
-            .links
-            .iter()
-            .chain([&row.name])
-            .all(|name| name.is_ascii())
-        {
+        // Only entries with non-ASCII names can have lost an address. All of them are marked as
+        // changed, because whether a server really lost one depends on when it last restarted, and
+        // every server must produce the same events.
+        let is_ascii = row.name.is_ascii() && row.links.iter().all(|link| link.is_ascii());
+        if !is_ascii {
             touch(writer, row.key());
         }
     }
 }
 
-/// Reserves the virtual addresses of the row's services too.
+/// Stores a configuration entry, and reserves the virtual addresses of its services.
 fn insert(tables: &mut Tables, mut row: EntryRow) {
     let services = row.addressed();
     row.addresses.resize(services.len(), 0);
@@ -97,27 +97,22 @@ fn insert(tables: &mut Tables, mut row: EntryRow) {
     Arc::make_mut(&mut tables.connect.mesh).entries.put(row);
 }
 
-/// Returns the row's services. Their addresses are still reserved.
+/// Removes a configuration entry, and returns the services for which it reserved virtual addresses.
+/// The caller must release those reservations.
 fn remove(tables: &mut Tables, key: &EntryKey) -> Vec<ServiceName> {
     let old = Arc::make_mut(&mut tables.connect.mesh).entries.remove(key);
     old.map(|old| old.addressed()).unwrap_or_default()
 }
 
+/// Drops a removed entry's reservation of a service's virtual address, and frees the address if no
+/// other entry and no mesh endpoint needs it.
 fn release_unused(tables: &mut Tables, service: &ServiceName) {
     let entries = &tables.connect.mesh.entries;
     let catalog = &mut tables.catalog;
     if tables.system.level >= LEVEL_ADDRESSES {
         catalog.virtuals.unpin(service);
     } else {
-        // This overlooks names with capitals beyond ASCII, as the servers of earlier levels do.
-        if kind::WITH_ADDRESS
-            .iter()
-            .any(|kind| entries.get(kind, service.as_str()).is_some())
-            || entries
-                .list(kind::TERMINATING)
-                .iter()
-                .any(|row| row.links_to(service.as_str()))
-        {
+        if is_address_reserved(entries, service) {
             return;
         }
         catalog.virtuals.clear_pins(service);
@@ -127,6 +122,22 @@ fn release_unused(tables: &mut Tables, service: &ServiceName) {
     }
 }
 
+/// Returns true if a configuration entry reserves the virtual address of a service. This check
+/// misses names with non-ASCII capital letters, and must keep doing so to match the servers that
+/// ran below [`LEVEL_ADDRESSES`].
+fn is_address_reserved(entries: &EntryTables, service: &ServiceName) -> bool {
+    let name = service.as_str();
+    let has_own_entry = kind::WITH_ADDRESS
+        .iter()
+        .any(|kind| entries.get(kind, name).is_some());
+    if has_own_entry {
+        return true;
+    }
+    let gateways = entries.list(kind::TERMINATING);
+    gateways.iter().any(|gateway| gateway.links_to(name))
+}
+
+/// Marks a configuration entry as changed: advances the table's indexes and emits an event.
 fn touch(writer: &mut Writer<'_>, key: EntryKey) {
     let indexes = &mut Arc::make_mut(&mut writer.tables.connect.mesh)
         .entries

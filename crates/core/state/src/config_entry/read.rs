@@ -12,32 +12,36 @@ use crate::acl::{Access, Denial, Resource, RowFilter};
 use crate::store::Tables;
 use crate::{Body, Index, Rights, Topic};
 
-/// Each topic of a waiting query takes memory. A query with more waits for any entry instead.
+/// The maximum number of topics for one blocking query, because each topic takes memory. A query
+/// that would need more waits for a change of any configuration entry instead.
 pub const TOPICS_MAX: usize = 64;
 
-/// Variants are appended, never reordered.
+/// A read of configuration entries. Variants are only appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum EntryQuery {
     Get {
         kind: String,
         name: String,
     },
-    /// The empty kind stands for all.
+    /// Lists the entries of one kind, or of all kinds if the string is empty.
     List(String),
-    /// What decides where traffic for these services goes, and who may call those destinations.
+    /// Reads the entries that decide where traffic for the services in `chains` goes, and the
+    /// intentions that decide who may call the services in `destinations`.
     Related {
         chains: Vec<String>,
         destinations: Vec<String>,
     },
-    /// The intentions that match any of these services as a destination, or else as a source.
+    /// Reads the intentions whose destination matches any of `services`. If `by_source` is set, the
+    /// source is matched instead.
     Intentions {
         services: Vec<String>,
         by_source: bool,
     },
-    /// Every entry, for a secondary datacenter.
+    /// Reads every entry, so that a secondary datacenter can copy them.
     Copies,
 }
 
+/// Checks that the caller has the permissions that a query needs.
 pub(crate) fn may_ask(rights: &Rights, query: &EntryQuery) -> Result<(), Denial> {
     let require_all = |resource: Resource, names: &[String]| {
         names
@@ -45,9 +49,10 @@ pub(crate) fn may_ask(rights: &Rights, query: &EntryQuery) -> Result<(), Denial>
             .try_for_each(|name| rights.require(resource.read(name)))
     };
     match query {
-        EntryQuery::Get { kind, name } => {
-            kind::need(kind, name, Access::Read).map_or(Ok(()), |need| rights.require(need))
-        }
+        EntryQuery::Get { kind, name } => match kind::need(kind, name, Access::Read) {
+            Some(need) => rights.require(need),
+            None => Ok(()),
+        },
         EntryQuery::List(_) => Ok(()),
         EntryQuery::Related {
             chains,
@@ -57,7 +62,7 @@ pub(crate) fn may_ask(rights: &Rights, query: &EntryQuery) -> Result<(), Denial>
             require_all(Resource::Service, destinations)
         }
         EntryQuery::Intentions { services, .. } => require_all(Resource::Intention, services),
-        // Such a token can give itself all other permissions.
+        // A token with `acl:write` could grant itself all other permissions anyway.
         EntryQuery::Copies if rights.allows(Resource::Acl.write("")) => Ok(()),
         EntryQuery::Copies => {
             rights.require(Resource::Operator.write(""))?;
@@ -75,70 +80,75 @@ fn index(tables: &Tables) -> Index {
 
 pub(crate) fn answer(tables: &Tables, query: &EntryQuery, filter: &RowFilter<'_>) -> (Index, Body) {
     let entries = &tables.connect.mesh.entries;
-    let mut rows = Vec::new();
-    match query {
-        EntryQuery::Get { kind, name } => {
-            rows.extend(entries.get(kind, name).filter(|row| row.is_shown(filter)))
-        }
+    let rows = match query {
+        EntryQuery::Get { kind, name } => match entries.get(kind, name) {
+            Some(row) if row.is_shown(filter) => vec![row],
+            _ => Vec::new(),
+        },
         EntryQuery::List(kind) => {
-            rows = entries.list(kind);
+            let mut rows = entries.list(kind);
             rows.retain(|row| row.is_listed_in(kind) && row.is_shown(filter));
+            rows
         }
         EntryQuery::Related {
             chains,
             destinations,
         } => {
-            rows = of_chains(entries, chains);
-            rows.append(&mut of_destinations(entries, destinations));
+            let mut rows = chain_entries(entries, chains);
+            rows.append(&mut intention_entries(entries, destinations));
+            rows
         }
         EntryQuery::Intentions {
             services,
             by_source: false,
-        } => rows = of_destinations(entries, services),
+        } => intention_entries(entries, services),
         EntryQuery::Intentions {
             services,
             by_source: true,
         } => {
-            rows = entries.list(kind::INTENTIONS);
-            rows.retain(|row| row.links_to(WILDCARD) || services.iter().any(|it| row.links_to(it)));
+            let mut rows = entries.list(kind::INTENTIONS);
+            rows.retain(|row| {
+                row.links_to(WILDCARD) || services.iter().any(|source| row.links_to(source))
+            });
+            rows
         }
-        EntryQuery::Copies => rows = entries.list(""),
-    }
+        EntryQuery::Copies => entries.list(""),
+    };
     (
         index(tables),
         Body::Entries(rows.into_iter().cloned().collect()),
     )
 }
 
-/// The topics of all entries that the answer has, or would have if they existed. All entries share
-/// one index, so it may rise without waking the query.
+/// Returns the topics of all entries that the answer contains, or would contain if they existed.
+/// All entries share one index, so the answer's index may rise without waking the query.
 pub(crate) fn topics(tables: &Tables, query: &EntryQuery) -> Vec<Topic> {
-    let topic = |kind: &str, name: &str| Topic::of_entry(&EntryKey::new(kind, name));
-    let of_intentions = |name: &str| topic(kind::INTENTIONS, name);
     let mut topics = Vec::new();
     match query {
-        EntryQuery::Get { kind, name } => topics.push(topic(kind, name)),
+        EntryQuery::Get { kind, name } => topics.push(entry_topic(kind, name)),
         EntryQuery::Intentions {
             services,
             by_source: false,
         } => {
-            topics.extend(with_wildcard(services).map(of_intentions));
+            topics.extend(with_wildcard(services).map(intentions_topic));
         }
         EntryQuery::Related {
             chains,
             destinations,
         } => {
-            // A chain gets another link only through a change of an entry that it already has.
-            let rows = of_chains(&tables.connect.mesh.entries, chains);
+            // A discovery chain can only gain a service through a change to an entry that is
+            // already part of the chain, so it is enough to watch the current services.
+            let rows = chain_entries(&tables.connect.mesh.entries, chains);
             let services = chains
                 .iter()
                 .chain(rows.into_iter().flat_map(|row| &row.links));
-            topics.extend(services.map(|name| topic(kind::DEFAULTS, name)));
-            topics.extend(with_wildcard(destinations).map(of_intentions));
+            topics.extend(services.map(|name| entry_topic(kind::DEFAULTS, name)));
+            topics.extend(with_wildcard(destinations).map(intentions_topic));
             topics.push(Topic::GlobalEntries);
-            // The discovery chain of a service shows the virtual address that these reserve.
+            // The discovery chain of a single service shows the service's virtual address, which
+            // intentions and gateway entries can also reserve.
             if let ([service], []) = (chains.as_slice(), destinations.as_slice()) {
-                topics.extend([of_intentions(service), Topic::Gateways]);
+                topics.extend([intentions_topic(service), Topic::Gateways]);
             }
         }
         EntryQuery::Intentions {
@@ -156,33 +166,55 @@ pub(crate) fn topics(tables: &Tables, query: &EntryQuery) -> Vec<Topic> {
     }
 }
 
-/// The names of the entries whose intentions apply to these destinations.
-fn with_wildcard(destinations: &[String]) -> impl Iterator<Item = &str> {
-    destinations
-        .iter()
-        .map(String::as_str)
-        .chain(destinations.first().map(|_| WILDCARD))
+fn entry_topic(kind: &str, name: &str) -> Topic {
+    Topic::of_entry(&EntryKey::new(kind, name))
 }
 
-fn of_destinations<'a>(entries: &'a EntryTables, names: &[String]) -> Vec<&'a Arc<EntryRow>> {
-    with_wildcard(names)
+fn intentions_topic(destination: &str) -> Topic {
+    entry_topic(kind::INTENTIONS, destination)
+}
+
+/// Returns the names of the intention entries that apply to these destinations: the destinations
+/// themselves, followed by the wildcard unless the list is empty.
+fn with_wildcard(destinations: &[String]) -> impl Iterator<Item = &str> {
+    let wildcard = if destinations.is_empty() {
+        None
+    } else {
+        Some(WILDCARD)
+    };
+    destinations.iter().map(String::as_str).chain(wildcard)
+}
+
+fn intention_entries<'a>(
+    entries: &'a EntryTables,
+    destinations: &[String],
+) -> Vec<&'a Arc<EntryRow>> {
+    with_wildcard(destinations)
         .filter_map(|name| entries.get(kind::INTENTIONS, name))
         .collect()
 }
 
-fn of_chains<'a>(entries: &'a EntryTables, services: &[String]) -> Vec<&'a Arc<EntryRow>> {
-    let mut open = services.to_vec();
-    let mut seen = BTreeSet::new();
+/// Collects the entries from which the discovery chains of these services are built: the global
+/// entries, and those of every service that can be reached by following links.
+fn chain_entries<'a>(entries: &'a EntryTables, services: &[String]) -> Vec<&'a Arc<EntryRow>> {
     let mut rows = Vec::new();
-    rows.extend(entries.get(kind::PROXY_DEFAULTS, kind::GLOBAL));
-    rows.extend(entries.get(kind::MESH, kind::MESH));
-    while let Some(service) = open.pop() {
-        if seen.insert(service.to_ascii_lowercase()) {
-            for row in kind::OF_CHAIN
-                .iter()
-                .filter_map(|kind| entries.get(kind, &service))
-            {
-                open.extend_from_slice(&row.links);
+    if let Some(proxy_defaults) = entries.get(kind::PROXY_DEFAULTS, kind::GLOBAL) {
+        rows.push(proxy_defaults);
+    }
+    if let Some(mesh) = entries.get(kind::MESH, kind::MESH) {
+        rows.push(mesh);
+    }
+
+    let mut pending = services.to_vec();
+    let mut seen = BTreeSet::new();
+    while let Some(service) = pending.pop() {
+        let is_new = seen.insert(service.to_ascii_lowercase());
+        if !is_new {
+            continue;
+        }
+        for kind in kind::OF_CHAIN {
+            if let Some(row) = entries.get(kind, &service) {
+                pending.extend_from_slice(&row.links);
                 rows.push(row);
             }
         }

@@ -10,20 +10,24 @@ use crate::acl::{Access, RowFilter};
 use crate::table::Table;
 use crate::{Index, Secret, ServiceName};
 
-/// The memory of a name in `links`, beyond its characters.
+/// The estimated memory of one name in `EntryRow::links`, in addition to its characters.
 const LINK_BYTES: usize = 48;
-/// The same for a service of a terminating gateway, which also gets a virtual address.
+/// The estimated memory of one service that a terminating gateway lists, in addition to its name.
+/// Such a service costs more than other links because it also gets a virtual address.
 const ADDRESSED_LINK_BYTES: usize = 256;
 
+/// One configuration entry, as the state stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct EntryRow {
     pub kind: String,
     pub name: String,
-    /// All fields as JSON, so that a new one needs no new data format. Some kinds contain keys.
+    /// All fields of the entry as JSON, so that a new field does not need a new data format. The
+    /// JSON is a secret because some kinds of entries contain keys.
     pub json: Secret<String>,
-    /// The services that it names, sorted.
+    /// The services that the entry refers to, sorted by name.
     pub links: Vec<String>,
-    /// The numbers of the virtual addresses of its services, once it is in the table.
+    /// The numbers of the virtual addresses that the entry reserves for its services. They are
+    /// assigned when the row is inserted into the table.
     pub addresses: Vec<u32>,
     pub create_index: Index,
     pub modify_index: Index,
@@ -34,22 +38,22 @@ impl EntryRow {
         EntryKey::new(&self.kind, &self.name)
     }
 
-    /// About as much memory as its fields take.
+    /// Estimates the memory that the entry's fields take.
     pub fn bytes(&self) -> usize {
-        let each = if self.kind == kind::TERMINATING {
+        let bytes_per_link = if self.kind == kind::TERMINATING {
             ADDRESSED_LINK_BYTES
         } else {
             LINK_BYTES
         };
-        self.json.expose().len()
-            + self
-                .links
-                .iter()
-                .map(|link| link.len() + each)
-                .sum::<usize>()
+        let links_bytes: usize = self
+            .links
+            .iter()
+            .map(|link| link.len() + bytes_per_link)
+            .sum();
+        self.json.expose().len() + links_bytes
     }
 
-    /// The services that get a virtual address from it.
+    /// Returns the services for which this entry reserves a virtual address.
     pub(super) fn addressed(&self) -> Vec<ServiceName> {
         let names = match self.kind.as_str() {
             kind::TERMINATING => &self.links[..],
@@ -58,8 +62,8 @@ impl EntryRow {
         };
         names
             .iter()
-            .filter(|it| *it != WILDCARD)
-            .map(|it| ServiceName::from(&**it).folded())
+            .filter(|name| *name != WILDCARD)
+            .map(|name| ServiceName::from(name.as_str()).folded())
             .collect()
     }
 
@@ -69,9 +73,13 @@ impl EntryRow {
             .any(|link| link.eq_ignore_ascii_case(service))
     }
 
-    /// True if a list of this kind has it. The empty kind lists all that the API knows.
+    /// Returns true if a listing of `kind` includes this entry. An empty `kind` lists every kind
+    /// that the config API exposes.
     pub(crate) fn is_listed_in(&self, kind: &str) -> bool {
-        self.kind == kind || kind.is_empty() && !kind::OWN.contains(&&*self.kind)
+        if self.kind == kind {
+            return true;
+        }
+        kind.is_empty() && !kind::OWN.contains(&self.kind.as_str())
     }
 
     pub(crate) fn is_shown(&self, filter: &RowFilter<'_>) -> bool {
@@ -79,14 +87,15 @@ impl EntryRow {
     }
 }
 
-/// The newest change of any entry, and of the entry of a gateway.
+/// The index of the last change to any configuration entry, and to any gateway entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct EntryIndexes {
     pub all: Index,
     pub gateways: Index,
 }
 
-/// All entries, or the subset that a query returned. Clones share the rows.
+/// A table of configuration entries: all of them, or the subset that a query returned. Clones share
+/// the rows.
 #[derive(Clone, Debug, Default)]
 pub struct EntryTables {
     rows: Table<EntryKey, Arc<EntryRow>>,
@@ -97,7 +106,9 @@ pub struct EntryTables {
 impl EntryTables {
     pub fn of(rows: &[Arc<EntryRow>]) -> EntryTables {
         let mut tables = EntryTables::default();
-        rows.iter().for_each(|row| tables.insert(row.clone()));
+        for row in rows {
+            tables.insert(row.clone());
+        }
         tables
     }
 
@@ -105,7 +116,7 @@ impl EntryTables {
         self.rows.get(&EntryKey::new(kind, name))
     }
 
-    /// The entries of a kind, by name. The empty kind stands for all.
+    /// Returns the entries of one kind, ordered by name. An empty `kind` selects all entries.
     pub fn list(&self, kind: &str) -> Vec<&Arc<EntryRow>> {
         let rows = self
             .rows
@@ -119,7 +130,7 @@ impl EntryTables {
         self.rows.len()
     }
 
-    /// The sum of [`EntryRow::bytes`].
+    /// Returns the sum of [`EntryRow::bytes`] over all entries.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -130,15 +141,14 @@ impl EntryTables {
 
     fn insert(&mut self, row: Arc<EntryRow>) {
         self.bytes += row.bytes();
-        self.bytes -= self
-            .rows
-            .insert(row.key(), row)
-            .map_or(0, |old| old.bytes());
+        if let Some(old) = self.rows.insert(row.key(), row) {
+            self.bytes -= old.bytes();
+        }
     }
 
     pub fn remove(&mut self, key: &EntryKey) -> Option<Arc<EntryRow>> {
-        self.rows
-            .remove(key)
-            .inspect(|old| self.bytes -= old.bytes())
+        let old = self.rows.remove(key)?;
+        self.bytes -= old.bytes();
+        Some(old)
     }
 }

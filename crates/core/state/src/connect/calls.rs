@@ -1,12 +1,13 @@
-//! What proxies report about calls in the mesh, and what the leader makes of it. None of this is
-//! replicated. The types cross the wire, so variants are appended, and fields never change.
+//! The reports that proxies send about calls in the mesh, and the statistics that the leader
+//! derives from them. None of this data is replicated. The types are sent over the network, so
+//! variants are only appended, and fields never change.
 
 use serde::{Deserialize, Serialize};
 use tribune_positional::DeserializePositional;
 
 use super::Latencies;
 
-/// Fewer calls that fail or are denied are never trouble.
+/// The minimum number of failed or denied calls before they are reported as a problem.
 pub const BAD_CALLS_MIN: u64 = 3;
 
 /// Counts the requests from one service to another. With TCP, a connection counts as a request.
@@ -15,7 +16,7 @@ pub struct Calls {
     pub requests: u64,
     pub errors: u64,
     pub denied: u64,
-    /// True if one was allowed at any time.
+    /// True if the proxy has ever allowed a request between the two services.
     pub was_allowed: bool,
 }
 
@@ -28,7 +29,7 @@ pub struct CallReport {
 }
 
 impl CallReport {
-    /// A report in the form that earlier versions send.
+    /// Builds a report from plain counts by source, which is all that earlier versions send.
     pub fn of_counts(service: &str, sources: &[(String, Calls)]) -> CallReport {
         let received = sources.iter().map(|(source, calls)| ReceivedCalls {
             source: source.clone(),
@@ -42,7 +43,7 @@ impl CallReport {
         }
     }
 
-    /// The part that earlier versions understand: the counts by source.
+    /// Returns the counts by source, the only part of a report that earlier versions understand.
     pub fn counts(&self) -> Vec<(String, Calls)> {
         self.received
             .iter()
@@ -51,38 +52,41 @@ impl CallReport {
     }
 }
 
-/// The calls of one source, as the proxy of their destination saw them.
+/// The calls from one source service, as the destination's proxy saw them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceivedCalls {
     pub source: String,
     pub calls: Calls,
-    /// How many of the errors the caller's proxy counts too: it had given up before, or it
-    /// saw the response break.
+    /// The number of errors that the caller's proxy also counts, because it had already given up on
+    /// the call or saw the response break off.
     pub late_errors: u64,
-    /// Up to the head of each response. Empty for TCP.
+    /// The time until the headers of each response arrived. The histogram is empty for TCP.
     pub latencies: Latencies,
-    /// Why the proxy last had no response to pass on.
+    /// The cause of the most recent call for which the proxy had no response to forward.
     pub cause: Option<FailureCause>,
 }
 
-/// The calls to one destination, as the proxy of their source saw them.
+/// The calls to one destination service, as the source's proxy saw them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SentCalls {
     pub destination: String,
-    /// That of the destination. The agent clears the name of its own.
+    /// The datacenter of the destination. The agent clears this field for its own datacenter.
     pub datacenter: String,
-    /// With those that failed.
+    /// The number of calls, including those that failed.
     pub calls: u64,
-    /// They stand in if the proxy of the destination does not report, as without a valid token.
+    /// The number of error responses that the source received. The leader falls back on this number
+    /// if the destination's proxy sends no reports, for example because it lacks a valid token.
     pub error_responses: u64,
     /// The calls that never arrived, so the destination has not counted them.
     pub unreached: u64,
-    /// The calls that were sent and got no whole response. They are requests at the destination.
+    /// The calls that were sent but got no complete response. The destination counts these among
+    /// its requests.
     pub unanswered: u64,
-    /// Of the last failure.
+    /// The cause of the most recent failure.
     pub cause: Option<FailureCause>,
 }
 
+/// The reason why a call in the mesh failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum FailureCause {
     NoInstance,
@@ -96,7 +100,7 @@ pub enum FailureCause {
 }
 
 impl FailureCause {
-    /// The web UI translates these texts.
+    /// Describes the cause for people. The web UI matches these strings in order to translate them.
     pub fn text(self) -> &'static str {
         match self {
             FailureCause::NoInstance => "no healthy instance",
@@ -110,40 +114,42 @@ impl FailureCause {
     }
 }
 
-/// Which pairs of services a reader wants.
+/// Selects the pairs of source and destination services for which a reader wants statistics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PairSelection {
     All,
-    /// Those with this service at either end, each with its last hour.
+    /// The pairs with this service as source or destination, each with its last hour of history.
     Service(String),
-    /// Those whose calls fail right now, or with a denied call in the last minute.
+    /// The pairs whose calls are failing right now, or that had a denied call in the last minute.
     Failing,
 }
 
-/// Times are in seconds since 1970, by the clock of the leader.
+/// The call statistics for the selected pairs of services. Times are in seconds since 1970,
+/// according to the leader's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PairList {
-    /// By destination and source.
+    /// The pairs, ordered by destination and then by source.
     pub pairs: Vec<PairCalls>,
     /// True if access control left pairs out.
     pub is_filtered: bool,
     pub now_s: u64,
-    /// The start of what the leader has of the last hour.
+    /// The earliest time within the last hour for which the leader has data.
     pub since_s: u64,
-    /// The time that each point covers.
+    /// The length of the interval that each point of a `CallHistory` covers.
     pub step_s: u64,
 }
 
-/// The calls from one service to another. A wildcard stands for those beyond the leader's limits.
+/// The calls from one service to another. When the leader reaches its limit of tracked pairs, it
+/// counts further services together under a wildcard name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PairCalls {
     pub destination: String,
-    /// That of the destination; empty for the own one.
+    /// The datacenter of the destination, or an empty string for the local datacenter.
     pub datacenter: String,
     pub source: String,
     /// True if a proxy of the destination has reported the pair.
     pub is_received: bool,
-    /// True if one of those has allowed a call at any time.
+    /// True if a proxy of the destination has ever allowed a call from the source.
     pub was_allowed: bool,
     pub minute: CallSummary,
     pub failing: Option<Failing>,
@@ -151,7 +157,8 @@ pub struct PairCalls {
 }
 
 impl PairCalls {
-    /// False if it has latencies, which only responses have, or is counted in another datacenter.
+    /// Returns true if these calls could be plain TCP connections. That is ruled out if there are
+    /// latencies, which only HTTP responses have, or if another datacenter counts the calls.
     pub fn may_be_tcp(&self) -> bool {
         self.datacenter.is_empty() && self.minute.p50_us.is_none()
     }
@@ -159,7 +166,7 @@ impl PairCalls {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct CallSummary {
-    /// With the failed ones, and without the denied ones.
+    /// The number of requests, including failed ones but not denied ones.
     pub requests: u64,
     pub errors: u64,
     pub denied: u64,
@@ -167,9 +174,10 @@ pub struct CallSummary {
     pub p99_us: Option<u32>,
 }
 
+/// Says since when, and why, the calls between two services have been failing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Failing {
-    /// In milliseconds since 1970.
+    /// The time at which the calls started to fail, in milliseconds since 1970.
     pub since_ms: u64,
     pub cause: FailureCause,
 }
@@ -177,6 +185,6 @@ pub struct Failing {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct CallHistory {
     pub total: CallSummary,
-    /// By the start of each step that had calls.
+    /// One point for each interval that had calls: its start in seconds since 1970, and its counts.
     pub points: Vec<(u64, CallSummary)>,
 }

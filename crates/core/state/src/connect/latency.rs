@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// The number of calls in each bucket that has any, the fastest first.
+/// A sparse histogram: the number of calls in each non-empty bucket, the fastest bucket first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Latencies(Vec<(u8, u32)>);
 
 impl Latencies {
-    /// The last one ends at 71 minutes, and also takes all longer times.
+    /// The number of buckets. The last bucket ends at 71 minutes, and also counts all longer times.
     pub const BUCKETS: u8 = 124;
 
     #[inline]
@@ -28,7 +28,7 @@ impl Latencies {
             Some((_, sum)) => *sum = sum.saturating_add(calls),
             None if calls == 0 => {}
             None => {
-                // The leader holds many thousands of these.
+                // The leader holds many thousands of histograms, so spare capacity would add up.
                 self.0.reserve_exact(1);
                 let position = self.0.partition_point(|(known, _)| *known < bucket);
                 self.0.insert(position, (bucket, calls));
@@ -36,12 +36,12 @@ impl Latencies {
         }
     }
 
-    /// The other one may come from outside, with any buckets in any order.
+    /// Adds the calls of another histogram. `other` may have been received over the network, so it
+    /// may contain any buckets in any order.
     pub fn merge(&mut self, other: &Latencies) {
-        other
-            .0
-            .iter()
-            .for_each(|(bucket, calls)| self.add(*bucket, *calls));
+        for &(bucket, calls) in &other.0 {
+            self.add(bucket, calls);
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -52,19 +52,23 @@ impl Latencies {
         self.0.capacity() * size_of::<(u8, u32)>()
     }
 
-    /// The time that this share of the calls did not exceed. None without a call.
+    /// Returns the latency that `percent` percent of the calls did not exceed, or `None` if there
+    /// were no calls.
     pub fn percentile_us(&self, percent: u64) -> Option<u32> {
         let total: u64 = self.0.iter().map(|(_, calls)| u64::from(*calls)).sum();
         let rank = (total * percent).div_ceil(100);
         let mut seen = 0;
-        let (bucket, _) = self.0.iter().find(|(_, calls)| {
-            seen += u64::from(*calls);
-            seen >= rank
-        })?;
-        Some(middle_us(*bucket))
+        for &(bucket, calls) in &self.0 {
+            seen += u64::from(calls);
+            if seen >= rank {
+                return Some(middle_us(bucket));
+            }
+        }
+        None
     }
 }
 
+/// Returns the latency in the middle of a bucket, in microseconds.
 fn middle_us(bucket: u8) -> u32 {
     let bucket = u32::from(bucket.min(Latencies::BUCKETS - 1));
     let doublings = (bucket / 4).saturating_sub(1);
@@ -86,7 +90,7 @@ mod tests {
         latencies
     }
 
-    /// Times of every magnitude.
+    /// Generates latencies of every order of magnitude.
     fn times_us() -> impl Strategy<Value = Vec<u32>> {
         let time = (any::<u32>(), 0..32_u32).prop_map(|(bits, shift)| bits >> shift);
         prop::collection::vec(time, 1..200)

@@ -11,8 +11,8 @@ use serde::Serialize;
 use tribune_positional::DeserializePositional;
 use tribune_sorted::SortedMap;
 
-/// With more holds than this, those that have run out are dropped unless their root is one of
-/// the datacenter's own.
+/// When the ledger has more holds than this, it drops the expired ones, except those on the
+/// datacenter's own roots.
 const PRUNE_HOLDS_ABOVE: usize = 128;
 /// The ledger lists at most this many datacenters, which is more than one WAN pool can carry.
 const DATACENTERS_MAX: usize = 4096;
@@ -20,17 +20,19 @@ const DATACENTERS_MAX: usize = 4096;
 /// Maps each other datacenter to the id of the last active root that it is known to have learned.
 pub type Confirmations = SortedMap<String, Option<String>>;
 
+/// Records what still depends on each CA root, so that no root is retired too early.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct CaLedger {
     /// How much longer this datacenter needs each root. The leader counts these times down.
     pub holds_ms: SortedMap<RootUse, u64>,
-    /// The WAN pool forgets a datacenter that stays silent, but its certificates remain.
+    /// The other datacenters, and the root that each has confirmed. The ledger remembers them
+    /// because the WAN pool forgets a silent datacenter, whose certificates may still be in use.
     pub datacenters: Confirmations,
-    /// A secondary takes over these settings of the primary if it is promoted.
+    /// The CA settings of the primary datacenter, which a secondary adopts if it is promoted.
     pub primary_settings: SharedSettings,
 }
 
-/// A root, and the kind of leaf that depends on it.
+/// A root, and the kind of leaf certificate that depends on it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, DeserializePositional)]
 pub struct RootUse {
     pub root_id: String,
@@ -39,20 +41,20 @@ pub struct RootUse {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, DeserializePositional)]
 pub enum LeafKind {
-    /// These certificates lead to the primary's roots, and all datacenters verify them.
+    /// Service certificates chain to the primary's roots, and all datacenters verify them.
     Service,
-    /// These certificates, from `auto_encrypt`, lead to the datacenter's own roots.
+    /// Agent certificates, from `auto_encrypt`, chain to the datacenter's own roots.
     Agent,
 }
 
 /// The settings of a CA without its secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SharedSettings {
-    /// The values by their documented names, such as `LeafCertTTL`.
+    /// The value of each setting by its documented name, such as `LeafCertTTL`.
     pub values: BTreeMap<String, SettingValue>,
     /// True if the CA signs with the operator's `PrivateKey`.
     pub has_own_key: bool,
-    /// True if the operator has also set a `RootCert`.
+    /// True if the operator has set a `RootCert` in addition to the `PrivateKey`.
     pub has_own_root: bool,
 }
 
@@ -60,21 +62,22 @@ pub struct SharedSettings {
 pub struct SettingValue {
     /// The value as the operator wrote it.
     pub json: String,
-    /// One spelling for all values that mean the same.
+    /// The value in a canonical form, so that different spellings of it compare as equal.
     pub normalized: String,
-    /// True if the value comes from the servers' files, and not from the API.
+    /// True if the value comes from the servers' configuration files, and not from the API.
     pub is_from_files: bool,
 }
 
-/// One write of the ledger. Variants are appended.
+/// A write to the CA ledger. Variants are only appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum LedgerChange {
-    /// Raises a hold to at least this time.
+    /// Raises the time for which a root is still needed to at least `hold_ms`.
     Extend {
         root_use: RootUse,
         hold_ms: u64,
     },
-    /// Lowers a hold, unless it has changed since the leader read it.
+    /// Lowers the time for which a root is still needed to `to_ms`, unless it has changed from
+    /// `from_ms` since the leader read it.
     CountDown {
         root_use: RootUse,
         from_ms: u64,
@@ -89,14 +92,14 @@ pub enum LedgerChange {
 }
 
 impl CaLedger {
-    pub(super) fn apply(&mut self, change: &LedgerChange, is_own: impl Fn(&str) -> bool) {
+    pub(super) fn apply(&mut self, change: &LedgerChange, is_own_root: impl Fn(&str) -> bool) {
         match change {
             LedgerChange::Extend { root_use, hold_ms } => {
                 let held_ms = self.holds_ms.entry(root_use.clone()).or_default();
                 *held_ms = (*held_ms).max(*hold_ms);
                 if self.holds_ms.len() > PRUNE_HOLDS_ABOVE {
                     self.holds_ms
-                        .retain(|root_use, left_ms| *left_ms > 0 || is_own(&root_use.root_id));
+                        .retain(|root_use, left_ms| *left_ms > 0 || is_own_root(&root_use.root_id));
                 }
             }
             LedgerChange::CountDown {

@@ -1,6 +1,6 @@
-//! The certificate authority's roots, as replicated data; its key is a [`Secret`].
+//! The certificate authority's roots, as replicated data. The private key is a [`Secret`].
 //!
-//! A server makes the certificate; here it is only stored.
+//! A server generates each certificate outside the state machine; this module only stores it.
 
 mod calls;
 mod latency;
@@ -29,27 +29,26 @@ use crate::outcome::Outcome;
 use crate::secret::Secret;
 use crate::store::Writer;
 
-/// One write of the roots. Its outcome says whether they changed. Variants are appended.
+/// A write to the CA's roots. Its outcome says whether they changed. Variants are only appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum ConnectCommand {
     /// Sets the first root, if there is none yet.
     InitialRoot(Box<CaRoot>),
-    /// Makes a new root the one that signs, if the root with the id `replaces` signs now. The
-    /// earlier ones stay trusted.
-    Rotate {
-        root: Box<CaRoot>,
-        replaces: String,
-    },
-    /// Removes the root with this id, unless it signs.
+    /// Makes `root` the active root, which signs certificates, provided that the root with the id
+    /// `replaces` is still the active one. The earlier roots stay trusted.
+    Rotate { root: Box<CaRoot>, replaces: String },
+    /// Removes the root with this id, unless it is the active root.
     Retire(String),
+    /// Replaces the CA's settings, and optionally adds a new active root.
     Change(Box<CaChange>),
-    /// The same in a datacenter that has become the primary. It goes on trusting these roots.
+    /// Applies a `CaChange` in a datacenter that has just become the primary. The datacenter keeps
+    /// trusting the listed roots of the former primary.
     Inherit(Box<CaChange>, Vec<Arc<PublicCaRoot>>),
-    /// Changes the ledger, and leaves the roots as they are.
+    /// Changes the ledger of what depends on each root. The roots themselves do not change.
     ChangeLedger(Box<LedgerChange>),
 }
 
-/// The most roots that are trusted at a time.
+/// The maximum number of roots that are trusted at the same time.
 pub const ROOTS_MAX: usize = 16;
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcome {
@@ -61,50 +60,46 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
     } = writer;
     let connect = &mut tables.connect;
     let index = *index;
-    let count = connect.roots.len();
-    let active = connect.active().map(|root| root.id.clone());
+    let root_count = connect.roots.len();
+    let active_id = connect.active().map(|root| root.id.clone());
+
     let mut has_changed = false;
     match command {
         ConnectCommand::Change(change) if change.checked_at == connect.index => {
-            change
-                .root
-                .iter()
-                .for_each(|root| add(connect, root, index));
-            Arc::make_mut(&mut connect.mesh).ca = change.ca.clone();
+            apply_change(connect, change, index);
             has_changed = true;
         }
         ConnectCommand::Inherit(change, roots) if change.checked_at == connect.index => {
-            change
-                .root
-                .iter()
-                .for_each(|root| add(connect, root, index));
-            Arc::make_mut(&mut connect.mesh).ca = change.ca.clone();
+            apply_change(connect, change, index);
             for root in roots.iter().rev() {
-                if connect.roots.iter().all(|own| own.id != root.id) {
+                if connect.roots.iter().all(|known| known.id != root.id) {
                     connect.roots.insert(0, Arc::new(root.inherited(index)));
                 }
             }
             has_changed = true;
         }
-        ConnectCommand::InitialRoot(root) if count == 0 => add(connect, root, index),
+        ConnectCommand::InitialRoot(root) if root_count == 0 => {
+            add_active_root(connect, root, index)
+        }
         ConnectCommand::Rotate { root, replaces }
-            if active.as_ref() == Some(replaces) && count < ROOTS_MAX =>
+            if active_id.as_ref() == Some(replaces) && root_count < ROOTS_MAX =>
         {
-            add(connect, root, index);
+            add_active_root(connect, root, index);
         }
         ConnectCommand::Retire(id) => connect.roots.retain(|root| root.active || root.id != *id),
         ConnectCommand::ChangeLedger(change) => {
-            let is_own = |id: &str| connect.roots.iter().any(|root| root.id == id);
+            let is_own_root = |id: &str| connect.roots.iter().any(|root| root.id == id);
             Arc::make_mut(&mut connect.mesh)
                 .ledger
-                .apply(change, is_own);
+                .apply(change, is_own_root);
         }
         ConnectCommand::InitialRoot(_)
         | ConnectCommand::Change(_)
         | ConnectCommand::Inherit(..)
         | ConnectCommand::Rotate { .. } => {}
     }
-    has_changed |= connect.roots.len() != count;
+
+    has_changed |= connect.roots.len() != root_count;
     if has_changed {
         connect.index = index;
         events.push(Event::ConnectRoots);
@@ -112,8 +107,16 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &ConnectCommand) -> Outcom
     Outcome::Flag(has_changed)
 }
 
-/// The root that signed until now needs no key any more.
-fn add(connect: &mut ConnectTables, root: &CaRoot, index: Index) {
+fn apply_change(connect: &mut ConnectTables, change: &CaChange, index: Index) {
+    if let Some(root) = &change.root {
+        add_active_root(connect, root, index);
+    }
+    Arc::make_mut(&mut connect.mesh).ca = change.ca.clone();
+}
+
+/// Adds a root that signs from now on. The previously active root stays trusted, but its private
+/// key is erased because it is no longer needed.
+fn add_active_root(connect: &mut ConnectTables, root: &CaRoot, index: Index) {
     for old in connect
         .roots
         .iter_mut()

@@ -8,42 +8,43 @@ use super::{CaLedger, LeafKind, RootUse};
 use crate::ids::Index;
 use crate::secret::{HiddenText, Secret};
 
-/// A certificate of the built-in CA is valid from this long before it was made, for machines whose
-/// clocks are behind.
+/// A certificate from the built-in CA is backdated by this many seconds, so that machines whose
+/// clocks are behind accept it.
 pub const BACKDATING_S: u64 = 60;
 
-/// One root certificate. Only the state has it with its private key `K`.
+/// One root certificate. `K` is the type of its private key, which only the state itself holds:
+/// answers to queries use `PublicCaRoot`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CaRoot<K = Secret<String>> {
-    /// Its fingerprint.
+    /// The fingerprint of the certificate.
     pub id: String,
-    /// Its display name.
+    /// The display name of the root.
     pub name: String,
     /// The certificate's serial number.
     pub serial_number: u64,
-    /// The id of the key that signs leaves, colon-separated hexadecimal.
+    /// The id of the key that signs leaf certificates, in colon-separated hexadecimal.
     pub signing_key_id: String,
-    /// The start of its validity in seconds since 1970.
+    /// The start of the certificate's validity, in seconds since 1970.
     pub not_before_s: i64,
-    /// The end of its validity in seconds since 1970.
+    /// The end of the certificate's validity, in seconds since 1970.
     pub not_after_s: i64,
     /// The certificate as PEM.
     pub root_cert: String,
-    /// Its private key as PEM.
+    /// The private key as PEM.
     pub signing_key: K,
     /// The kind of key, such as `ec`.
     pub private_key_type: String,
     /// The key's size in bits.
     pub private_key_bits: u32,
-    /// True for the one that signs.
+    /// True for the root that currently signs new certificates.
     pub active: bool,
-    /// The index of its creation.
+    /// The index at which the root was added.
     pub create_index: Index,
-    /// The index of its last change.
+    /// The index at which the root last changed.
     pub modify_index: Index,
 }
 
-/// A root certificate in an answer: without its private key.
+/// A root certificate without its private key, as queries return it.
 pub type PublicCaRoot = CaRoot<HiddenText>;
 
 impl From<&CaRoot> for PublicCaRoot {
@@ -67,7 +68,8 @@ impl From<&CaRoot> for PublicCaRoot {
 }
 
 impl PublicCaRoot {
-    /// Another datacenter's root as one of this CA. It is trusted, and signs nothing.
+    /// Converts the root into an inactive root of this CA, which is trusted but has no key to sign
+    /// with.
     pub(super) fn inherited(&self, index: Index) -> CaRoot {
         let root = self.clone();
         CaRoot {
@@ -97,12 +99,12 @@ pub struct ConnectTables {
 }
 
 impl ConnectTables {
-    /// The root that signs.
+    /// Returns the root that currently signs new certificates.
     pub fn active(&self) -> Option<&Arc<CaRoot>> {
         self.roots.iter().find(|root| root.active)
     }
 
-    /// Every root, the oldest first.
+    /// Returns all roots, the oldest first.
     pub fn roots(&self) -> &[Arc<CaRoot>] {
         &self.roots
     }
@@ -111,13 +113,15 @@ impl ConnectTables {
         &self.mesh.ledger
     }
 
-    /// Called when a restore has put the backup's roots in place of `replaced`.
+    /// Decides which of the earlier roots to keep, after a restore has put the backup's roots in
+    /// place of `replaced`.
     ///
     /// If the backup is an earlier state of the same CA, the replaced roots stay trusted, because
     /// their certificates are still in use. If it is from another CA, the replaced roots are
     /// dropped, together with their holds for agents.
     pub(crate) fn reconcile_after_restore(&mut self, replaced: &[Arc<CaRoot>], index: Index) {
-        // Only a datacenter's own roots sign for its agents, and such a hold outlasts its root.
+        // A hold for agent certificates proves that a root was once this datacenter's own: only own
+        // roots sign for agents, and the hold stays in the ledger after its root is removed.
         let was_own = |root: &Arc<CaRoot>| {
             let root_use = RootUse {
                 root_id: root.id.clone(),
@@ -140,7 +144,7 @@ impl ConnectTables {
         }
     }
 
-    /// Every root, for an answer.
+    /// Returns all roots without their private keys, for the answer to a query.
     pub(crate) fn public_roots(&self) -> Vec<Arc<PublicCaRoot>> {
         self.roots
             .iter()

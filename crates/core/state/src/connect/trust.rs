@@ -1,4 +1,5 @@
-//! What the mesh adds to the roots: the CA's settings, and the certificates between roots.
+//! The CA data that the mesh needs besides the roots: the CA's settings, and the cross-signed
+//! certificates that link one root to another.
 
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use crate::{Index, Secret};
 
 const PEM_END: &str = "-----END CERTIFICATE-----\n";
 
-/// The tables of the mesh. They change seldom, and each view clones them.
+/// The tables of the mesh. They are kept together behind an `Arc`, because they rarely change and
+/// every view clones them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MeshTables {
     pub entries: EntryTables,
@@ -19,37 +21,41 @@ pub(crate) struct MeshTables {
     pub ledger: CaLedger,
 }
 
+/// The settings of the mesh's CA, and the certificates that link its roots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct MeshCa {
-    /// The `Config` that an operator has set, as JSON. Until then, the servers' files count.
+    /// The `Config` that an operator has set, as JSON. While this is `None`, the servers'
+    /// configuration files apply.
     pub config: Option<Secret<String>>,
-    /// Certificates that were signed under earlier settings expire by then, in seconds since 1970.
+    /// The time by which all certificates signed under earlier settings expire, in seconds since
+    /// 1970.
     pub earlier_leaves_end_s: i64,
-    /// The certificates that lead from the active root to the earlier ones, the nearest first.
+    /// The cross-signed certificates that chain the active root to the earlier roots, as PEM. The
+    /// certificate closest to the active root comes first.
     pub cross_signed: String,
-    /// In a secondary datacenter: the primary's roots, and the way to them from this one's key.
+    /// In a secondary datacenter, the primary's roots and the certificates that chain this
+    /// datacenter's signing key to them.
     pub primary: Option<Trust>,
 }
 
-/// What the proxies of a datacenter trust.
+/// The roots that the proxies of a datacenter trust, and the chain that leads to them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Trust {
     pub roots: Vec<Arc<PublicCaRoot>>,
-    /// The certificates that follow a leaf, the nearest first.
+    /// The intermediate certificates that are sent after a leaf certificate, its issuer first.
     pub chain: Vec<String>,
 }
 
 impl Trust {
     pub(crate) fn of(tables: &ConnectTables) -> Trust {
-        tables
-            .mesh
-            .ca
-            .primary
-            .clone()
-            .unwrap_or_else(|| Trust::of_own_roots(tables))
+        match &tables.mesh.ca.primary {
+            Some(primary) => primary.clone(),
+            None => Trust::of_own_roots(tables),
+        }
     }
 
-    /// The datacenter's own roots. In a secondary, they sign only for its client agents.
+    /// Returns the datacenter's own roots. In a secondary datacenter, these roots sign only the
+    /// certificates of client agents.
     pub fn of_own_roots(tables: &ConnectTables) -> Trust {
         let roots = tables.public_roots();
         let cross_signed = if roots.len() > 1 {
@@ -74,10 +80,10 @@ impl Trust {
     }
 }
 
-/// Replaces the settings, and adds a root that signs from now on.
+/// Replaces the CA's settings, and optionally adds a root that signs from now on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct CaChange {
-    /// It applies only while the roots have this index.
+    /// The change is applied only if the table of roots still has this index.
     pub checked_at: Index,
     pub ca: MeshCa,
     pub root: Option<super::CaRoot>,

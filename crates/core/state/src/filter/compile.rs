@@ -1,7 +1,8 @@
-//! Checks a filter against a model: selectors exist, operators fit, values are of the type.
+//! Compiles a parsed filter, and checks it against a model: each selector must exist, each operator
+//! must suit the selected field, and each value must have the field's type.
 //!
-//! The order of the checks is Consul's: the first mistake from the left, and of one comparison the
-//! selector, then the operator, then the value.
+//! The checks run in Consul's order, so that the same mistake is reported: from left to right, and
+//! within one comparison first the selector, then the operator, then the value.
 
 use tribune_api::flags::parse_bool;
 use tribune_api::schema::Type;
@@ -11,7 +12,7 @@ use super::parse::{Expression, Operator, Test};
 use super::pattern::Pattern;
 use super::{FILTER_REGEXES_MAX, FilterError};
 
-/// A filter ready to run.
+/// A compiled filter that is ready to run.
 #[derive(Debug)]
 pub(super) enum Program {
     Or(Vec<Program>),
@@ -25,53 +26,60 @@ pub(super) enum Program {
 }
 
 impl Program {
-    /// See [`super::Filter::possible_values`].
+    /// Returns the only values that the string field at `path` can have in a matching row, or
+    /// `None` if the program does not restrict the field to a fixed list.
     pub fn possible_values(&self, path: &[&str]) -> Option<Vec<String>> {
-        let of_part = |part: &Program| part.possible_values(path);
         match self {
-            Program::Or(parts) => Some(
-                parts
-                    .iter()
-                    .map(of_part)
-                    .collect::<Option<Vec<_>>>()?
-                    .concat(),
-            ),
-            Program::And(parts) => parts.iter().find_map(of_part),
+            Program::Or(parts) => {
+                let mut values = Vec::new();
+                for part in parts {
+                    values.extend(part.possible_values(path)?);
+                }
+                Some(values)
+            }
+            Program::And(parts) => parts.iter().find_map(|part| part.possible_values(path)),
             Program::Test {
                 steps,
                 check: Check::EqualText(value),
                 negated: false,
-            } => {
-                let is_field = |(step, name)| matches!(step, &Step::Field(own) if &own == name);
-                let is_of_path = steps.len() == path.len() && steps.iter().zip(path).all(is_field);
-                is_of_path.then(|| vec![value.clone()])
-            }
+            } if selects_field(steps, path) => Some(vec![value.clone()]),
             Program::Not(_) | Program::Test { .. } => None,
         }
     }
 }
 
-/// One step from a row to the tested value.
+/// Returns true if the steps lead to exactly the field at `path`.
+fn selects_field(steps: &[Step], path: &[&str]) -> bool {
+    if steps.len() != path.len() {
+        return false;
+    }
+    steps
+        .iter()
+        .zip(path)
+        .all(|(step, name)| matches!(step, Step::Field(field) if field == name))
+}
+
+/// One step on the path from a row to the value that a filter tests.
 #[derive(Debug)]
 pub(super) enum Step {
     Field(&'static str),
-    /// An entry of a map.
+    /// Selects the entry of a map with this key.
     Key(String),
-    /// Any element of a list.
+    /// Selects every element of a list. The test passes if it passes for any of them.
     Each,
 }
 
-/// The condition of a test.
+/// The condition that a test checks on the selected value.
 #[derive(Debug)]
 pub(super) enum Check {
     EqualText(String),
     EqualBool(bool),
     EqualInt(i128),
-    /// A text contains it.
-    Part(String),
-    /// A list or the keys of a map hold it.
-    Holds(String),
-    /// A list or map is empty.
+    /// The selected string contains this substring.
+    Substring(String),
+    /// The selected list has this element, or the selected map has this key.
+    Contains(String),
+    /// The selected list or map is empty.
     Empty,
     Matches(Pattern),
 }
@@ -103,8 +111,8 @@ impl Compiler {
     }
 
     fn test(&mut self, test: &Test) -> Result<Program, FilterError> {
-        let (steps, found) = resolve(self.model, &test.selector)?;
-        let check = match (test.operator, found) {
+        let (steps, field_type) = resolve(self.model, &test.selector)?;
+        let check = match (test.operator, field_type) {
             (Operator::Equal, Type::Text) => Check::EqualText(test.value.clone()),
             (Operator::Equal, Type::Bool) => {
                 let read = |text: &str| parse_bool(text).ok_or(("ParseBool", ParseError::Syntax));
@@ -114,14 +122,14 @@ impl Compiler {
                 Check::EqualInt(coerced(test, |text| go_uint(text, *max))?)
             }
             (Operator::Equal, Type::Whole(..)) => Check::EqualInt(coerced(test, go_int)?),
-            (Operator::In, Type::Text) => Check::Part(test.value.clone()),
-            (Operator::In, Type::Map(_)) => Check::Holds(test.value.clone()),
+            (Operator::In, Type::Text) => Check::Substring(test.value.clone()),
+            (Operator::In, Type::Map(_)) => Check::Contains(test.value.clone()),
             (Operator::In, Type::List(item)) if **item == Type::Text => {
-                Check::Holds(test.value.clone())
+                Check::Contains(test.value.clone())
             }
             (Operator::Empty, Type::List(_) | Type::Map(_)) => Check::Empty,
             (Operator::Matches, Type::Text) => Check::Matches(self.regex(&test.value)?),
-            _ => return Err(misfit(test)),
+            _ => return Err(invalid_operator(test)),
         };
         Ok(Program::Test {
             steps,
@@ -133,9 +141,8 @@ impl Compiler {
     fn regex(&mut self, text: &str) -> Result<Pattern, FilterError> {
         self.regexes += 1;
         if self.regexes > FILTER_REGEXES_MAX {
-            let what = "regular expressions";
             return Err(FilterError::Limit {
-                what,
+                what: "regular expressions",
                 limit: FILTER_REGEXES_MAX,
             });
         }
@@ -143,22 +150,23 @@ impl Compiler {
     }
 }
 
-/// Finds the value of a selector; an error has the selector up to the first unknown step.
+/// Resolves a selector to the steps that reach its value, and to the type of that value. The error
+/// for an invalid selector quotes it up to the first unknown part.
 fn resolve(
     model: &'static Model,
     selector: &[String],
 ) -> Result<(Vec<Step>, &'static Type), FilterError> {
     let mut steps = Vec::with_capacity(selector.len());
-    let mut found = &model.schema.root;
-    for (at, name) in selector.iter().enumerate() {
+    let mut current_type = &model.schema.root;
+    for (depth, name) in selector.iter().enumerate() {
         let unknown = || {
-            let known = selector.get(..=at).unwrap_or_default().join(".");
-            FilterError::Invalid(format!("Selector {known:?} is not valid"))
+            let prefix = selector.get(..=depth).unwrap_or_default().join(".");
+            FilterError::Invalid(format!("Selector {prefix:?} is not valid"))
         };
-        let object = match found {
+        let object = match current_type {
             Type::Map(entry) => {
                 steps.push(Step::Key(name.clone()));
-                found = entry;
+                current_type = entry;
                 continue;
             }
             Type::List(item) => {
@@ -171,16 +179,18 @@ fn resolve(
             return Err(unknown());
         };
         let (name, field) = model.field(object, name).ok_or_else(unknown)?;
-        match at {
-            0 => steps.extend((model.path)(name).into_iter().map(Step::Field)),
-            _ => steps.push(Step::Field(name)),
+        if depth == 0 {
+            // A top-level field of the API type may be nested more deeply in the row.
+            steps.extend((model.path)(name).into_iter().map(Step::Field));
+        } else {
+            steps.push(Step::Field(name));
         }
-        found = &field.holds;
+        current_type = &field.holds;
     }
-    Ok((steps, found))
+    Ok((steps, current_type))
 }
 
-fn misfit(test: &Test) -> FilterError {
+fn invalid_operator(test: &Test) -> FilterError {
     let operator = match (test.operator, test.negated) {
         (Operator::Equal, false) => "Equal",
         (Operator::Equal, true) => "Not Equal",
@@ -197,7 +207,8 @@ fn misfit(test: &Test) -> FilterError {
     ))
 }
 
-/// Why a string is not a number or boolean: the name of Go's function, and its error.
+/// Why a string is not a number or a boolean: the name of the Go function that Consul's message
+/// mentions, and that function's error.
 type CoercionError = (&'static str, ParseError);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -208,54 +219,67 @@ enum ParseError {
     Range,
 }
 
+/// Converts the value of a test with `read`, and reports a failure in Consul's words.
 fn coerced<T>(
     test: &Test,
     read: impl Fn(&str) -> Result<T, CoercionError>,
 ) -> Result<T, FilterError> {
     let value = &test.value;
     let selector = test.selector.join(".");
-    read(value).map_err(|(function, why)| {
+    read(value).map_err(|(function, error)| {
         FilterError::Invalid(format!(
             "Failed to coerce value {value:?} for selector {selector:?}: \
-             strconv.{function}: parsing {value:?}: {why}"
+             strconv.{function}: parsing {value:?}: {error}"
         ))
     })
 }
 
-/// A signed number as Go reads it when the text may name its base.
+/// Parses a signed 64-bit integer as Go's `strconv.ParseInt` does with base 0, where a prefix such
+/// as `0x` selects the base.
 fn go_int(text: &str) -> Result<i128, CoercionError> {
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
-    let size = i128::from(magnitude(digits).map_err(|why| ("ParseInt", why))?);
-    let signed = if text.starts_with('-') { -size } else { size };
+    let absolute = i128::from(parse_magnitude(digits).map_err(|error| ("ParseInt", error))?);
+    let signed = if text.starts_with('-') {
+        -absolute
+    } else {
+        absolute
+    };
     i64::try_from(signed)
         .map(i128::from)
         .map_err(|_| ("ParseInt", ParseError::Range))
 }
 
 fn go_uint(text: &str, max: i128) -> Result<i128, CoercionError> {
-    let size = magnitude(text).map_err(|why| ("ParseUint", why))?.into();
-    if size > max {
+    let number = parse_magnitude(text)
+        .map_err(|error| ("ParseUint", error))?
+        .into();
+    if number > max {
         Err(("ParseUint", ParseError::Range))
     } else {
-        Ok(size)
+        Ok(number)
     }
 }
 
-/// Digits with an optional base, `_` allowed between digits if a base is given.
-fn magnitude(text: &str) -> Result<u64, ParseError> {
+/// Parses an unsigned number with an optional base prefix. Underscores are allowed between the
+/// digits only if the number has such a prefix.
+fn parse_magnitude(text: &str) -> Result<u64, ParseError> {
     let lower = text.to_ascii_lowercase();
     let bases = [("0x", 16), ("0b", 2), ("0o", 8), ("0", 8)];
-    let based = bases
+    let base_prefix = bases
         .iter()
         .find(|(prefix, _)| lower.len() > 1 && lower.starts_with(prefix));
-    let (digits, base) = match based {
+    let (digits, base) = match base_prefix {
         Some((prefix, base)) => (lower.get(prefix.len()..).unwrap_or_default(), *base),
         None => (lower.as_str(), 10),
     };
-    let misplaced = digits.ends_with('_') || digits.contains("__");
-    if digits.contains('_') && (based.is_none() || misplaced) {
+
+    if base_prefix.is_none() && digits.contains('_') {
         return Err(ParseError::Syntax);
     }
+    if digits.ends_with('_') || digits.contains("__") {
+        return Err(ParseError::Syntax);
+    }
+
     let digits = digits.replace('_', "");
     if digits.is_empty() || !digits.chars().all(|digit| digit.is_digit(base)) {
         return Err(ParseError::Syntax);
@@ -293,7 +317,7 @@ mod tests {
             (" 80", Err(ParseError::Syntax)),
             ("eighty", Err(ParseError::Syntax)),
         ] {
-            assert_eq!(go_int(text).map_err(|(_, why)| why), expected, "{text}");
+            assert_eq!(go_int(text).map_err(|(_, error)| error), expected, "{text}");
         }
         assert_eq!(go_uint("65535", u16::MAX.into()), Ok(65_535));
         assert_eq!(

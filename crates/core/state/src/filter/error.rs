@@ -1,4 +1,4 @@
-//! Why a filter is refused, and the limits that it must keep.
+//! The errors of the filter language, and the limits on the size and cost of a filter.
 
 /// Why a filter was refused. The messages are Consul's, except for our own limits.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -10,10 +10,10 @@ pub enum FilterError {
     #[error("Failed to compile regular expression {expression:?}: {why}")]
     Regex {
         expression: String,
-        /// The mistake in it.
+        /// The description of what is wrong with the expression.
         why: String,
     },
-    /// The read exceeds its budget.
+    /// Evaluating the filter over the rows of a read takes more than `FILTER_STEPS_MAX` steps.
     #[error(
         "read takes more than {FILTER_STEPS_MAX} steps: ask for fewer rows or tags, \
          or use simpler regular expressions"
@@ -22,28 +22,29 @@ pub enum FilterError {
     /// The filter exceeds a limit.
     #[error("filter has more than {limit} {what}")]
     Limit {
-        /// The limited quantity.
+        /// The name of the quantity that is limited, such as `bytes` or `tests`.
         what: &'static str,
         limit: usize,
     },
 }
 
-/// The maximum length of a filter.
+/// The maximum length of a filter, in bytes.
 pub const FILTER_BYTES_MAX: usize = 16 * 1024;
 
-/// The maximum nesting of parentheses and `not`: the parser and the program recurse that deep.
+/// The maximum nesting of parentheses and `not`. It bounds the recursion of parsing and evaluation.
 pub const FILTER_DEPTH_MAX: usize = 64;
 
-/// The maximum number of comparisons of one filter: each costs time for every row.
+/// The maximum number of comparisons in one filter, because each of them costs time for every row.
 pub const FILTER_TESTS_MAX: usize = 512;
 
 /// The maximum size of one compiled regular expression.
 pub const FILTER_REGEX_BYTES_MAX: usize = 256 * 1024;
 
-/// The maximum number of regular expressions of one filter.
+/// The maximum number of regular expressions in one filter.
 pub const FILTER_REGEXES_MAX: usize = 32;
 
-/// The maximum steps of one read. A step reads one field or tag, or matches one element of a
-/// regular expression with one byte. The slowest steps take 120 ns, so a read takes two seconds at
-/// most. That is enough to match `Name matches "^web-.*$"` with 100,000 rows.
+/// The maximum number of steps that a filter may take in one read. A step reads one field or tag,
+/// or matches one element of a regular expression against one byte. The slowest steps take 120 ns,
+/// so a read takes at most two seconds. That is enough to run `Name matches "^web-.*$"` over
+/// 100,000 rows.
 pub const FILTER_STEPS_MAX: u64 = 16 << 20;

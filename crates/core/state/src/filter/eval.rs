@@ -1,8 +1,8 @@
-//! Runs a filter over a row, whose `Serialize` gives its fields by name.
+//! Runs a filter over a row. The row's `Serialize` implementation supplies its fields by name.
 //!
-//! A test of an absent value (a key that a map lacks) is true if it is negated, and `matches` is
-//! then true in both forms: Consul does the same, and clients rely on it. A field that a row leaves
-//! out has the empty value of its type.
+//! A test of an absent value, such as a key that a map lacks, is true only if it is negated. The
+//! exception is `matches`, which is then true whether or not it is negated. Consul does the same,
+//! and clients rely on it. A field that a row omits counts as the empty value of its type.
 
 use std::fmt::Display;
 
@@ -14,7 +14,8 @@ use super::compile::{Check, Program, Step};
 use super::pattern::Budget;
 use crate::shared_strings::OTHER_FIELDS;
 
-/// `row` gives the row for a selector with so many parts.
+/// Evaluates a compiled filter. `row` returns the row to test, given the number of steps in the
+/// selector of a test.
 pub(super) fn matches<'a, R: Serialize + ?Sized + 'a>(
     program: &Program,
     row: &impl Fn(usize) -> &'a R,
@@ -28,17 +29,20 @@ pub(super) fn matches<'a, R: Serialize + ?Sized + 'a>(
             steps,
             check,
             negated,
-        } => ValueTest {
-            steps,
-            test: Test::Check(check),
-            negated: *negated,
-            budget,
+        } => {
+            let test = ValueTest {
+                steps,
+                test: Test::Check(check),
+                negated: *negated,
+                budget,
+            };
+            test.evaluate(row(steps.len()))
         }
-        .at(row(steps.len())),
     }
 }
 
-/// A serialiser that follows the steps to a value, and answers a test of it.
+/// A serde serialiser that writes nothing. It follows `steps` into the serialised row, and returns
+/// the result of testing the value that it finds there.
 #[derive(Clone, Copy)]
 struct ValueTest<'a> {
     steps: &'a [Step],
@@ -50,33 +54,35 @@ struct ValueTest<'a> {
 #[derive(Clone, Copy)]
 enum Test<'a> {
     Check(&'a Check),
-    /// Whether a string is this one.
+    /// Tests whether the value is exactly this string. It is used for list elements and map keys.
     Is(&'a str),
-    /// The text is JSON, and the check is for a value in it.
+    /// The value is a string of JSON, and the check applies to a value inside that JSON.
     Json(&'a Check),
 }
 
-/// The answer, once it is known before the end of a row.
+/// The result of a test that is decided before the end of a row. It is returned as an error,
+/// because only an error makes serde stop serialising.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct EarlyAnswer(bool);
 
-/// How many bytes are compared or parsed in about the time in which a field is looked up.
+/// Comparing or parsing this many bytes counts as one step, because it takes about as long as
+/// looking up one field.
 const BYTES_PER_STEP: usize = 16;
 
 impl<'a> ValueTest<'a> {
-    fn at<T: Serialize + ?Sized>(self, value: &T) -> bool {
+    fn evaluate<T: Serialize + ?Sized>(self, value: &T) -> bool {
         match value.serialize(self) {
             Ok(answer) | Err(EarlyAnswer(answer)) => answer,
         }
     }
 
-    /// The answer of a value to the same test, some steps on.
-    fn after<T: Serialize + ?Sized>(self, steps: &'a [Step], value: &T) -> bool {
-        ValueTest { steps, ..self }.at(value)
+    /// Evaluates this test on a nested value, from which `steps` remain to be followed.
+    fn evaluate_nested<T: Serialize + ?Sized>(self, steps: &'a [Step], value: &T) -> bool {
+        ValueTest { steps, ..self }.evaluate(value)
     }
 
-    /// Takes steps out of the budget; an error if it is exceeded.
+    /// Takes steps out of the budget. If the budget is exceeded, the test ends early as false.
     fn spend(&self, steps: usize) -> Result<(), EarlyAnswer> {
         let steps = u64::try_from(steps).unwrap_or(u64::MAX);
         if self.budget.spend(steps) {
@@ -86,38 +92,42 @@ impl<'a> ValueTest<'a> {
         }
     }
 
-    fn holds(self, holds: bool) -> Result<bool, EarlyAnswer> {
+    fn negate_if_needed(self, holds: bool) -> Result<bool, EarlyAnswer> {
         Ok(holds != self.negated)
     }
 
-    /// The answer if there is no such value, or no element of a list.
-    fn of_nothing(self) -> bool {
+    /// Returns the result of the test if the selected value does not exist, or if no element of a
+    /// list or map has decided it.
+    fn result_if_absent(self) -> bool {
+        if matches!(self.steps, [Step::Each, ..]) {
+            return false;
+        }
         match self.test {
-            _ if matches!(self.steps, [Step::Each, ..]) => false,
             Test::Check(Check::Matches(_)) => true,
             Test::Check(Check::Empty) => !self.negated,
             _ => self.negated,
         }
     }
 
-    /// The answer of a field that is left out: that of the empty value of its type.
-    fn of_empty(self) -> bool {
-        match self
+    /// Returns the result of the test for a field that the row omits. Such a field counts as the
+    /// empty value of its type.
+    fn result_if_omitted(self) -> bool {
+        let first_collection_step = self
             .steps
             .iter()
-            .find(|step| !matches!(step, Step::Field(_)))
-        {
+            .find(|step| !matches!(step, Step::Field(_)));
+        match first_collection_step {
             Some(Step::Each) => false,
-            Some(_) => self.of_nothing(),
+            Some(_) => self.result_if_absent(),
             None => {
                 let (Test::Check(check) | Test::Json(check)) = self.test else {
                     return false;
                 };
                 let holds = match check {
-                    Check::EqualText(wanted) | Check::Part(wanted) => wanted.is_empty(),
+                    Check::EqualText(wanted) | Check::Substring(wanted) => wanted.is_empty(),
                     Check::EqualBool(wanted) => !wanted,
                     Check::EqualInt(wanted) => *wanted == 0,
-                    Check::Holds(_) => false,
+                    Check::Contains(_) => false,
                     Check::Empty => true,
                     Check::Matches(regex) => regex.is_match("", self.budget),
                 };
@@ -126,36 +136,41 @@ impl<'a> ValueTest<'a> {
         }
     }
 
-    fn in_json(self, json: &Json) -> bool {
+    /// Evaluates the test by following the steps through parsed JSON.
+    fn evaluate_json(self, json: &Json) -> bool {
         let Some((step, rest)) = self.steps.split_first() else {
-            return self.at(json);
+            return self.evaluate(json);
         };
         let next = ValueTest {
             steps: rest,
             ..self
         };
         match step {
-            Step::Field(name) => json
-                .get(name)
-                .map_or_else(|| self.of_empty(), |json| next.in_json(json)),
-            Step::Key(key) => json
-                .get(key)
-                .map_or_else(|| self.of_nothing(), |json| next.in_json(json)),
-            Step::Each => json
-                .as_array()
-                .into_iter()
-                .flatten()
-                .any(|json| next.in_json(json)),
+            Step::Field(name) => match json.get(name) {
+                Some(field) => next.evaluate_json(field),
+                None => self.result_if_omitted(),
+            },
+            Step::Key(key) => match json.get(key) {
+                Some(value) => next.evaluate_json(value),
+                None => self.result_if_absent(),
+            },
+            Step::Each => match json.as_array() {
+                Some(elements) => elements.iter().any(|element| next.evaluate_json(element)),
+                None => false,
+            },
         }
     }
 
-    fn number(self, number: i128) -> Result<bool, EarlyAnswer> {
-        self.holds(matches!(self.test, Test::Check(Check::EqualInt(wanted)) if *wanted == number))
+    fn check_number(self, number: i128) -> Result<bool, EarlyAnswer> {
+        self.negate_if_needed(
+            matches!(self.test, Test::Check(Check::EqualInt(wanted)) if *wanted == number),
+        )
     }
 
-    fn inside(self, elements: Option<usize>) -> Result<Inside<'a>, EarlyAnswer> {
+    /// Starts to visit a list, map or struct, and pays for its elements out of the budget.
+    fn enter_container(self, elements: Option<usize>) -> Result<Container<'a>, EarlyAnswer> {
         self.spend(1 + elements.unwrap_or_default())?;
-        Ok(Inside {
+        Ok(Container {
             test: self,
             is_wanted: false,
         })
@@ -165,12 +180,12 @@ impl<'a> ValueTest<'a> {
 macro_rules! numbers {
     ($($method:ident $number:ty),*) => {$(
         fn $method(self, value: $number) -> Result<bool, EarlyAnswer> {
-            self.number(value.into())
+            self.check_number(value.into())
         }
     )*};
 }
 
-/// Values that no selector can reach.
+/// Implements the `Serializer` methods for types that no selector can reach.
 macro_rules! not_in_rows {
     ($($method:ident($($argument:ty),*) -> $answer:ty),*) => {$(
         fn $method(self, $(_: $argument),*) -> Result<$answer, EarlyAnswer> {
@@ -182,9 +197,9 @@ macro_rules! not_in_rows {
 impl<'a> Serializer for ValueTest<'a> {
     type Ok = bool;
     type Error = EarlyAnswer;
-    type SerializeSeq = Inside<'a>;
-    type SerializeMap = Inside<'a>;
-    type SerializeStruct = Inside<'a>;
+    type SerializeSeq = Container<'a>;
+    type SerializeMap = Container<'a>;
+    type SerializeStruct = Container<'a>;
     type SerializeTuple = Impossible<bool, EarlyAnswer>;
     type SerializeTupleStruct = Impossible<bool, EarlyAnswer>;
     type SerializeTupleVariant = Impossible<bool, EarlyAnswer>;
@@ -196,30 +211,36 @@ impl<'a> Serializer for ValueTest<'a> {
     );
 
     fn serialize_bool(self, value: bool) -> Result<bool, EarlyAnswer> {
-        self.holds(matches!(self.test, Test::Check(Check::EqualBool(wanted)) if *wanted == value))
+        self.negate_if_needed(
+            matches!(self.test, Test::Check(Check::EqualBool(wanted)) if *wanted == value),
+        )
     }
 
     fn serialize_str(self, text: &str) -> Result<bool, EarlyAnswer> {
         self.spend(text.len() / BYTES_PER_STEP)?;
         match self.test {
             Test::Is(wanted) => Ok(wanted == text),
-            Test::Check(Check::EqualText(wanted)) => self.holds(wanted == text),
-            Test::Check(Check::Part(wanted)) => self.holds(text.contains(wanted.as_str())),
-            Test::Check(Check::Matches(regex)) => self.holds(regex.is_match(text, self.budget)),
-            Test::Check(_) => self.holds(false),
+            Test::Check(Check::EqualText(wanted)) => self.negate_if_needed(wanted == text),
+            Test::Check(Check::Substring(wanted)) => {
+                self.negate_if_needed(text.contains(wanted.as_str()))
+            }
+            Test::Check(Check::Matches(regex)) => {
+                self.negate_if_needed(regex.is_match(text, self.budget))
+            }
+            Test::Check(_) => self.negate_if_needed(false),
             Test::Json(check) => {
                 let json = serde_json::from_slice(text.as_bytes()).unwrap_or(Json::Null);
-                Ok(ValueTest {
+                let test = ValueTest {
                     test: Test::Check(check),
                     ..self
-                }
-                .in_json(&json))
+                };
+                Ok(test.evaluate_json(&json))
             }
         }
     }
 
     fn serialize_none(self) -> Result<bool, EarlyAnswer> {
-        Ok(self.of_nothing())
+        Ok(self.result_if_absent())
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<bool, EarlyAnswer> {
@@ -227,7 +248,7 @@ impl<'a> Serializer for ValueTest<'a> {
     }
 
     fn serialize_unit(self) -> Result<bool, EarlyAnswer> {
-        Ok(self.of_empty())
+        Ok(self.result_if_omitted())
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
@@ -257,16 +278,16 @@ impl<'a> Serializer for ValueTest<'a> {
         value.serialize(self)
     }
 
-    fn serialize_seq(self, elements: Option<usize>) -> Result<Inside<'a>, EarlyAnswer> {
-        self.inside(elements)
+    fn serialize_seq(self, elements: Option<usize>) -> Result<Container<'a>, EarlyAnswer> {
+        self.enter_container(elements)
     }
 
-    fn serialize_map(self, entries: Option<usize>) -> Result<Inside<'a>, EarlyAnswer> {
-        self.inside(entries)
+    fn serialize_map(self, entries: Option<usize>) -> Result<Container<'a>, EarlyAnswer> {
+        self.enter_container(entries)
     }
 
-    fn serialize_struct(self, _name: &'static str, _: usize) -> Result<Inside<'a>, EarlyAnswer> {
-        self.inside(None)
+    fn serialize_struct(self, _name: &'static str, _: usize) -> Result<Container<'a>, EarlyAnswer> {
+        self.enter_container(None)
     }
 
     not_in_rows!(
@@ -284,79 +305,84 @@ impl<'a> Serializer for ValueTest<'a> {
     );
 }
 
-/// A list, a map or an object under way.
-struct Inside<'a> {
+/// The state of a test while serde visits the elements of a list, a map or a struct.
+struct Container<'a> {
     test: ValueTest<'a>,
-    /// True if the last key is the wanted one.
+    /// True if the map key that was visited last is the one that the selector asks for.
     is_wanted: bool,
 }
 
-impl<'a> Inside<'a> {
-    /// Checks an element of a list, or a key of a map.
-    fn element<T: Serialize + ?Sized>(&self, element: &T) -> Result<(), EarlyAnswer> {
+impl<'a> Container<'a> {
+    /// Applies an `is empty` or `in` test to one list element or map key, and ends the test early
+    /// if that element decides it.
+    fn check_element<T: Serialize + ?Sized>(&self, element: &T) -> Result<(), EarlyAnswer> {
         let test = self.test;
         match test.test {
             Test::Check(Check::Empty) => Err(EarlyAnswer(test.negated)),
-            Test::Check(Check::Holds(wanted)) if self.is(wanted, element) => {
+            Test::Check(Check::Contains(wanted)) if self.is_string(wanted, element) => {
                 Err(EarlyAnswer(!test.negated))
             }
             _ => Ok(()),
         }
     }
 
-    fn is<T: Serialize + ?Sized>(&self, wanted: &'a str, text: &T) -> bool {
-        ValueTest {
+    fn is_string<T: Serialize + ?Sized>(&self, wanted: &'a str, value: &T) -> bool {
+        let test = ValueTest {
             steps: &[],
             test: Test::Is(wanted),
             negated: false,
             ..self.test
-        }
-        .at(text)
+        };
+        test.evaluate(value)
     }
 }
 
-impl ser::SerializeSeq for Inside<'_> {
+impl ser::SerializeSeq for Container<'_> {
     type Ok = bool;
     type Error = EarlyAnswer;
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), EarlyAnswer> {
         match self.test.steps {
-            [Step::Each, rest @ ..] if self.test.after(rest, element) => Err(EarlyAnswer(true)),
-            [] => self.element(element),
+            [Step::Each, rest @ ..] if self.test.evaluate_nested(rest, element) => {
+                Err(EarlyAnswer(true))
+            }
+            [] => self.check_element(element),
             _ => Ok(()),
         }
     }
 
     fn end(self) -> Result<bool, EarlyAnswer> {
-        Ok(self.test.of_nothing())
+        Ok(self.test.result_if_absent())
     }
 }
 
-impl ser::SerializeMap for Inside<'_> {
+impl ser::SerializeMap for Container<'_> {
     type Ok = bool;
     type Error = EarlyAnswer;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), EarlyAnswer> {
         match self.test.steps {
-            [Step::Key(wanted), ..] => self.is_wanted = self.is(wanted, key),
-            _ => self.element(key)?,
+            [Step::Key(wanted), ..] => self.is_wanted = self.is_string(wanted, key),
+            _ => self.check_element(key)?,
         }
         Ok(())
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), EarlyAnswer> {
         match self.test.steps {
-            [_, rest @ ..] if self.is_wanted => Err(EarlyAnswer(self.test.after(rest, value))),
+            [_, rest @ ..] if self.is_wanted => {
+                Err(EarlyAnswer(self.test.evaluate_nested(rest, value)))
+            }
             _ => Ok(()),
         }
     }
 
     fn end(self) -> Result<bool, EarlyAnswer> {
-        Ok(self.test.of_nothing())
+        Ok(self.test.result_if_absent())
     }
 }
 
-impl ser::SerializeStruct for Inside<'_> {
+impl ser::SerializeStruct for Container<'_> {
     type Ok = bool;
     type Error = EarlyAnswer;
 
@@ -367,28 +393,31 @@ impl ser::SerializeStruct for Inside<'_> {
     ) -> Result<(), EarlyAnswer> {
         match (self.test.steps, self.test.test) {
             ([Step::Field(wanted), rest @ ..], _) if *wanted == name => {
-                Err(EarlyAnswer(self.test.after(rest, value)))
+                Err(EarlyAnswer(self.test.evaluate_nested(rest, value)))
             }
-            (_, Test::Check(check)) if name == OTHER_FIELDS => Err(EarlyAnswer(
-                ValueTest {
+            // No regular field has matched, so the selected field can only be in the row's JSON.
+            (_, Test::Check(check)) if name == OTHER_FIELDS => {
+                let test = ValueTest {
                     test: Test::Json(check),
                     ..self.test
-                }
-                .at(value),
-            )),
+                };
+                Err(EarlyAnswer(test.evaluate(value)))
+            }
             _ => Ok(()),
         }
     }
 
     fn skip_field(&mut self, name: &'static str) -> Result<(), EarlyAnswer> {
         match self.test.steps {
-            [Step::Field(wanted), ..] if *wanted == name => Err(EarlyAnswer(self.test.of_empty())),
+            [Step::Field(wanted), ..] if *wanted == name => {
+                Err(EarlyAnswer(self.test.result_if_omitted()))
+            }
             _ => Ok(()),
         }
     }
 
     fn end(self) -> Result<bool, EarlyAnswer> {
-        Ok(self.test.of_empty())
+        Ok(self.test.result_if_omitted())
     }
 }
 

@@ -1,7 +1,7 @@
-//! The groups of a regular expression's first match in a string.
+//! The capture groups of a regular expression's first match in a string.
 //!
-//! The memory of a match is the product of the compiled size and the groups that capture. So an
-//! expression with many groups is run once for each batch of them that is asked for.
+//! The memory that a match needs is the compiled size times the number of capturing groups. To
+//! limit it, an expression with many groups is run once for each batch of groups that is requested.
 
 use std::convert::Infallible;
 use std::ops::Range;
@@ -10,32 +10,35 @@ use regex::{Regex, RegexBuilder};
 use regex_syntax::ast::{self, Ast, GroupKind};
 use tribune_sorted::SortedMap;
 
-use super::pattern::{depth_max, refused, source_of};
+use super::pattern::{depth_max, source_of, to_filter_error};
 use super::{FILTER_REGEX_BYTES_MAX, FilterError};
 
-/// The groups that capture in one run.
+/// The maximum number of groups that capture in one run of the expression.
 const BATCH_GROUPS: usize = 64;
 
-/// It has no budget, so the caller limits the length of the string.
+/// The capture groups of one regular expression in one string. Matching is not limited by a
+/// `Budget`, so the caller must limit the length of the string.
 pub struct Groups<'a> {
     source: String,
     text: &'a str,
-    /// The bytes of `source` that open each group, such as `(` or `(?P<name>`.
+    /// The byte ranges of `source` that open each group, such as `(` or `(?P<name>`. The list is
+    /// empty if all groups fit into one batch.
     openings: Vec<Range<usize>>,
-    /// By the number of a batch: the whole match, and then its groups. Empty without a match.
+    /// The captures of each batch that has run: the whole match, followed by the batch's groups.
+    /// The list is empty if the expression did not match.
     batches: SortedMap<usize, Vec<&'a str>>,
 }
 
 impl<'a> Groups<'a> {
     /// # Errors
-    /// If the expression is invalid, or too large when compiled.
+    /// Fails if the expression is invalid, or too large when compiled.
     pub fn new(expression: &str, text: &'a str) -> Result<Groups<'a>, FilterError> {
         let source = source_of(expression)?;
-        let regex =
-            compile(&source, FILTER_REGEX_BYTES_MAX).map_err(|why| refused(expression, &why))?;
+        let regex = compile(&source, FILTER_REGEX_BYTES_MAX)
+            .map_err(|error| to_filter_error(expression, &error))?;
         let mut openings = Vec::new();
         let mut batches = SortedMap::new();
-        // The whole match counts as a group.
+        // `captures_len` counts the whole match as one more group.
         if regex.captures_len() <= BATCH_GROUPS + 1 {
             batches.insert(0, captures(&regex, text));
         } else if let Ok(parsed) = ast::parse::Parser::new().parse(&source) {
@@ -49,17 +52,19 @@ impl<'a> Groups<'a> {
         })
     }
 
-    /// The whole match for 0. Empty if there is no such group, or it has not matched.
+    /// Returns the text of a group, where group 0 is the whole match. The result is empty if the
+    /// group does not exist or did not match.
     ///
     /// # Errors
-    /// If the expression is too large when compiled. That does not depend on the string.
+    /// Fails if the expression is too large when compiled, which does not depend on the string.
     pub fn get(&mut self, number: usize) -> Result<&'a str, FilterError> {
         let batch = number.saturating_sub(1) / BATCH_GROUPS;
         let skipped = batch * BATCH_GROUPS;
         if skipped < self.openings.len() && !self.batches.contains_key(&batch) {
-            // Without their groups, alternatives are compiled in another form, which may be larger.
+            // The size limit is higher here, because alternatives that lose their capturing groups
+            // are compiled in a different form, which may be larger.
             let regex = compile(&self.source_for(batch), 3 * FILTER_REGEX_BYTES_MAX);
-            let regex = regex.map_err(|why| refused(&self.source, &why))?;
+            let regex = regex.map_err(|error| to_filter_error(&self.source, &error))?;
             self.batches.insert(batch, captures(&regex, self.text));
         }
         let found = self
@@ -69,16 +74,14 @@ impl<'a> Groups<'a> {
         Ok(found.copied().unwrap_or_default())
     }
 
-    /// The expression in which only the groups of one batch capture.
+    /// Rewrites the expression so that only the groups of one batch capture.
     fn source_for(&self, batch: usize) -> String {
         let mut source = String::new();
         let mut copied = 0;
         for (position, opening) in self.openings.iter().enumerate() {
             if position / BATCH_GROUPS != batch {
-                source.extend([
-                    self.source.get(copied..opening.start).unwrap_or_default(),
-                    "(?:",
-                ]);
+                source.push_str(self.source.get(copied..opening.start).unwrap_or_default());
+                source.push_str("(?:");
                 copied = opening.end;
             }
         }
@@ -86,6 +89,7 @@ impl<'a> Groups<'a> {
     }
 }
 
+/// A visitor that collects the byte range that opens each capturing group.
 struct Openings<'a>(&'a mut Vec<Range<usize>>);
 
 impl ast::Visitor for Openings<'_> {

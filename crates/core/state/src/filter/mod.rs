@@ -1,8 +1,8 @@
-//! The `filter=` language: text in, a program over typed fields out.
+//! The `filter=` language. A filter string is compiled to a program over typed fields.
 //!
-//! `scan` and `parse` read the text, `model` has the selectors and their types, `compile` checks
-//! one against the other, and `eval` runs the result over a row. The error texts are
-//! Consul's, except the errors about limits.
+//! `scan` and `parse` read the string, `model` defines the selectors and their types, `compile`
+//! checks the parsed filter against a model, and `eval` runs the result over a row. The error
+//! messages are Consul's, except for those about limits.
 //! Source: Consul 2.1 documentation of filtering; recordings health/more, agent/registration;
 //! the observed behaviour of the public bexpr 0.1 library.
 
@@ -34,25 +34,26 @@ use self::parse::Expression;
 pub use self::pattern::{Budget, Pattern};
 use crate::table::compare_by_key;
 
-/// A filter that is parsed and checked against a model. A clone is one pointer. Two filters are
-/// equal if their texts and models are.
+/// A filter that has been parsed and checked against a model. Cloning it copies one pointer. Two
+/// filters are equal if their source strings and models are equal.
 #[derive(Clone)]
 pub struct Filter(Arc<Inner>);
 
 struct Inner {
     text: String,
     model: &'static Model,
-    /// Absent after [`Filter::unload`], until the next row.
+    /// The compiled filter. It is `None` from [`Filter::unload`] until the filter is next used.
     program: Mutex<Option<Arc<compile::Program>>>,
 }
 
 impl Filter {
-    /// Reads a filter over rows of a model.
+    /// Parses and compiles a filter for the rows of a model.
     ///
     /// # Errors
-    /// With Consul's text, without the words that an endpoint puts before it.
+    /// Fails if the filter is invalid or exceeds a limit. The message for an invalid filter is
+    /// Consul's, without the prefix that each endpoint adds.
     pub fn new(text: &str, model: &'static Model) -> Result<Filter, FilterError> {
-        let program = Mutex::new(Some(program(text, model)?));
+        let program = Mutex::new(Some(parse_and_compile(text, model)?));
         Ok(Filter(Arc::new(Inner {
             text: text.to_owned(),
             model,
@@ -60,19 +61,24 @@ impl Filter {
         })))
     }
 
-    /// The fields that it compares, each as its path. `key in map` counts as `map.key`, for the
-    /// maps at the top with these names.
+    /// Returns the path of each field that the filter tests. For the top-level maps named in
+    /// `maps`, the test `key in map` counts as the path `map.key`.
     pub fn selectors(&self, maps: &[&str]) -> Vec<Vec<String>> {
-        let mut open = Vec::from_iter(parse::parse(&self.0.text));
+        // The text has been parsed successfully before, in `Filter::new`.
+        let Ok(root) = parse::parse(&self.0.text) else {
+            return Vec::new();
+        };
+        let mut pending = vec![root];
         let mut found = Vec::new();
-        while let Some(expression) = open.pop() {
+        while let Some(expression) = pending.pop() {
             match expression {
-                Expression::Or(all) | Expression::And(all) => open.extend(all),
-                Expression::Not(inner) => open.push(*inner),
+                Expression::Or(parts) | Expression::And(parts) => pending.extend(parts),
+                Expression::Not(inner) => pending.push(*inner),
                 Expression::Test(mut test) => {
                     let is_map = matches!(&test.selector[..], [name] if maps.contains(&&**name));
-                    let is_key = is_map && test.operator == parse::Operator::In;
-                    test.selector.extend(is_key.then_some(test.value));
+                    if is_map && test.operator == parse::Operator::In {
+                        test.selector.push(test.value);
+                    }
                     found.push(test.selector);
                 }
             }
@@ -80,31 +86,35 @@ impl Filter {
         found
     }
 
-    /// Strings of which the field at this path must be one, if a row is to pass. None if the filter
-    /// does not limit the field in this way.
+    /// Returns the only values that the string field at `path` can have in a matching row, or
+    /// `None` if the filter does not restrict the field to a fixed list.
     pub(crate) fn possible_values(&self, path: &[&str]) -> Option<Vec<String>> {
         self.0.loaded()?.possible_values(path)
     }
 
-    /// Frees the memory of the compiled program, which may be a thousand times that of the text,
-    /// while the filter is not used. The next row compiles it again.
+    /// Frees the compiled program, which may be a thousand times larger than the filter's source.
+    /// The filter is compiled again when it is next used.
     pub fn unload(&self) {
         *self.0.program() = None;
     }
 
-    /// True if a row of the filter's model passes it. Once the budget is exceeded, no row does.
+    /// Returns true if a row of the filter's model matches. Once the budget is exceeded, no row
+    /// matches.
     pub fn matches(&self, row: &impl Serialize, budget: &Budget) -> bool {
         self.matches_by_depth(|_| row, budget)
     }
 
-    /// The same, with a row that depends on the number of parts in a selector.
+    /// Works like `matches`, but calls `row` for each test to choose the row to evaluate. The
+    /// argument of `row` is the number of steps in the test's selector.
     pub fn matches_by_depth<'a, R: Serialize + 'a>(
         &self,
         row: impl Fn(usize) -> &'a R,
         budget: &Budget,
     ) -> bool {
-        let passes = |program: Arc<_>| eval::matches(&program, &row, budget);
-        self.0.loaded().is_some_and(passes) && !budget.is_exceeded()
+        let Some(program) = self.0.loaded() else {
+            return false;
+        };
+        eval::matches(&program, &row, budget) && !budget.is_exceeded()
     }
 
     fn key(&self) -> (&str, &str) {
@@ -113,11 +123,12 @@ impl Filter {
 }
 
 impl Inner {
-    /// The program, compiled again if need be. That cannot fail, since it was compiled before.
+    /// Returns the program, and compiles it again if it was unloaded. That cannot fail in practice,
+    /// because the same filter compiled before.
     fn loaded(&self) -> Option<Arc<compile::Program>> {
         let mut compiled = self.program();
         if compiled.is_none() {
-            *compiled = program(&self.text, self.model).ok();
+            *compiled = parse_and_compile(&self.text, self.model).ok();
         }
         compiled.clone()
     }
@@ -127,11 +138,14 @@ impl Inner {
     }
 }
 
-fn program(text: &str, model: &'static Model) -> Result<Arc<compile::Program>, FilterError> {
+fn parse_and_compile(
+    text: &str,
+    model: &'static Model,
+) -> Result<Arc<compile::Program>, FilterError> {
     compile::compile(&parse::parse(text)?, model).map(Arc::new)
 }
 
-/// The name of its model, and its text.
+/// A filter is serialised as the name of its model, followed by its source string.
 impl Serialize for Filter {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.key().serialize(serializer)

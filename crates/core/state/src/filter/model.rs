@@ -1,5 +1,5 @@
-//! The selectors of each kind of row. They are the fields of its API type, so that a new field has
-//! a selector without a change here.
+//! The selectors that a filter can use on each kind of row. The selectors are the fields of the
+//! row's API type, so a new field gets a selector without a change in this file.
 //!
 //! Source: Consul 2.1 documentation of each endpoint, "supported selectors".
 
@@ -12,27 +12,30 @@ use tribune_api::health::{CheckServiceNode, HealthCheck};
 use tribune_api::internal;
 use tribune_api::schema::{Field, Schema};
 
-/// The fields of a kind of row.
+/// Describes the fields of one kind of row, which a filter can select.
 #[derive(Debug)]
 pub struct Model {
-    /// A unique name: filters with the same text and different models are not equal.
+    /// A unique name, which tells apart filters with the same text but different models.
     pub name: &'static str,
     /// The fields of the API type.
     pub schema: LazyLock<Schema>,
-    /// The path of a field of the type in the row.
+    /// Maps a top-level field of the API type to its path in the serialised row.
     pub(super) path: fn(&'static str) -> Vec<&'static str>,
 }
 
-/// A node: `catalog/nodes`.
-pub static NODE: Model = Model::new::<Node>("node", itself);
-/// A service of a node: `catalog/node`, `catalog/node-services`, `agent/services`.
-pub static NODE_SERVICE: Model = Model::new::<NodeService>("node service", itself);
-/// A check: `health/node`, `health/checks`, `health/state`, `agent/checks`.
-pub static CHECK: Model = Model::new::<HealthCheck>("check", itself);
-/// An instance with its node and its checks: `health/service`, `internal/ui/services`.
-pub static INSTANCE: Model = Model::new::<CheckServiceNode>("instance", itself);
-/// An instance and its node, flat: `catalog/service`, `catalog/connect`, `catalog/services`. Its
-/// rows are the same as for [`INSTANCE`].
+/// The model of a node, for the endpoint `catalog/nodes`.
+pub static NODE: Model = Model::new::<Node>("node", same_path);
+/// The model of a service on a node, for `catalog/node`, `catalog/node-services` and
+/// `agent/services`.
+pub static NODE_SERVICE: Model = Model::new::<NodeService>("node service", same_path);
+/// The model of a check, for `health/node`, `health/checks`, `health/state` and `agent/checks`.
+pub static CHECK: Model = Model::new::<HealthCheck>("check", same_path);
+/// The model of an instance with its node and checks, for `health/service` and
+/// `internal/ui/services`.
+pub static INSTANCE: Model = Model::new::<CheckServiceNode>("instance", same_path);
+/// The model of an instance and its node as one flat object, for `catalog/service`,
+/// `catalog/connect` and `catalog/services`. It is evaluated on the same rows as [`INSTANCE`], so
+/// each flat field is mapped to its nested path.
 pub static SERVICE_NODE: Model = Model::new::<ServiceNode>("service node", |name| match name {
     "NodeMeta" => vec!["Node", "Meta"],
     "ServiceName" => vec!["Service", "Service"],
@@ -41,15 +44,15 @@ pub static SERVICE_NODE: Model = Model::new::<ServiceNode>("service node", |name
         None => vec!["Node", name],
     },
 });
-/// A node with its services and checks: `internal/ui/nodes`.
+/// The model of a node with its services and checks, for `internal/ui/nodes`.
 pub static NODE_INFO: Model = Model::new::<internal::NodeInfo>("node info", |name| match name {
     "Services" | "Checks" => vec![name],
     _ => vec!["Node", name],
 });
-/// A member of the pool: `agent/members`.
-pub static MEMBER: Model = Model::new::<Member>("member", itself);
+/// The model of a member of the gossip pool, for `agent/members`.
+pub static MEMBER: Model = Model::new::<Member>("member", same_path);
 
-/// All models.
+/// All models, so that a deserialised filter can find its model by name.
 pub(super) static MODELS: [&Model; 7] = [
     &NODE,
     &NODE_SERVICE,
@@ -60,11 +63,12 @@ pub(super) static MODELS: [&Model; 7] = [
     &MEMBER,
 ];
 
-fn itself(name: &'static str) -> Vec<&'static str> {
+fn same_path(name: &'static str) -> Vec<&'static str> {
     vec![name]
 }
 
-/// Fields without a selector in Consul, and Consul Enterprise's fields.
+/// The fields that a filter cannot select, because Consul has no selector for them or they belong
+/// to Consul Enterprise.
 const NOT_SELECTED: [&str; 12] = [
     "CreateIndex",
     "ModifyIndex",
@@ -81,7 +85,7 @@ const NOT_SELECTED: [&str; 12] = [
 ];
 
 impl Model {
-    /// Rows with the fields of a type of the API.
+    /// Creates a model whose selectors are the fields of the API type `T`.
     pub const fn new<T: DeserializeOwned>(
         name: &'static str,
         path: fn(&'static str) -> Vec<&'static str>,
@@ -93,14 +97,14 @@ impl Model {
         }
     }
 
-    /// The field of an object of the model, if it can be selected.
+    /// Looks up the field `name` of the type `object`. Returns `None` if a filter cannot select it.
     pub fn field(&self, object: &str, name: &str) -> Option<(&'static str, &Field)> {
         let mut fields = self.schema.fields(object).iter();
         let field = fields.find(|field| field.names.first() == Some(&name))?;
-        let field_name = field
-            .names
-            .first()
-            .filter(|field_name| !NOT_SELECTED.contains(field_name))?;
+        let field_name = field.names.first()?;
+        if NOT_SELECTED.contains(field_name) {
+            return None;
+        }
         Some((field_name, field))
     }
 }

@@ -1,13 +1,13 @@
-//! The grammar: `or` binds less than `and`, `and` less than `not`; a match compares a selector.
+//! Parses a filter. `not` binds more tightly than `and`, and `and` more tightly than `or`.
 //!
-//! It tries the same alternatives in the same order as Consul, so that the places and expectations
-//! in errors are the same. Where the public grammar would read a part twice, this parser reuses the
-//! first result: nested parentheses cost linear time.
+//! The parser tries the same alternatives in the same order as Consul, so that its errors report
+//! the same positions and expected tokens. Where the public grammar would read a part twice, this
+//! parser reuses the first result, so nested parentheses take linear time.
 
 use super::scan::{Class, Scanner};
 use super::{FILTER_BYTES_MAX, FILTER_DEPTH_MAX, FILTER_TESTS_MAX, FilterError};
 
-/// A filter as it was written.
+/// The syntax tree of a filter, before it is checked against a model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Expression {
     Or(Vec<Expression>),
@@ -16,13 +16,13 @@ pub(super) enum Expression {
     Test(Test),
 }
 
-/// One comparison.
+/// One comparison in a filter, such as `Meta.env == "prod"`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Test {
     pub selector: Vec<String>,
     pub operator: Operator,
     pub negated: bool,
-    /// Empty for operators without one.
+    /// The value to compare with. It is empty for `is empty`, which takes no value.
     pub value: String,
 }
 
@@ -43,28 +43,33 @@ pub(super) fn parse(text: &str) -> Result<Expression, FilterError> {
         });
     }
     let mut parser = Parser {
-        scan: Scanner::new(text),
+        scanner: Scanner::new(text),
         depth: 0,
         tests: 0,
-        over: None,
+        limit_error: None,
     };
-    parser.scan.blanks();
+    parser.scanner.eat_whitespace();
     let found = parser.or();
-    parser.scan.blanks();
-    let ended = found.is_some() && parser.scan.end();
-    match (parser.over, found) {
-        (Some(limit), _) => Err(limit),
-        (None, Some(found)) if ended && !parser.scan.has_complaint() => Ok(found),
-        _ => Err(parser.scan.error()),
+    parser.scanner.eat_whitespace();
+    let is_complete = found.is_some() && parser.scanner.expect_end();
+
+    if let Some(limit) = parser.limit_error {
+        return Err(limit);
+    }
+    match found {
+        Some(expression) if is_complete && !parser.scanner.has_errors() => Ok(expression),
+        _ => Err(parser.scanner.error()),
     }
 }
 
+/// A backtracking parser with one method for each rule of the grammar. A method that returns `None`
+/// may have consumed input, so its caller rewinds the scanner before it tries an alternative.
 struct Parser<'a> {
-    scan: Scanner<'a>,
+    scanner: Scanner<'a>,
     depth: usize,
     tests: usize,
-    /// The first exceeded limit.
-    over: Option<FilterError>,
+    /// The error for the first limit that the filter has exceeded.
+    limit_error: Option<FilterError>,
 }
 
 impl Parser<'_> {
@@ -76,53 +81,63 @@ impl Parser<'_> {
         self.list("and", Parser::not, Expression::And)
     }
 
+    /// Parses one or more operands separated by `keyword`. Several operands are joined with
+    /// `combine`, and a single one is returned as it is.
     fn list(
         &mut self,
-        between: &'static str,
-        part: fn(&mut Self) -> Option<Expression>,
-        of: fn(Vec<Expression>) -> Expression,
+        keyword: &'static str,
+        parse_operand: fn(&mut Self) -> Option<Expression>,
+        combine: fn(Vec<Expression>) -> Expression,
     ) -> Option<Expression> {
-        let mut list = vec![part(self)?];
+        let mut operands = vec![parse_operand(self)?];
         loop {
-            let at = self.scan.at();
-            let goes_on = self.scan.blanks() && self.scan.word(between) && self.scan.blanks();
-            match if goes_on { part(self) } else { None } {
-                Some(next) => list.push(next),
-                None => {
-                    self.scan.back(at);
-                    return if list.len() == 1 {
-                        list.pop()
-                    } else {
-                        Some(of(list))
-                    };
-                }
-            }
+            let at = self.scanner.position();
+            let has_keyword = self.scanner.eat_whitespace()
+                && self.scanner.eat(keyword)
+                && self.scanner.eat_whitespace();
+            let next = if has_keyword {
+                parse_operand(self)
+            } else {
+                None
+            };
+            let Some(operand) = next else {
+                self.scanner.rewind(at);
+                break;
+            };
+            operands.push(operand);
+        }
+        if operands.len() == 1 {
+            operands.pop()
+        } else {
+            Some(combine(operands))
         }
     }
 
+    /// Parses a negation, an expression in parentheses, or a single comparison.
     fn not(&mut self) -> Option<Expression> {
-        if self.over.is_some() {
+        if self.limit_error.is_some() {
             return None;
         }
         if self.depth == FILTER_DEPTH_MAX {
-            self.over = Some(FilterError::Limit {
+            self.limit_error = Some(FilterError::Limit {
                 what: "levels",
                 limit: FILTER_DEPTH_MAX,
             });
             return None;
         }
+
         self.depth += 1;
-        let at = self.scan.at();
+        let at = self.scanner.position();
         let mut found = None;
-        if self.scan.word("not") && self.scan.blanks() {
+        if self.scanner.eat("not") && self.scanner.eat_whitespace() {
             found = self.not().map(|inner| Expression::Not(Box::new(inner)));
         }
         if found.is_none() {
-            self.scan.back(at);
+            self.scanner.rewind(at);
             found = self.group();
         }
         if found.is_none() {
-            self.scan.back(at);
+            self.scanner.rewind(at);
             found = self.test().map(Expression::Test);
         }
         self.depth -= 1;
@@ -130,31 +145,34 @@ impl Parser<'_> {
     }
 
     fn group(&mut self) -> Option<Expression> {
-        if !self.scan.word("(") {
+        if !self.scanner.eat("(") {
             return None;
         }
-        self.scan.blanks();
+        self.scanner.eat_whitespace();
         let found = self.or()?;
-        self.scan.blanks();
-        if self.scan.word(")") {
+        self.scanner.eat_whitespace();
+        if self.scanner.eat(")") {
             return Some(found);
         }
-        let at = self.scan.at();
-        self.scan.complain(at, "grouping", "Unmatched parentheses");
+        let at = self.scanner.position();
+        self.scanner
+            .record_error(at, "grouping", "Unmatched parentheses");
         None
     }
 
     fn test(&mut self) -> Option<Test> {
-        let at = self.scan.at();
-        let mut found = self.selector().and_then(|selector| self.compared(selector));
+        let at = self.scanner.position();
+        let mut found = self
+            .selector()
+            .and_then(|selector| self.operator_and_value(selector));
         if found.is_none() {
-            self.scan.back(at);
+            self.scanner.rewind(at);
             found = self.value_in();
         }
         if found.is_some() {
             self.tests += 1;
-            if self.tests > FILTER_TESTS_MAX && self.over.is_none() {
-                self.over = Some(FilterError::Limit {
+            if self.tests > FILTER_TESTS_MAX && self.limit_error.is_none() {
+                self.limit_error = Some(FilterError::Limit {
                     what: "tests",
                     limit: FILTER_TESTS_MAX,
                 });
@@ -163,17 +181,18 @@ impl Parser<'_> {
         found
     }
 
-    /// `selector operator value`, `selector is empty`.
-    fn compared(&mut self, selector: Vec<String>) -> Option<Test> {
-        let rest = self.scan.at();
+    /// Parses the rest of `selector operator value` or `selector is empty`, after the selector.
+    fn operator_and_value(&mut self, selector: Vec<String>) -> Option<Test> {
+        let rest = self.scanner.position();
         for (words, operator, negated) in OPERATORS {
-            self.scan.back(rest);
-            let is_sign = *operator == Operator::Equal;
-            let value = if !self.words(words, is_sign) {
+            self.scanner.rewind(rest);
+            // `==` and `!=` are the only operators that need no whitespace around them.
+            let is_symbol = *operator == Operator::Equal;
+            let value = if !self.words(words, is_symbol) {
                 None
             } else if *operator == Operator::Empty {
                 Some(String::new())
-            } else if self.scan.blanks() || is_sign {
+            } else if self.scanner.eat_whitespace() || is_symbol {
                 self.value()
             } else {
                 None
@@ -190,16 +209,16 @@ impl Parser<'_> {
         None
     }
 
-    /// `value in selector`.
+    /// Parses `value in selector` or `value not in selector`.
     fn value_in(&mut self) -> Option<Test> {
         let value = self.value()?;
-        let rest = self.scan.at();
+        let rest = self.scanner.position();
         for (words, negated) in [(["in"].as_slice(), false), (&["not", "in"], true)] {
-            self.scan.back(rest);
-            if self.words(words, false) && self.scan.blanks() {
-                let at = self.scan.at();
+            self.scanner.rewind(rest);
+            if self.words(words, false) && self.scanner.eat_whitespace() {
+                let at = self.scanner.position();
                 let Some(selector) = self.selector() else {
-                    self.scan.complain(at, "match", "Invalid selector");
+                    self.scanner.record_error(at, "match", "Invalid selector");
                     return None;
                 };
                 return Some(Test {
@@ -213,21 +232,29 @@ impl Parser<'_> {
         None
     }
 
-    /// Words with blanks before each; a sign needs none.
-    fn words(&mut self, words: &[&'static str], is_sign: bool) -> bool {
-        words
-            .iter()
-            .all(|word| (self.scan.blanks() || is_sign) && self.scan.word(word))
+    /// Consumes the words of an operator. Each word must follow whitespace, unless the operator is
+    /// a symbol such as `==`.
+    fn words(&mut self, words: &[&'static str], is_symbol: bool) -> bool {
+        for word in words {
+            let has_whitespace = self.scanner.eat_whitespace();
+            if !has_whitespace && !is_symbol {
+                return false;
+            }
+            if !self.scanner.eat(word) {
+                return false;
+            }
+        }
+        true
     }
 
-    /// The steps of a selector: identifiers after dots, or texts in brackets.
+    /// Parses a selector into its parts: identifiers separated by dots, or strings in brackets.
     fn selector(&mut self) -> Option<Vec<String>> {
         let mut steps = vec![self.identifier()?];
         loop {
-            let at = self.scan.at();
-            let step = if self.scan.word(".") {
+            let at = self.scanner.position();
+            let step = if self.scanner.eat(".") {
                 self.identifier()
-            } else if self.scan.word("[") {
+            } else if self.scanner.eat("[") {
                 self.index()
             } else {
                 None
@@ -235,7 +262,7 @@ impl Parser<'_> {
             match step {
                 Some(step) => steps.push(step),
                 None => {
-                    self.scan.back(at);
+                    self.scanner.rewind(at);
                     return Some(steps);
                 }
             }
@@ -243,96 +270,109 @@ impl Parser<'_> {
     }
 
     fn identifier(&mut self) -> Option<String> {
-        let at = self.scan.at();
-        if !self.scan.one(LETTER) {
+        let at = self.scanner.position();
+        if !self.scanner.eat_char(LETTER) {
             return None;
         }
-        self.scan.many(LETTER_OR_DIGIT);
-        Some(self.scan.since(at).to_owned())
+        self.scanner.eat_while(LETTER_OR_DIGIT);
+        Some(self.scanner.text_since(at).to_owned())
     }
 
     fn index(&mut self) -> Option<String> {
-        self.scan.blanks();
-        let at = self.scan.at();
-        let Some(key) = self.text() else {
-            self.scan.complain(at, "index", "Invalid index");
+        self.scanner.eat_whitespace();
+        let at = self.scanner.position();
+        let Some(key) = self.string() else {
+            self.scanner.record_error(at, "index", "Invalid index");
             return None;
         };
-        self.scan.blanks();
-        if self.scan.word("]") {
+        self.scanner.eat_whitespace();
+        if self.scanner.eat("]") {
             return Some(key);
         }
-        let at = self.scan.at();
-        self.scan.complain(at, "index", "Unclosed index expression");
+        let at = self.scanner.position();
+        self.scanner
+            .record_error(at, "index", "Unclosed index expression");
         None
     }
 
-    /// A value: a bare word that looks like a selector, a number, or a text in quotes.
+    /// Parses a value: a bare word that looks like a selector, a number, or a quoted string.
     fn value(&mut self) -> Option<String> {
-        let at = self.scan.at();
+        let at = self.scanner.position();
         if let Some(steps) = self.selector() {
             return Some(steps.join("."));
         }
-        self.scan.back(at);
+        self.scanner.rewind(at);
         if let Some(number) = self.number() {
             return Some(number);
         }
-        self.scan.back(at);
-        self.text()
+        self.scanner.rewind(at);
+        self.string()
     }
 
     fn number(&mut self) -> Option<String> {
-        let start = self.scan.at();
-        self.scan.word("-");
-        if !self.scan.word("0") {
-            if !self.scan.one(DIGIT_FIRST) {
+        let start = self.scanner.position();
+        self.scanner.eat("-");
+        if !self.scanner.eat("0") {
+            if !self.scanner.eat_char(NONZERO_DIGIT) {
                 return None;
             }
-            self.scan.many(DIGIT);
+            self.scanner.eat_while(DIGIT);
         }
-        let whole = self.scan.at();
-        if !(self.scan.word(".") && self.scan.one(DIGIT)) {
-            self.scan.back(whole);
+
+        let integer_end = self.scanner.position();
+        let has_fraction = self.scanner.eat(".") && self.scanner.eat_char(DIGIT);
+        if has_fraction {
+            self.scanner.eat_while(DIGIT);
         } else {
-            self.scan.many(DIGIT);
+            self.scanner.rewind(integer_end);
         }
-        let at = self.scan.at();
-        let number = self.scan.since(start).to_owned();
-        let ends = self.scan.blanks() || self.scan.end() || self.scan.peek(')');
-        self.scan.back(at);
-        if !ends {
-            self.scan.complain(at, "number", "Invalid number literal");
+
+        let at = self.scanner.position();
+        let number = self.scanner.text_since(start).to_owned();
+        let is_terminated =
+            self.scanner.eat_whitespace() || self.scanner.expect_end() || self.scanner.peek(')');
+        self.scanner.rewind(at);
+        if !is_terminated {
+            self.scanner
+                .record_error(at, "number", "Invalid number literal");
             return None;
         }
         Some(number)
     }
 
-    fn text(&mut self) -> Option<String> {
-        let start = self.scan.at();
-        let quote = ["`", "\""]
-            .into_iter()
-            .find(|quote| self.scan.word(quote))?;
-        let at = self.scan.at();
-        if !self.scan.until(quote) {
-            let end = self.scan.at();
-            self.scan
-                .complain(end, "string", "Unterminated string literal");
+    /// Parses a raw string in backticks, or a string with escapes in double quotes.
+    fn string(&mut self) -> Option<String> {
+        let start = self.scanner.position();
+        let quote = if self.scanner.eat("`") {
+            "`"
+        } else if self.scanner.eat("\"") {
+            "\""
+        } else {
+            return None;
+        };
+        let at = self.scanner.position();
+        if !self.scanner.skip_until(quote) {
+            let end = self.scanner.position();
+            self.scanner
+                .record_error(end, "string", "Unterminated string literal");
             return None;
         }
-        let inside = self.scan.since(at);
-        self.scan.word(quote);
+        let inside = self.scanner.text_since(at);
+        self.scanner.eat(quote);
         if quote == "`" {
             return Some(inside.replace('\r', ""));
         }
-        let unquoted = unquote(inside);
-        if unquoted.is_none() {
-            self.scan.complain(start, "string", "invalid syntax");
-        }
-        Some(unquoted.unwrap_or_default())
+        let Some(unquoted) = unquote(inside) else {
+            // The recorded error rejects the filter, but parsing continues to find further errors.
+            self.scanner.record_error(start, "string", "invalid syntax");
+            return Some(String::new());
+        };
+        Some(unquoted)
     }
 }
 
-/// The inside of a Go string literal in double quotes; none if it is not one.
+/// Resolves the escapes between the double quotes of a Go string literal. Returns `None` if the
+/// literal is invalid.
 fn unquote(inside: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(inside.len());
     let mut rest = inside.chars();
@@ -343,10 +383,12 @@ fn unquote(inside: &str) -> Option<String> {
             other => bytes.extend_from_slice(other.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
-    // Bytes given by number need not be UTF-8; nothing they are compared with holds such bytes.
+    // Numeric escapes can produce invalid UTF-8. A lossy conversion is enough, because the fields
+    // that a filter compares with never contain such bytes.
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
+/// Reads the escape sequence after a backslash from `rest`, and appends its value to `bytes`.
 fn escape(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
     const SIMPLE: [(char, u8); 9] = [
         ('a', 7),
@@ -364,15 +406,16 @@ fn escape(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
         bytes.push(*byte);
         return Some(());
     }
-    let (length, radix) = match kind {
-        'x' => (2, 16),
-        'u' => (4, 16),
-        'U' => (8, 16),
-        '0'..='7' => (3, 8),
+
+    // In an octal escape, the character after the backslash is already the first digit.
+    let (mut value, digits_left, radix) = match kind {
+        'x' => (0, 2, 16),
+        'u' => (0, 4, 16),
+        'U' => (0, 8, 16),
+        '0'..='7' => (kind.to_digit(8)?, 2, 8),
         _ => return None,
     };
-    let mut value = if radix == 8 { kind.to_digit(8)? } else { 0 };
-    for _ in usize::from(radix == 8)..length {
+    for _ in 0..digits_left {
         value = value
             .checked_mul(radix)?
             .checked_add(rest.next()?.to_digit(radix)?)?;
@@ -387,23 +430,24 @@ fn escape(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
 }
 
 const LETTER: Class = Class {
-    holds: |c| c.is_ascii_alphabetic(),
-    shown: "[a-zA-Z]",
+    contains: |c| c.is_ascii_alphabetic(),
+    display: "[a-zA-Z]",
 };
 const LETTER_OR_DIGIT: Class = Class {
-    holds: |c| c.is_ascii_alphanumeric() || c == '_',
-    shown: "[a-zA-Z0-9_]",
+    contains: |c| c.is_ascii_alphanumeric() || c == '_',
+    display: "[a-zA-Z0-9_]",
 };
-const DIGIT_FIRST: Class = Class {
-    holds: |c| matches!(c, '1'..='9'),
-    shown: "[1-9]",
+const NONZERO_DIGIT: Class = Class {
+    contains: |c| matches!(c, '1'..='9'),
+    display: "[1-9]",
 };
 const DIGIT: Class = Class {
-    holds: |c| c.is_ascii_digit(),
-    shown: "[0-9]",
+    contains: |c| c.is_ascii_digit(),
+    display: "[0-9]",
 };
 
-/// The operators behind a selector, in the order in which they are tried, and whether they negate.
+/// The operators that can follow a selector, in the order in which the parser tries them. Each has
+/// its words, its `Operator`, and whether it is negated.
 const OPERATORS: &[(&[&str], Operator, bool)] = &[
     (&["=="], Operator::Equal, false),
     (&["!="], Operator::Equal, true),

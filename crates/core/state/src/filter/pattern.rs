@@ -1,7 +1,8 @@
-//! Regular expressions of clients, with a known cost.
+//! Regular expressions that clients supply, with a bound on the cost of matching them.
 //!
-//! The time of a match is proportional to the text and to the elements of the expression. Their
-//! product is taken from a [`Budget`] before the match, which limits the time of every read.
+//! The time of a match is proportional to the length of the string times the number of elements in
+//! the expression. That product is taken from a [`Budget`] before the match, which limits the time
+//! of every read.
 //! Source: documentation of the regex crate 1, "Untrusted input".
 
 use std::cell::Cell;
@@ -13,13 +14,14 @@ use regex_syntax::hir::{Class, Hir, HirKind};
 use super::error::FILTER_STEPS_MAX;
 use super::{FILTER_DEPTH_MAX, FILTER_REGEX_BYTES_MAX, FilterError};
 
-/// The parser needs kilobytes for a class such as `\pL`, before the limit of the compiler applies.
-/// That limit has no room for more classes in a row than these.
+/// The maximum number of character classes in one expression. The regex parser needs kilobytes for
+/// a class such as `\pL` before the compiler's size limit applies. A longer sequence of classes
+/// would exceed that size limit anyway.
 const CLASSES_MAX: usize = 8192;
 
-/// The remaining cost of one read.
+/// The number of steps that one read may still spend on filtering.
 ///
-/// It is counted, not timed: the same rows and filter always give the same answer.
+/// The cost is counted rather than timed, so the same rows and filter always give the same answer.
 #[derive(Debug)]
 pub struct Budget {
     steps_left: Cell<u64>,
@@ -36,7 +38,8 @@ impl Default for Budget {
 }
 
 impl Budget {
-    /// Takes steps out. False if too few are left: then nothing may be evaluated.
+    /// Takes steps out of the budget. Returns false if too few are left, in which case the caller
+    /// must not evaluate anything more.
     pub fn spend(&self, steps: u64) -> bool {
         match self.steps_left.get().checked_sub(steps) {
             Some(left) => self.steps_left.set(left),
@@ -48,7 +51,7 @@ impl Budget {
         !self.is_exceeded()
     }
 
-    /// True if more steps were requested than there were: the result is invalid.
+    /// Returns true if the read has asked for more steps than it had. Its result is then invalid.
     pub fn is_exceeded(&self) -> bool {
         self.is_exceeded.get()
     }
@@ -57,9 +60,10 @@ impl Budget {
 /// A compiled regular expression.
 #[derive(Debug)]
 pub struct Pattern {
-    /// A set of one. It captures nothing, so the memory of a match does not grow with its groups.
+    /// A `RegexSet` with a single expression. Unlike a `Regex`, a set captures nothing, so the
+    /// memory of a match does not grow with the number of groups.
     regex: RegexSet,
-    /// Its characters and classes, each as often as it is repeated.
+    /// The number of characters and classes in the expression, with repetitions expanded.
     elements: u64,
 }
 
@@ -67,7 +71,7 @@ impl Pattern {
     /// Compiles an expression.
     ///
     /// # Errors
-    /// If it is invalid, or too large when compiled.
+    /// Fails if the expression is invalid, or too large when compiled.
     pub fn new(text: &str) -> Result<Pattern, FilterError> {
         let source = source_of(text)?;
         let regex = RegexSetBuilder::new([&source])
@@ -75,29 +79,30 @@ impl Pattern {
             .dfa_size_limit(FILTER_REGEX_BYTES_MAX)
             .nest_limit(depth_max())
             .build()
-            .map_err(|error| refused(text, &error))?;
+            .map_err(|error| to_filter_error(text, &error))?;
         let parsed = ParserBuilder::new()
             .nest_limit(depth_max())
             .build()
             .parse(&source);
-        let elements = parsed.map_or(u64::MAX, |parsed| elements(&parsed, |_| 1));
+        let elements = parsed.map_or(u64::MAX, |parsed| count_elements(&parsed, |_| 1));
         Ok(Pattern { regex, elements })
     }
 
     /// Compiles an expression that must match a whole string.
     ///
     /// # Errors
-    /// As for [`Pattern::new`].
+    /// Fails if the expression is invalid, or too large when compiled.
     pub fn whole(text: &str) -> Result<Pattern, FilterError> {
-        // By itself first, so that it cannot close the group around it.
+        // The expression is checked on its own first. Otherwise, unbalanced parentheses such as in
+        // `a)|(b` could close the surrounding group and escape the anchors.
         Pattern::new(text)?;
         Pattern::new(&format!("^(?:{text})$"))
     }
 
-    /// About as much memory as an expression takes once it is compiled, without compiling it.
+    /// Estimates the memory of a compiled expression without compiling it.
     pub fn estimate_bytes(text: &str) -> usize {
         const FIXED_BYTES: usize = 8 << 10;
-        /// A state of the automaton, and its part of the memory of a match.
+        /// The memory of one state of the automaton, including its share of what a match needs.
         const STATE_BYTES: u64 = 96;
         let states_of_class = |class: &Class| match class {
             Class::Unicode(class) => class.ranges().len() as u64,
@@ -106,12 +111,13 @@ impl Pattern {
         let parsed = source_of(text)
             .ok()
             .and_then(|source| regex_syntax::parse(&source).ok());
-        let states = parsed.map_or(0, |parsed| elements(&parsed, states_of_class));
+        let states = parsed.map_or(0, |parsed| count_elements(&parsed, states_of_class));
         let bytes = usize::try_from(states.saturating_mul(STATE_BYTES)).unwrap_or(usize::MAX);
         FIXED_BYTES + bytes.min(3 * FILTER_REGEX_BYTES_MAX)
     }
 
-    /// True if it matches some part of a string. False if that exceeds the budget.
+    /// Returns true if the pattern matches anywhere in `text`. Returns false without trying if the
+    /// match would exceed the budget.
     pub fn is_match(&self, text: &str, budget: &Budget) -> bool {
         let bytes = u64::try_from(text.len())
             .unwrap_or(u64::MAX)
@@ -124,7 +130,8 @@ pub(super) fn depth_max() -> u32 {
     u32::try_from(FILTER_DEPTH_MAX).unwrap_or(u32::MAX)
 }
 
-/// What the compiler gets for the expression of a client.
+/// Checks the number of character classes in a client's expression, and translates the expression
+/// to the source that the regex compiler gets.
 pub(super) fn source_of(text: &str) -> Result<String, FilterError> {
     let mut classes = 0;
     let mut bytes = text.bytes();
@@ -138,16 +145,16 @@ pub(super) fn source_of(text: &str) -> Result<String, FilterError> {
         classes += usize::from(is_class);
     }
     if classes > CLASSES_MAX {
-        let what = "character classes in a regular expression";
         return Err(FilterError::Limit {
-            what,
+            what: "character classes in a regular expression",
             limit: CLASSES_MAX,
         });
     }
     Ok(with_ascii_classes(text))
 }
 
-/// In Go, `\d`, `\s` and `\w` match only ASCII. With all of Unicode, `\w{20}` would be too large.
+/// Rewrites `\d`, `\s`, `\w` and their negations to match only ASCII, as they do in Go. With all of
+/// Unicode, even `\w{20}` would exceed the size limit.
 /// Source: Go's documentation of `regexp/syntax`, "Perl character classes".
 fn with_ascii_classes(text: &str) -> String {
     let mut source = String::new();
@@ -164,51 +171,51 @@ fn with_ascii_classes(text: &str) -> String {
             Some('w' | 'W') => "0-9A-Za-z_",
             _ => {
                 source.push(character);
-                source.extend(escaped);
+                if let Some(escaped) = escaped {
+                    source.push(escaped);
+                }
                 continue;
             }
         };
-        source.extend([
-            if escaped.is_some_and(char::is_uppercase) {
-                "[^"
-            } else {
-                "["
-            },
-            class,
-            "]",
-        ]);
+        let is_negated = escaped.is_some_and(char::is_uppercase);
+        source.push_str(if is_negated { "[^" } else { "[" });
+        source.push_str(class);
+        source.push(']');
     }
     source
 }
 
-/// The most common mistakes have Go's texts. Source: recording random/catalog3.
-pub(super) fn refused(text: &str, error: &regex::Error) -> FilterError {
+/// Converts an error of the regex crate. The most common mistakes get the same messages as in Go.
+/// Source: recording random/catalog3.
+pub(super) fn to_filter_error(text: &str, error: &regex::Error) -> FilterError {
     if let regex::Error::CompiledTooBig(limit) = error {
-        let what = "bytes in a compiled regular expression";
         return FilterError::Limit {
-            what,
+            what: "bytes in a compiled regular expression",
             limit: *limit,
         };
     }
-    // The last line has the mistake; the lines before it show its place.
-    let shown = error.to_string();
-    let last = shown.lines().last().unwrap_or_default();
-    let last = match last.trim_start_matches("error: ") {
+    // The last line of the regex crate's message describes the mistake. The lines before it only
+    // point to its position.
+    let message = error.to_string();
+    let last_line = message.lines().last().unwrap_or_default();
+    let description = match last_line.trim_start_matches("error: ") {
         "unclosed group" => format!("missing closing ): `{text}`"),
         "unopened group" => format!("unexpected ): `{text}`"),
         other => other.to_owned(),
     };
     FilterError::Regex {
         expression: text.to_owned(),
-        why: format!("error parsing regexp: {last}"),
+        why: format!("error parsing regexp: {description}"),
     }
 }
 
-fn elements(parsed: &Hir, of_class: fn(&Class) -> u64) -> u64 {
-    let elements = |part| elements(part, of_class);
+/// Counts the characters and classes of an expression, with repetitions expanded. `class_weight`
+/// says how many elements one class counts as.
+fn count_elements(parsed: &Hir, class_weight: fn(&Class) -> u64) -> u64 {
+    let elements = |part| count_elements(part, class_weight);
     let inner = match parsed.kind() {
         HirKind::Empty | HirKind::Look(_) => 0,
-        HirKind::Class(class) => of_class(class),
+        HirKind::Class(class) => class_weight(class),
         HirKind::Literal(literal) => u64::try_from(literal.0.len()).unwrap_or(u64::MAX),
         HirKind::Capture(capture) => elements(&capture.sub),
         HirKind::Repetition(repeated) => {
@@ -294,8 +301,8 @@ mod tests {
             expression in r"(\\[dDsSwW.\\]|\[\^?\\[dsW]a\]|[a1 .*+|^$]){0,6}",
             text in r"[a1 .\\_-]{0,5}",
         ) {
-            let ours = Pattern::new(&expression).ok().map(|it| it.regex.is_match(&text));
-            let plain = Regex::new(&expression).ok().map(|it| it.is_match(&text));
+            let ours = Pattern::new(&expression).ok().map(|pattern| pattern.regex.is_match(&text));
+            let plain = Regex::new(&expression).ok().map(|regex| regex.is_match(&text));
             proptest::prop_assert_eq!(ours, plain);
         }
     }

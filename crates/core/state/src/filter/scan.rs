@@ -1,22 +1,23 @@
-//! Reads the terminals of the grammar. For errors it records the farthest place where a terminal
-//! was missing, and the terminals that were expected there.
+//! Reads the terminals of the filter grammar. For error messages, the scanner records the farthest
+//! position at which a terminal failed to match, and the terminals that were expected there.
 
 use tribune_ordering::Order;
 
 use super::FilterError;
 
-/// The text, the current position, and the mistakes so far.
+/// A cursor in the text of a filter, which also collects the syntax errors found so far.
 #[derive(Debug)]
 pub(super) struct Scanner<'a> {
     text: &'a str,
     at: usize,
     farthest: usize,
     /// The terminals expected at `farthest`. Each is listed once, so the grammar limits the length.
-    wanted: Vec<ExpectedPart>,
-    complaints: Vec<String>,
+    expected: Vec<ExpectedPart>,
+    errors: Vec<String>,
 }
 
-/// A terminal that errors name; a class of characters by the way in which it is shown.
+/// A terminal that an error message lists as expected. A character class is identified by the way
+/// that messages display it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ExpectedPart {
     Word(&'static str),
@@ -24,16 +25,16 @@ enum ExpectedPart {
     End,
 }
 
-/// A set of characters, and its text in errors.
+/// A set of characters, and the way that error messages display it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Class {
-    pub holds: fn(char) -> bool,
-    pub shown: &'static str,
+    pub contains: fn(char) -> bool,
+    pub display: &'static str,
 }
 
-const BLANK: Class = Class {
-    holds: |c| matches!(c, ' ' | '\t' | '\r' | '\n'),
-    shown: "[ \\t\\r\\n]",
+const WHITESPACE: Class = Class {
+    contains: |c| matches!(c, ' ' | '\t' | '\r' | '\n'),
+    display: "[ \\t\\r\\n]",
 };
 
 impl<'a> Scanner<'a> {
@@ -42,80 +43,82 @@ impl<'a> Scanner<'a> {
             text,
             at: 0,
             farthest: 0,
-            wanted: Vec::new(),
-            complaints: Vec::new(),
+            expected: Vec::new(),
+            errors: Vec::new(),
         }
     }
 
-    /// The current position.
-    pub fn at(&self) -> usize {
+    /// Returns the current position as a byte offset.
+    pub fn position(&self) -> usize {
         self.at
     }
 
-    /// Returns to an earlier position.
-    pub fn back(&mut self, at: usize) {
+    /// Moves back to an earlier position.
+    pub fn rewind(&mut self, at: usize) {
         self.at = at;
     }
 
-    /// The text from an earlier position to here.
-    pub fn since(&self, at: usize) -> &'a str {
+    /// Returns the text between an earlier position and the current one.
+    pub fn text_since(&self, at: usize) -> &'a str {
         self.text.get(at..self.at).unwrap_or_default()
     }
 
-    /// Reads a fixed text.
-    pub fn word(&mut self, word: &'static str) -> bool {
+    /// Consumes `word` if it comes next, and returns whether it did.
+    pub fn eat(&mut self, word: &'static str) -> bool {
         if self.rest().starts_with(word) {
             self.at += word.len();
             return true;
         }
-        self.want(ExpectedPart::Word(word));
+        self.record_expected(ExpectedPart::Word(word));
         false
     }
 
-    /// Reads one character of a class.
-    pub fn one(&mut self, class: Class) -> bool {
+    /// Consumes one character if it belongs to `class`, and returns whether it did.
+    pub fn eat_char(&mut self, class: Class) -> bool {
         match self.rest().chars().next() {
-            Some(next) if (class.holds)(next) => {
+            Some(next) if (class.contains)(next) => {
                 self.at += next.len_utf8();
                 true
             }
             _ => {
-                self.want(ExpectedPart::Class(class.shown));
+                self.record_expected(ExpectedPart::Class(class.display));
                 false
             }
         }
     }
 
-    /// Reads as many characters of a class as there are.
-    pub fn many(&mut self, class: Class) {
-        while self.one(class) {}
+    /// Consumes characters for as long as they belong to `class`.
+    pub fn eat_while(&mut self, class: Class) {
+        while self.eat_char(class) {}
     }
 
-    /// Reads blanks, at least one.
-    pub fn blanks(&mut self) -> bool {
-        let some = self.one(BLANK);
-        if some {
-            self.many(BLANK);
+    /// Consumes all whitespace at the current position. Returns false if there is none.
+    pub fn eat_whitespace(&mut self) -> bool {
+        let has_whitespace = self.eat_char(WHITESPACE);
+        if has_whitespace {
+            self.eat_while(WHITESPACE);
         }
-        some
+        has_whitespace
     }
 
-    /// True at the end of the text.
-    pub fn end(&mut self) -> bool {
+    /// Returns true at the end of the text. Otherwise, records that the end was expected.
+    pub fn expect_end(&mut self) -> bool {
         let ended = self.rest().is_empty();
         if !ended {
-            self.want(ExpectedPart::End);
+            self.record_expected(ExpectedPart::End);
         }
         ended
     }
 
-    /// True if this character is next; it is not read, and errors do not mention it.
-    pub fn peek(&self, text: char) -> bool {
-        self.rest().starts_with(text)
+    /// Returns true if `character` comes next. The character is not consumed, and error messages do
+    /// not list it as expected.
+    pub fn peek(&self, character: char) -> bool {
+        self.rest().starts_with(character)
     }
 
-    /// Reads up to a string, without it. False if it is missing.
-    pub fn until(&mut self, stop: &str) -> bool {
+    /// Advances to the next occurrence of `stop`, without consuming it. If there is none, advances
+    /// to the end of the text and returns false.
+    pub fn skip_until(&mut self, stop: &str) -> bool {
         match self.rest().find(stop) {
             Some(length) => {
                 self.at += length;
@@ -128,46 +131,45 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Records a mistake: the text will be refused in any case.
-    pub fn complain(&mut self, at: usize, rule: &str, why: &str) {
-        let complaint = format!("{}: rule \"{rule}\": {why}", self.place(at));
-        if !self.complaints.contains(&complaint) {
-            self.complaints.push(complaint);
+    /// Records a syntax error. The filter is then rejected even if the rest of it parses.
+    pub fn record_error(&mut self, at: usize, rule: &str, message: &str) {
+        let error = format!("{}: rule \"{rule}\": {message}", self.format_position(at));
+        if !self.errors.contains(&error) {
+            self.errors.push(error);
         }
     }
 
-    /// True if there was a mistake.
-    pub fn has_complaint(&self) -> bool {
-        !self.complaints.is_empty()
+    pub fn has_errors(&self) -> bool {
+        !self.errors.is_empty()
     }
 
-    /// The recorded mistakes, or else the expected terminals at the farthest place.
+    /// Builds the error for a rejected filter. It lists the recorded syntax errors or, if there are
+    /// none, the terminals that were expected at the farthest position.
     pub fn error(&self) -> FilterError {
-        if self.has_complaint() {
-            return FilterError::Invalid(self.complaints.join("\n"));
+        if self.has_errors() {
+            return FilterError::Invalid(self.errors.join("\n"));
         }
         let mut shown: Vec<String> = Vec::new();
-        for wanted in &self.wanted {
-            match wanted {
+        for expected in &self.expected {
+            match expected {
                 ExpectedPart::Word(text) => shown.push(format!("{text:?}")),
                 ExpectedPart::Class(class) => shown.push((*class).to_owned()),
-                // Errors name the end last, the others in the order of their texts.
+                // The end of the text is listed last, after the other terminals have been sorted.
                 ExpectedPart::End => {}
             }
         }
         shown.order();
-        shown.extend(
-            self.wanted
-                .contains(&ExpectedPart::End)
-                .then(|| "EOF".to_owned()),
-        );
+        if self.expected.contains(&ExpectedPart::End) {
+            shown.push("EOF".to_owned());
+        }
+
         let list = match shown.split_last() {
             Some((last, before)) if !before.is_empty() => {
                 format!("{} or {last}", before.join(", "))
             }
             _ => shown.concat(),
         };
-        let place = self.place(self.farthest);
+        let place = self.format_position(self.farthest);
         FilterError::Invalid(format!("{place}: no match found, expected: {list}"))
     }
 
@@ -175,25 +177,25 @@ impl<'a> Scanner<'a> {
         self.text.get(self.at..).unwrap_or_default()
     }
 
-    fn want(&mut self, wanted: ExpectedPart) {
+    fn record_expected(&mut self, expected: ExpectedPart) {
         if self.at > self.farthest {
             self.farthest = self.at;
-            self.wanted.clear();
+            self.expected.clear();
         }
-        if self.at == self.farthest && !self.wanted.contains(&wanted) {
-            self.wanted.push(wanted);
+        if self.at == self.farthest && !self.expected.contains(&expected) {
+            self.expected.push(expected);
         }
     }
 
-    /// Line, column in characters and offset in bytes. A line break counts as the start of the
-    /// line it begins.
-    fn place(&self, at: usize) -> String {
+    /// Formats a position as `line:column (offset)`, with the column in characters and the offset
+    /// in bytes. A line break counts as column 0 of the line that follows it.
+    fn format_position(&self, at: usize) -> String {
         let (before, rest) = self.text.split_at_checked(at).unwrap_or((self.text, ""));
         let line = before.matches('\n').count() + 1;
-        let since = before.rsplit('\n').next().unwrap_or_default();
+        let line_start = before.rsplit('\n').next().unwrap_or_default();
         if rest.starts_with('\n') {
             return format!("{}:0 ({at})", line + 1);
         }
-        format!("{line}:{} ({at})", since.chars().count() + 1)
+        format!("{line}:{} ({at})", line_start.chars().count() + 1)
     }
 }

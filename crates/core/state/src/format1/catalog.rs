@@ -1,5 +1,5 @@
-//! The rows of the catalog in format 1. Fields that only clients use were fields of the row; today
-//! they are one JSON object. The row of a node has not changed.
+//! The rows of the catalog in format 1. Fields that only clients use were separate fields of the
+//! row, whereas the current format stores them in one JSON object. Node rows have not changed.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -8,12 +8,12 @@ use tribune_api::health::HealthCheck;
 use tribune_api::service::ServicePort;
 use tribune_positional::DeserializePositional;
 
-use crate::catalog::{self as today, CheckStatus, TaggedAddresses, Weights};
+use crate::catalog::{self as current, CheckStatus, TaggedAddresses, Weights};
 use crate::codec::CodecError;
 use crate::ids::{CheckId, Index, NodeName, ServiceId, ServiceName};
 use crate::shared_strings::{Tags, Text, TextMap};
 
-/// A service instance.
+/// A service instance, as format 1 stored it.
 #[derive(DeserializePositional)]
 pub(super) struct Service {
     node: NodeName,
@@ -26,16 +26,16 @@ pub(super) struct Service {
     tagged_addresses: Option<TaggedAddresses>,
     meta: Option<TextMap>,
     port: i64,
-    /// Name and port, and whether it is the default.
+    /// Each port has a name, a number, and a flag that marks the default port.
     ports: Option<Vec<(String, i64, bool)>>,
     socket_path: String,
     weights: Weights,
     enable_tag_override: bool,
-    /// Region and zone.
+    /// The region and the zone of the instance.
     locality: Option<(String, String)>,
-    /// JSON, empty for the default.
+    /// The proxy settings as JSON, or an empty string for the defaults.
     proxy: String,
-    /// JSON, empty for the default.
+    /// The Connect settings as JSON, or an empty string for the defaults.
     connect: String,
     proxy_destination: ServiceName,
     connect_native: bool,
@@ -44,7 +44,7 @@ pub(super) struct Service {
 }
 
 impl Service {
-    pub fn upgrade(self) -> Result<today::ServiceRow, CodecError> {
+    pub fn upgrade(self) -> Result<current::ServiceRow, CodecError> {
         let port = |(name, port, default)| ServicePort {
             name,
             port,
@@ -63,7 +63,7 @@ impl Service {
             connect: read(&self.connect)?,
             ..NodeService::default()
         };
-        Ok(today::ServiceRow {
+        Ok(current::ServiceRow {
             node: self.node,
             uuid: self.uuid,
             kind: self.kind,
@@ -79,12 +79,12 @@ impl Service {
             connect_native: self.connect_native,
             create_index: self.create_index,
             modify_index: self.modify_index,
-            ..today::ServiceRow::from(others)
+            ..current::ServiceRow::from(others)
         })
     }
 }
 
-/// A check.
+/// A health check, as format 1 stored it.
 #[derive(DeserializePositional)]
 pub(super) struct Check {
     node: NodeName,
@@ -100,20 +100,20 @@ pub(super) struct Check {
     interval: Text,
     timeout: Text,
     exposed_port: i64,
-    /// JSON, empty for the default.
+    /// The check's definition as JSON, or an empty string for the default.
     definition: String,
     create_index: Index,
     modify_index: Index,
 }
 
 impl Check {
-    pub fn upgrade(self) -> Result<today::CheckRow, CodecError> {
+    pub fn upgrade(self) -> Result<current::CheckRow, CodecError> {
         let others = HealthCheck {
             exposed_port: self.exposed_port,
             definition: read(&self.definition)?,
             ..HealthCheck::default()
         };
-        Ok(today::CheckRow {
+        Ok(current::CheckRow {
             node: self.node,
             id: self.id,
             name: self.name,
@@ -128,12 +128,12 @@ impl Check {
             timeout: self.timeout,
             create_index: self.create_index,
             modify_index: self.modify_index,
-            ..today::CheckRow::from(others)
+            ..current::CheckRow::from(others)
         })
     }
 }
 
-/// The settings that a row had as JSON.
+/// Parses settings that a row stored as JSON. An empty string means the defaults.
 fn read<T: Default + DeserializeOwned>(text: &str) -> Result<T, CodecError> {
     if text.is_empty() {
         return Ok(T::default());
@@ -141,16 +141,18 @@ fn read<T: Default + DeserializeOwned>(text: &str) -> Result<T, CodecError> {
     serde_json::from_slice(text.as_bytes()).map_err(|_| CodecError::Bytes)
 }
 
-/// Format 1 took extensions of any type. Only objects are extensions; the others had no effect.
+/// Parses proxy settings. Format 1 accepted Envoy extensions of any JSON type. Those that are not
+/// objects had no effect, so they are dropped if the settings do not parse with them.
 fn read_proxy<T: Default + DeserializeOwned>(text: &str) -> Result<T, CodecError> {
-    read(text).or_else(|_| {
-        let mut proxy: Value = read(text)?;
-        if let Some(extensions) = proxy
-            .get_mut("EnvoyExtensions")
-            .and_then(Value::as_array_mut)
-        {
-            extensions.retain(Value::is_object);
-        }
-        read(&proxy.to_string())
-    })
+    if let Ok(proxy) = read(text) {
+        return Ok(proxy);
+    }
+    let mut proxy: Value = read(text)?;
+    if let Some(extensions) = proxy
+        .get_mut("EnvoyExtensions")
+        .and_then(Value::as_array_mut)
+    {
+        extensions.retain(Value::is_object);
+    }
+    read(&proxy.to_string())
 }

@@ -1,9 +1,9 @@
-//! The commands of format 1.
+//! The commands of format 1, and their conversion to the current commands.
 
 use tribune_positional::DeserializePositional;
 
 use super::catalog::{Check, Service};
-use crate::catalog::{self as today, CatalogCommand, Deregister, NodeRow};
+use crate::catalog::{self as current, CatalogCommand, Deregister, NodeRow};
 use crate::codec::CodecError;
 use crate::connect::ConnectCommand;
 use crate::coordinate::CoordinateRow;
@@ -14,7 +14,7 @@ use crate::session::{Behavior, SessionCommand, SessionCreate};
 use crate::system::SystemCommand;
 use crate::txn::{KvOp, MissingKv, TxnCommand, TxnOp, Verb};
 
-/// One write.
+/// A write, as format 1 stored it in the log.
 #[derive(DeserializePositional)]
 pub(super) enum Command {
     Kv(KvCommand),
@@ -88,7 +88,7 @@ impl From<Create> for SessionCreate {
     }
 }
 
-/// Agents wrote batches of the other two.
+/// A catalog write in format 1. Agents wrote a `Batch` of registrations and deregistrations.
 #[derive(DeserializePositional)]
 pub(super) enum Catalog {
     Register(Box<Register>),
@@ -136,7 +136,7 @@ impl Item {
                     service,
                     checks,
                 } = *register;
-                CatalogCommand::Register(Box::new(today::Register {
+                CatalogCommand::Register(Box::new(current::Register {
                     node,
                     skip_node_update,
                     service: service.map(Service::upgrade).transpose()?,
@@ -151,9 +151,10 @@ impl Item {
                 service_id,
                 check_id,
             }) => {
-                // Of a check and its service, this format removed the check.
+                // If a deregistration had both a check and a service, format 1 removed only the
+                // check.
                 let has_check = check_id.as_ref().is_some_and(|id| !id.is_empty());
-                let service_id = service_id.filter(|_| !has_check);
+                let service_id = if has_check { None } else { service_id };
                 CatalogCommand::Deregister(Deregister {
                     node,
                     service_id,
@@ -197,33 +198,31 @@ impl Op {
             Op::Node(verb, row) => TxnOp::Node(verb, row),
             Op::Service(verb, node, row) => TxnOp::Service(verb, node, Box::new(row.upgrade()?)),
             Op::Check(verb, row) => TxnOp::Check(verb, Box::new(row.upgrade()?)),
-            Op::Refused(why) => TxnOp::Refused(why),
+            Op::Refused(reason) => TxnOp::Refused(reason),
         })
     }
 }
 
 impl From<KeyOp> for KvOp {
     fn from(old: KeyOp) -> KvOp {
-        KvOp::Write(match old {
-            KeyOp::Get(key) => return KvOp::Get(key),
-            KeyOp::GetOrEmpty(key) => {
-                return KvOp::GetOr(MissingKv {
-                    key,
-                    ..MissingKv::default()
-                });
-            }
-            KeyOp::GetTree(key) => return KvOp::GetTree(key),
-            KeyOp::CheckIndex(key, index) => return KvOp::CheckIndex(key, index),
-            KeyOp::CheckSession(key, session) => return KvOp::CheckSession(key, session),
-            KeyOp::CheckNotExists(key) => return KvOp::CheckNotExists(key),
-            KeyOp::Set(set) => KvCommand::Set(set),
-            KeyOp::Cas(set, index) => KvCommand::Cas(set, index),
-            KeyOp::Lock(set, session) => KvCommand::Lock(set, session),
-            KeyOp::Unlock(set, session) => KvCommand::Unlock(set, session),
-            KeyOp::Delete(key) => KvCommand::Delete(key),
-            KeyOp::DeleteTree(key) => KvCommand::DeleteTree(key),
-            KeyOp::DeleteCas(key, index) => KvCommand::DeleteCas(key, index),
-        })
+        match old {
+            KeyOp::Get(key) => KvOp::Get(key),
+            KeyOp::GetOrEmpty(key) => KvOp::GetOr(MissingKv {
+                key,
+                ..MissingKv::default()
+            }),
+            KeyOp::GetTree(key) => KvOp::GetTree(key),
+            KeyOp::CheckIndex(key, index) => KvOp::CheckIndex(key, index),
+            KeyOp::CheckSession(key, session) => KvOp::CheckSession(key, session),
+            KeyOp::CheckNotExists(key) => KvOp::CheckNotExists(key),
+            KeyOp::Set(set) => KvOp::Write(KvCommand::Set(set)),
+            KeyOp::Cas(set, index) => KvOp::Write(KvCommand::Cas(set, index)),
+            KeyOp::Lock(set, session) => KvOp::Write(KvCommand::Lock(set, session)),
+            KeyOp::Unlock(set, session) => KvOp::Write(KvCommand::Unlock(set, session)),
+            KeyOp::Delete(key) => KvOp::Write(KvCommand::Delete(key)),
+            KeyOp::DeleteTree(key) => KvOp::Write(KvCommand::DeleteTree(key)),
+            KeyOp::DeleteCas(key, index) => KvOp::Write(KvCommand::DeleteCas(key, index)),
+        }
     }
 }
 

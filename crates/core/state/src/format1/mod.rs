@@ -1,7 +1,7 @@
-//! Format 1 of entries and snapshot records, for data directories of the first servers.
+//! Reads log entries and snapshot records in format 1, which the earliest servers wrote.
 //!
-//! The types that have changed since are frozen here. Each turns into today's type, so that nothing
-//! else knows this format. The byte in front of an entry does not tell it from format 2: see
+//! The types that have changed since then are frozen here. Each converts to its current type, so no
+//! other module needs to know this format. An entry starts with the same byte as in format 2: see
 //! [ADR 16](../../../../../docs/adr/0016-data-formats.md).
 
 mod catalog;
@@ -16,14 +16,14 @@ pub(crate) use self::record::{Item, take_record};
 use crate::codec::{self, CodecError};
 use crate::stamp::{Source, Stamp};
 
-/// The author, time and reason of an entry.
+/// The author, time and reason of an entry, as format 1 stored them.
 #[derive(DeserializePositional)]
 struct OldStamp {
     wall_ms: u64,
     author: Option<uuid::Uuid>,
     source: Source,
     reason: String,
-    /// No server of this format wrote one.
+    /// Servers that wrote format 1 always left this field `None`.
     _origin: Option<(uuid::Uuid, u64)>,
 }
 
@@ -47,11 +47,11 @@ impl From<OldStamp> for Stamp {
     }
 }
 
-/// An entry in today's format. The same bytes always give the same result: the chain hash covers
-/// it.
+/// Converts a log entry from format 1 to the current format. The same input must always give the
+/// same bytes, because they enter the hash that servers compare.
 ///
 /// # Errors
-/// If the bytes are not exactly one entry of format 1.
+/// Fails if the bytes are not exactly one entry of format 1.
 pub fn upgrade_entry(bytes: &[u8]) -> Result<Bytes, CodecError> {
     let (stamp, command): (OldStamp, Command) = codec::decode(bytes)?;
     Ok(codec::encode_entry(&stamp.into(), &command.upgrade()?))

@@ -17,10 +17,10 @@ use crate::system::System;
 
 #[derive(DeserializePositional)]
 enum Record {
-    /// The last entry and its chain hash, and the number of records.
+    /// The position of the last entry, the chain hash after it, and the number of records.
     Header(LogIndex, u64, u64),
-    /// The cluster's id and level, the base of indexes, the index of the last change, and the
-    /// newest stamp.
+    /// The cluster's id, its level, its `index_base`, the index of the last change to these
+    /// settings, and the cluster's time in milliseconds.
     System(uuid::Uuid, u32, u64, Index, u64),
     Indexes(OldIndexes),
     Kv(Kv),
@@ -83,7 +83,8 @@ impl From<Kv> for KvRow {
     }
 }
 
-/// Structs are encoded as their fields in a row, also within each other.
+/// A session row in format 1. It can reuse `Create` for its first fields, because postcard encodes
+/// a nested struct exactly as if its fields were written in place.
 #[derive(DeserializePositional)]
 struct Session {
     create: Create,
@@ -106,20 +107,21 @@ impl From<Session> for SessionRow {
     }
 }
 
-/// A record in today's form.
+/// A snapshot record of format 1, converted to the current format.
 pub(crate) enum Item {
     Record(codec::Record),
-    /// The index of the last change of coordinates, which is a part of another record today.
+    /// The index of the last change to the coordinates. It has no record of its own in the current
+    /// format, where it is part of `Indexes`.
     CoordinateIndex(Index),
 }
 
-/// Reads the next record of a snapshot.
+/// Decodes the snapshot record at the start of `bytes`, and advances `bytes` past it.
 ///
 /// # Errors
-/// If the bytes are not a record of format 1.
+/// Fails if the bytes are not a record of format 1.
 pub(crate) fn take_record(bytes: &mut &[u8]) -> Result<Item, CodecError> {
-    let taken = postcard::take_from_bytes(codec::without_mark(bytes)?);
-    let (record, rest) = taken.map_err(|_| CodecError::Bytes)?;
+    let decoded = postcard::take_from_bytes(codec::without_mark(bytes)?);
+    let (record, rest) = decoded.map_err(|_| CodecError::Bytes)?;
     *bytes = rest;
     upgrade(record)
 }
@@ -128,17 +130,14 @@ fn upgrade(record: Record) -> Result<Item, CodecError> {
     Ok(Item::Record(match record {
         Record::Header(at, chain, records) => codec::Record::Header(Header { at, chain, records }),
         Record::System(cluster_id, level, index_base, index, stamp_ms) => {
-            let level = Level(level);
-            let recoveries = Vec::new();
-            let age_clock = None;
             let system = System {
                 cluster_id,
-                level,
+                level: Level(level),
                 index_base,
                 index,
                 stamp_ms,
-                recoveries,
-                age_clock,
+                recoveries: Vec::new(),
+                age_clock: None,
             };
             codec::Record::System(system)
         }

@@ -1,5 +1,5 @@
-//! The lists of the catalog. Few checks fail, so these are collected first. The state of every
-//! other instance is then known without a look at its checks.
+//! Lists of services, instances, nodes and checks. Usually few checks fail, so the failing ones are
+//! collected first. All other instances are then known to be healthy without reading their checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,33 +25,36 @@ use crate::filter::Budget;
 use crate::ids::{NodeName, ServiceName};
 use crate::table::{Section, seconds_of, section};
 
-/// The tags of a row, and the instances of a service from which they are taken.
+/// The maximum number of tags that one listed row shows.
 const TAGS_MAX: usize = 8;
+/// The tags of a listed service are collected from at most this many of its instances.
 const TAGGED_INSTANCES_MAX: usize = 100;
-/// Longer tags, names of checks and outputs of problems are cut.
+/// Tags, check names and the output of a row's worst check are truncated to this length.
 const TEXT_BYTES_MAX: usize = 200;
-/// The same for outputs in the list of checks: the default of `check_output_max_size`.
+/// In the list of checks, outputs are truncated to this length, which is the default of
+/// `check_output_max_size`.
 const OUTPUT_BYTES_MAX: usize = 4096;
 
-/// One read under way.
+/// The context for answering one `ListQuery` from the catalog. The methods that build a page return
+/// `None` if the query's filter exceeds its budget.
 pub(super) struct Listing<'a> {
     tables: &'a CatalogTables,
     query: &'a ListQuery,
     rights: &'a RowFilter<'a>,
     search: Search,
     budget: Budget,
-    /// The worst check of each node and instance that has a failing one.
+    /// The worst check of every node and instance that has a failing check, grouped by node.
     failing: SortedMap<&'a NodeName, Failing<'a>>,
     /// True if the token may read every node and service.
     shows_all: bool,
 }
 
-/// By the id of the instance. The node's own checks have the empty one.
+/// The worst failing checks on one node, by instance id. The empty id stands for the node itself.
 type Failing<'a> = SortedMap<&'a str, &'a CheckRow>;
 
-/// A row that is listed, before the rows are sorted.
+/// A row that matches the query, with the properties by which the list is sorted.
 struct Found<T> {
-    /// True if its name is the searched text. It comes first.
+    /// True if the row's name equals the search string. Such rows are listed first.
     is_exact: bool,
     health: Health,
     row: T,
@@ -88,8 +91,8 @@ impl<'a> Listing<'a> {
         })
     }
 
-    /// An instance has the worse of its own state and that of its sidecar. Sidecars keep a row of
-    /// their own only if their service has none.
+    /// Lists services with their sidecars folded in. An instance gets the worse of its own health
+    /// and its sidecar's. Sidecars keep a row of their own only if their service has no row.
     pub fn folded_services(mut self) -> Option<Page<(ListedService, HealthCounts)>> {
         self.add_failing_sidecars();
         let has_mesh = !self.tables.by_connect.is_empty();
@@ -101,7 +104,7 @@ impl<'a> Listing<'a> {
         })
     }
 
-    /// Counts the failing check of each sidecar as one of its instance.
+    /// Attributes the worst failing check of each sidecar to the instances that the sidecar serves.
     fn add_failing_sidecars(&mut self) {
         let tables = self.tables;
         let rights = self.rights;
@@ -109,7 +112,7 @@ impl<'a> Listing<'a> {
             let rows = failing
                 .values()
                 .filter_map(|check| Some((&**tables.service(node, &check.service_id)?, *check)));
-            // The lowest health is the worst, so this keeps the worst check of each sidecar.
+            // Worse health sorts lower, so `keep_lowest_by` keeps the sidecars' worst check.
             let sidecars = Sidecars::new(rows.filter(|(row, _)| rights.shows_instance(row)))
                 .keep_lowest_by(|check| health(Some(check)));
             if sidecars.is_empty() {
@@ -124,19 +127,29 @@ impl<'a> Listing<'a> {
         }
     }
 
+    /// Returns true if a service needs no row of its own, because all of its instances are sidecars
+    /// of services that are listed.
     fn is_folded(&self, name: &ServiceName) -> bool {
-        let has_row = |service| {
-            self.tables
-                .instances(service)
-                .any(|row| !is_sidecar(row) && self.shows(row))
-        };
-        let mut last_found = None;
-        self.tables.instances(name).all(|row| {
-            let service = &row.proxy_destination;
-            let is_folded = is_sidecar(row) && (last_found == Some(service) || has_row(service));
-            last_found = Some(service);
-            is_folded
-        })
+        let mut last_destination = None;
+        for row in self.tables.instances(name) {
+            if !is_sidecar(row) {
+                return false;
+            }
+            // Sidecars with the same name usually share a destination, so it is looked up once.
+            let destination = &row.proxy_destination;
+            if last_destination != Some(destination) && !self.has_own_row(destination) {
+                return false;
+            }
+            last_destination = Some(destination);
+        }
+        true
+    }
+
+    /// Returns true if a service has an instance that the token may read and that is not a sidecar.
+    fn has_own_row(&self, service: &ServiceName) -> bool {
+        self.tables
+            .instances(service)
+            .any(|row| !is_sidecar(row) && self.shows(row))
     }
 
     fn count_sidecars(&self, service: &ServiceName) -> HealthCounts {
@@ -148,15 +161,17 @@ impl<'a> Listing<'a> {
         });
         let mut counts = HealthCounts::default();
         for row in sidecars {
-            let of_node = self
+            let node_problem = self
                 .failing
                 .get(&row.node.folded())
                 .and_then(|failing| failing.get(""));
-            let own = self
+            let sidecar_checks = self
                 .tables
                 .checks_of(&row.node, &row.id)
                 .map(|check| &**check);
-            let checks = own.chain(of_node.copied()).filter(|check| !is_alias(check));
+            let checks = sidecar_checks
+                .chain(node_problem.copied())
+                .filter(|check| !is_alias(check));
             counts.add(health(checks.reduce(worse)));
         }
         counts
@@ -172,10 +187,10 @@ impl<'a> Listing<'a> {
         let services = if is_whole && self.rights.shows_all(Resource::Node) {
             self.all_services()
         } else {
-            self.some_services(|row| self.is_searched_service(row))
+            self.matching_services(|row| self.is_searched_service(row))
         };
         services.into_iter().map(|(row, health)| Found {
-            is_exact: self.search.is(row.as_str()),
+            is_exact: self.search.is_exact_match(row.as_str()),
             health,
             row,
         })
@@ -187,21 +202,18 @@ impl<'a> Listing<'a> {
     }
 
     fn service(&self, name: &ServiceName, status: Health) -> ListedService {
-        let instances = || self.listed(Some(name), |row| self.is_searched_service(row));
+        let instances = || self.listed_instances(Some(name), |row| self.is_searched_service(row));
         let rows: Vec<_> = instances().take(TAGGED_INSTANCES_MAX).collect();
         let all_tags = rows
             .iter()
             .flat_map(|row| tags(row).take(TAGS_MAX))
             .collect_set();
-        let find_problem = || {
-            instances()
-                .filter_map(|row| self.problem_of(row))
-                .reduce(worse)
-        };
         let problem = if status == Health::Passing {
             None
         } else {
-            find_problem()
+            instances()
+                .filter_map(|row| self.worst_failing_check(row))
+                .reduce(worse)
         };
         ListedService {
             name: rows.first().map_or(name, |row| &row.service).to_string(),
@@ -212,47 +224,72 @@ impl<'a> Listing<'a> {
         }
     }
 
-    /// The usual list. It visits the instances only of services that have a failing check.
+    /// Returns every service with its health. This is the fast path for a list without a search or
+    /// filter: it counts the instances only of services that have a failing check.
     fn all_services(&self) -> Vec<(&'a ServiceName, Health)> {
-        let mut troubled = BTreeSet::new();
-        for (node, failing) in &self.failing {
-            let of_node = failing
-                .contains_key("")
-                .then(|| self.tables.services_on(node));
-            let checked = failing
-                .keys()
-                .filter_map(|id| self.tables.service(node, &(*id).into()));
-            let rows = of_node.into_iter().flatten().chain(checked);
-            troubled.extend(rows.map(|row| row.service.folded()));
-        }
-        let mut troubled = troubled.iter().peekable();
-        let instances = |name| self.listed(Some(name), |_| true);
-        // Rights tell capital letters from small ones, and these names have none.
-        let shows = |name: &'a ServiceName| match seconds_of(&self.tables.capitalised, name.clone())
-            .next()
-        {
-            None => self.rights.shows(Resource::Service, name),
-            Some(_) => instances(name).next().is_some(),
-        };
-        let services = self.tables.indexes.service_names().filter_map(|name| {
-            let is_troubled = troubled.next_if_eq(&name).is_some();
-            let health = || {
-                if is_troubled {
-                    self.count(instances(name)).overall()
-                } else {
-                    Health::Passing
-                }
+        let failing_services = self.failing_services();
+        // Both lists are sorted by name, so one pass over each of them is enough.
+        let mut failing_services = failing_services.iter().peekable();
+
+        let mut services = Vec::new();
+        for name in self.tables.indexes.service_names() {
+            let is_failing = failing_services.next_if_eq(&name).is_some();
+            if !self.shows_all && !self.shows_service(name) {
+                continue;
+            }
+            let health = if is_failing {
+                self.count(self.listed_instances(Some(name), |_| true))
+                    .overall()
+            } else {
+                Health::Passing
             };
-            (self.shows_all || shows(name)).then(|| (name, health()))
-        });
-        services.collect()
+            services.push((name, health));
+        }
+        services
     }
 
-    fn some_services(
+    /// Returns the lower-case names of the services that have a failing instance, or an instance on
+    /// a failing node.
+    fn failing_services(&self) -> BTreeSet<ServiceName> {
+        let mut names = BTreeSet::new();
+        for (node, failing) in &self.failing {
+            let node_fails = failing.contains_key("");
+            if node_fails {
+                for row in self.tables.services_on(node) {
+                    names.insert(row.service.folded());
+                }
+            }
+            for id in failing.keys() {
+                if let Some(row) = self.tables.service(node, &(*id).into()) {
+                    names.insert(row.service.folded());
+                }
+            }
+        }
+        names
+    }
+
+    /// Returns true if the token may read the service with this lower-case name.
+    fn shows_service(&self, name: &ServiceName) -> bool {
+        // ACL rules are case-sensitive. If any instance spells the name with capitals, the
+        // lower-case name cannot decide, and the instances have to be checked one by one.
+        let has_capitalised_instance = seconds_of(&self.tables.capitalised, name.clone())
+            .next()
+            .is_some();
+        if has_capitalised_instance {
+            self.listed_instances(Some(name), |_| true).next().is_some()
+        } else {
+            self.rights.shows(Resource::Service, name)
+        }
+    }
+
+    /// Returns the services that have matching instances, each with the health of those instances.
+    fn matching_services(
         &self,
         matches: impl Fn(&ServiceRow) -> bool,
     ) -> Vec<(&'a ServiceName, Health)> {
-        let instances: Vec<_> = self.listed(self.query.service.as_ref(), matches).collect();
+        let instances: Vec<_> = self
+            .listed_instances(self.query.service.as_ref(), matches)
+            .collect();
         let services = instances
             .chunk_by(|one, other| Folded(one.service.as_str()) == Folded(other.service.as_str()))
             .filter_map(|instances| {
@@ -264,10 +301,13 @@ impl<'a> Listing<'a> {
 
     fn count(&self, instances: impl Iterator<Item = &'a Arc<ServiceRow>>) -> HealthCounts {
         let mut counts = HealthCounts::default();
-        instances.for_each(|row| counts.add(health(self.problem_of(row))));
+        for row in instances {
+            counts.add(health(self.worst_failing_check(row)));
+        }
         counts
     }
 
+    /// Returns true if the query has a filter or a search string.
     fn is_narrowed(&self) -> bool {
         self.query.filter.is_some() || !self.search.is_empty()
     }
@@ -278,10 +318,10 @@ impl<'a> Listing<'a> {
                 || self.search.accepts(tags(row))
                 || self.search.accepts([self.address(row).as_str()])
         };
-        let instances = self.listed(self.query.service.as_ref(), matches);
+        let instances = self.listed_instances(self.query.service.as_ref(), matches);
         let found = instances.map(|row| Found {
-            is_exact: self.search.is(row.id.as_str()),
-            health: health(self.problem_of(row)),
+            is_exact: self.search.is_exact_match(row.id.as_str()),
+            health: health(self.worst_failing_check(row)),
             row,
         });
         self.page(found, |row, status| ListedInstance {
@@ -292,20 +332,19 @@ impl<'a> Listing<'a> {
             status,
             tags: first_tags(tags(row)),
             problem: self
-                .problem_of(row)
+                .worst_failing_check(row)
                 .map(|row| self.check(row, TEXT_BYTES_MAX)),
         })
     }
 
     pub fn nodes(&self) -> Option<Page<ListedNode>> {
-        let only = self.query.node.as_ref().map(NodeName::folded);
-        let all = only
-            .is_none()
-            .then(|| self.tables.nodes.iter())
-            .into_iter()
-            .flatten();
-        let one = only.and_then(|only| self.tables.nodes.get_key_value(&only));
-        let rows = all.chain(one).filter(|(_, row)| {
+        // Exactly one of `all_nodes` and `one_node` is used, depending on the query.
+        let (all_nodes, one_node) = match &self.query.node {
+            Some(node) => (None, self.tables.nodes.get_key_value(&node.folded())),
+            None => (Some(self.tables.nodes.iter()), None),
+        };
+        let candidates = all_nodes.into_iter().flatten().chain(one_node);
+        let rows = candidates.filter(|(_, row)| {
             self.rights.shows(Resource::Node, &row.node)
                 && self
                     .search
@@ -318,7 +357,8 @@ impl<'a> Listing<'a> {
                 .get(name)
                 .and_then(|failing| failing.get(""))
                 .copied();
-            let is_exact = self.search.is(name.as_str()) || self.search.is(&row.address);
+            let is_exact = self.search.is_exact_match(name.as_str())
+                || self.search.is_exact_match(&row.address);
             Found {
                 is_exact,
                 health: health(problem),
@@ -330,51 +370,46 @@ impl<'a> Listing<'a> {
         })
     }
 
-    /// With a service, the checks of its instances and of their nodes.
+    /// Lists checks. If the query names a service, the list contains the checks of the service's
+    /// instances and of their nodes.
     pub fn checks(&self) -> Option<Page<ListedCheck>> {
-        let service = self.query.service.as_ref();
-        let only = self.query.node.as_ref().map(NodeName::folded);
-        let is_wanted = |node: &NodeName| only.as_ref().is_none_or(|only| only == node);
-        let nodes: Option<BTreeSet<_>> = match service {
-            Some(service) => {
-                let rows = self
-                    .tables
-                    .instances(service)
-                    .filter(|it| self.rights.shows_instance(it));
-                Some(
-                    rows.map(|row| row.node.folded())
-                        .filter(is_wanted)
-                        .collect_set(),
-                )
-            }
-            None => only.clone().map(|only| std::iter::once(only).collect_set()),
-        };
-        let service = service.map(ServiceName::folded);
-        let of_service = |row: &CheckRow| {
-            let is_own = |service: &ServiceName| row.service_name.folded() == *service;
-            row.service_id.is_empty() || service.as_ref().is_none_or(is_own)
+        let nodes = self.selected_nodes();
+        let service = self.query.service.as_ref().map(ServiceName::folded);
+        let is_for_service = |row: &CheckRow| {
+            let is_node_check = row.service_id.is_empty();
+            is_node_check
+                || service
+                    .as_ref()
+                    .is_none_or(|service| row.service_name.folded() == *service)
         };
         let wants_flapping = self.query.status == Some(StatusSelection::Flapping);
         let skips_passing = nodes.is_none() && self.only_counts_passing();
+
         let rows = match &nodes {
             Some(nodes) => section(nodes.iter().flat_map(|node| self.tables.checks_on(node))),
             None if skips_passing => section(self.tables.failing_checks().map(|(_, row)| row)),
             None => section(self.tables.checks.iter()),
         };
         let rows = rows.filter(|row| {
-            of_service(row)
-                && (self.shows_all || self.rights.shows_check(row))
-                && (!wants_flapping || row.changes.is_flapping(self.query.now_s))
-                && self
-                    .search
-                    .accepts([row.id.as_str(), &row.name, &row.output])
+            if !is_for_service(row) {
+                return false;
+            }
+            if !self.shows_all && !self.rights.shows_check(row) {
+                return false;
+            }
+            if wants_flapping && !row.changes.is_flapping(self.query.now_s) {
+                return false;
+            }
+            self.search
+                .accepts([row.id.as_str(), &row.name, &row.output])
                 && self.passes(row)
         });
         let found = rows.map(|row| Found {
-            is_exact: self.search.is(row.id.as_str()),
+            is_exact: self.search.is_exact_match(row.id.as_str()),
             health: health(Some(row)),
             row,
         });
+
         let mut page = self.page(found, |row, _| self.check(row, OUTPUT_BYTES_MAX))?;
         if skips_passing {
             page.counts.passing = self.tables.checks.len() - self.tables.failing.len();
@@ -382,17 +417,35 @@ impl<'a> Listing<'a> {
         Some(page)
     }
 
-    /// True if every passing row is counted, and none is listed.
-    fn only_counts_passing(&self) -> bool {
-        use StatusSelection::{Failing, Only};
-        matches!(
-            self.query.status,
-            Some(Failing | Only(Health::Warning | Health::Critical))
-        ) && self.shows_all
-            && !self.is_narrowed()
+    /// Returns the nodes to which the query's `node` and `service` restrict a list of checks, or
+    /// `None` if the query sets neither.
+    fn selected_nodes(&self) -> Option<BTreeSet<NodeName>> {
+        let only_node = self.query.node.as_ref().map(NodeName::folded);
+        let Some(service) = &self.query.service else {
+            return only_node.map(|node| std::iter::once(node).collect_set());
+        };
+        let nodes = self
+            .tables
+            .instances(service)
+            .filter(|row| self.rights.shows_instance(row))
+            .map(|row| row.node.folded())
+            .filter(|node| only_node.as_ref().is_none_or(|only_node| only_node == node));
+        Some(nodes.collect_set())
     }
 
-    /// Counts the rows, and keeps the first ones of each rank.
+    /// Returns true if the query lists no passing rows and counts all of them. Their number can
+    /// then be computed without visiting them.
+    fn only_counts_passing(&self) -> bool {
+        use StatusSelection::{Failing, Only};
+        let lists_only_failing = matches!(
+            self.query.status,
+            Some(Failing | Only(Health::Warning | Health::Critical))
+        );
+        lists_only_failing && self.shows_all && !self.is_narrowed()
+    }
+
+    /// Counts the rows, and builds the requested page. Rows are ranked with exact matches first and
+    /// then by health. Of each rank, only as many rows are kept as could reach the page.
     fn page<T, R: Serialize>(
         &self,
         found: impl Iterator<Item = Found<T>>,
@@ -412,8 +465,9 @@ impl<'a> Listing<'a> {
             match self.query.status {
                 Some(StatusSelection::Only(only)) if health != only => continue,
                 Some(StatusSelection::Failing) if health == Health::Passing => continue,
-                _ => total += 1,
+                _ => {}
             }
+            total += 1;
             let rank = (!is_exact, health);
             let kept = kept_by_rank.entry(rank).or_default();
             if *kept < self.query.end() {
@@ -421,16 +475,23 @@ impl<'a> Listing<'a> {
                 rows.push((rank, row));
             }
         }
+
         rows.order_by_key(|(rank, _)| *rank);
-        let first = rows.into_iter().map(|((_, health), row)| (row, health));
+        let leading_rows = rows.into_iter().map(|((_, health), row)| (row, health));
         let page = self
             .query
-            .page((total, counts), first, |(row, health)| convert(row, health));
-        (!self.budget.is_exceeded()).then_some(page)
+            .page(total, counts, leading_rows, |(row, health)| {
+                convert(row, health)
+            });
+        if self.budget.is_exceeded() {
+            return None;
+        }
+        Some(page)
     }
 
-    /// The instances of one service or of all that are listed, by service, node and id.
-    fn listed(
+    /// Returns the instances that the query selects, of one service or of all services. They are
+    /// ordered by service, node and id.
+    fn listed_instances(
         &self,
         service: Option<&ServiceName>,
         matches: impl Fn(&ServiceRow) -> bool,
@@ -445,17 +506,22 @@ impl<'a> Listing<'a> {
         let rows =
             rows.filter(move |row| node.is_none_or(|name| name == Folded(row.node.as_str())));
         rows.filter(move |row| {
-            self.shows_all && !self.is_narrowed()
-                || self.rights.shows_instance(row) && matches(row) && self.instance_passes(row)
+            if self.shows_all && !self.is_narrowed() {
+                return true;
+            }
+            self.rights.shows_instance(row) && matches(row) && self.instance_passes(row)
         })
     }
 
-    /// The instances to visit. If the filter requires certain services, all others are skipped.
+    /// Returns the instances that have to be visited. If the token may read everything and the
+    /// filter only matches certain service names, all other services are skipped.
     fn candidates(&self) -> Section<'a, &'a Arc<ServiceRow>> {
         let tables = self.tables;
-        let filter = self.query.filter.as_ref().filter(|_| self.shows_all);
-        let Some(names) = filter.and_then(|filter| filter.possible_values(&["Service", "Service"]))
-        else {
+        let possible_names = match &self.query.filter {
+            Some(filter) if self.shows_all => filter.possible_values(&["Service", "Service"]),
+            _ => None,
+        };
+        let Some(names) = possible_names else {
             return section(tables.all_instances());
         };
         let names = names
@@ -469,15 +535,19 @@ impl<'a> Listing<'a> {
         )
     }
 
-    /// The instances on a node, by service and id.
+    /// Returns the instances on a node, ordered by service and id.
     fn instances_on(&self, node: &NodeName) -> Vec<&'a Arc<ServiceRow>> {
-        let mut rows = Vec::from_iter(self.tables.services_on(node));
+        let mut rows: Vec<_> = self.tables.services_on(node).collect();
         rows.order_by_key(|&row| Folded(row.service.as_str()));
         rows
     }
 
-    /// Its own check comes first: maintenance of its node must not hide that it fails.
-    fn problem_of(&self, ServiceRow { node, id, .. }: &ServiceRow) -> Option<&'a CheckRow> {
+    /// Returns the worst failing check of an instance or its node. On a tie the instance's own
+    /// check wins, so that maintenance mode on the node does not hide a real failure.
+    fn worst_failing_check(
+        &self,
+        ServiceRow { node, id, .. }: &ServiceRow,
+    ) -> Option<&'a CheckRow> {
         let failing = self.failing.get(&node.folded())?;
         [id.as_str(), ""]
             .into_iter()
@@ -493,26 +563,29 @@ impl<'a> Listing<'a> {
     }
 
     fn instance_passes(&self, row: &'a Arc<ServiceRow>) -> bool {
-        self.query.filter.is_none()
-            || !self.budget.is_exceeded()
-                && self.tables.with_checks([row].into_iter()).any(|instance| {
-                    let checks = u64::try_from(instance.checks.len()).unwrap_or(u64::MAX);
-                    self.budget.spend(checks.saturating_mul(CHECK_STEPS)) && self.passes(&instance)
-                })
+        if self.query.filter.is_none() {
+            return true;
+        }
+        if self.budget.is_exceeded() {
+            return false;
+        }
+        let Some(instance) = self.tables.with_checks([row].into_iter()).next() else {
+            return false;
+        };
+        let checks = u64::try_from(instance.checks.len()).unwrap_or(u64::MAX);
+        self.budget.spend(checks.saturating_mul(CHECK_STEPS)) && self.passes(&instance)
     }
 
     fn address(&self, row: &ServiceRow) -> String {
-        let of_node = || self.tables.node(&row.node).map_or("", |node| &node.address);
-        match (
-            if row.address.is_empty() {
-                of_node()
-            } else {
-                &row.address
-            },
-            row.port,
-        ) {
-            (host, 0) => host.to_owned(),
-            (host, port) => host_and_port(host, port),
+        let host: &str = if row.address.is_empty() {
+            self.tables.node(&row.node).map_or("", |node| &node.address)
+        } else {
+            &row.address
+        };
+        if row.port == 0 {
+            host.to_owned()
+        } else {
+            host_and_port(host, row.port)
         }
     }
 
@@ -530,28 +603,26 @@ impl<'a> Listing<'a> {
     }
 
     fn check(&self, row: &CheckRow, output_bytes_max: usize) -> ListedCheck {
+        let output: &str = if row.output.is_empty() {
+            &row.notes
+        } else {
+            &row.output
+        };
         ListedCheck {
             node: row.node.to_string(),
             check_id: row.id.to_string(),
-            name: cut(&row.name, TEXT_BYTES_MAX),
+            name: truncate(&row.name, TEXT_BYTES_MAX),
             service_id: row.service_id.to_string(),
             service_name: row.service_name.to_string(),
             status: health(Some(row)),
-            output: cut(
-                if row.output.is_empty() {
-                    &row.notes
-                } else {
-                    &row.output
-                },
-                output_bytes_max,
-            ),
+            output: truncate(output, output_bytes_max),
             since: row.changes.since_s(),
             flapping: row.changes.is_flapping(self.query.now_s),
         }
     }
 }
 
-/// Counts the instances of every service, by its exact name.
+/// Counts the instances of every service by their health. The service names keep their exact case.
 pub(crate) fn health_counts(tables: &CatalogTables) -> BTreeMap<&str, HealthCounts> {
     let query = ListQuery::of(List::Services);
     let rights = RowFilter::new(&Rights::All);
@@ -560,12 +631,13 @@ pub(crate) fn health_counts(tables: &CatalogTables) -> BTreeMap<&str, HealthCoun
     for row in tables.services.iter() {
         all.entry(row.service.as_str())
             .or_default()
-            .add(health(listing.problem_of(row)));
+            .add(health(listing.worst_failing_check(row)));
     }
     all
 }
 
-/// Sums up a client agent's copy of a service. None if the filter shows no instance.
+/// Summarises a client agent's local copy of a service. Returns `None` if the token may not read
+/// any of its instances.
 pub fn known_service(rows: TopicRows, filter: &RowFilter<'_>, age_ms: u64) -> Option<KnownService> {
     let mut name = None;
     let mut instances = HealthCounts::default();
@@ -584,12 +656,13 @@ pub fn known_service(rows: TopicRows, filter: &RowFilter<'_>, age_ms: u64) -> Op
     })
 }
 
-/// By its own checks and its node's.
+/// Returns the health of an instance: the worst status among its own checks and its node's checks.
 pub fn instance_health(instance: &Instance) -> Health {
     health(instance.checks.iter().map(|check| &**check).reduce(worse))
 }
 
-/// The state of something with this as its worst check. An unknown status is a warning, as in DNS.
+/// Returns the health of a node or instance, given its worst check. An unknown status counts as a
+/// warning, as it does in DNS.
 fn health(check: Option<&CheckRow>) -> Health {
     match check.map(|row| &row.status) {
         None | Some(CheckStatus::Passing) => Health::Passing,
@@ -598,7 +671,7 @@ fn health(check: Option<&CheckRow>) -> Health {
     }
 }
 
-/// The first one, unless the other is worse.
+/// Returns the check with the worse status, or `first` if they are equally bad.
 fn worse<'a>(first: &'a CheckRow, other: &'a CheckRow) -> &'a CheckRow {
     if health(Some(other)) < health(Some(first)) {
         other
@@ -618,11 +691,12 @@ fn tags(row: &ServiceRow) -> impl Iterator<Item = &str> {
 fn first_tags<'a>(tags: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     tags.into_iter()
         .take(TAGS_MAX)
-        .map(|tag| cut(tag, TEXT_BYTES_MAX))
+        .map(|tag| truncate(tag, TEXT_BYTES_MAX))
         .collect()
 }
 
-fn cut(text: &str, bytes_max: usize) -> String {
+/// Truncates a string to at most `bytes_max` bytes, and appends an ellipsis if anything was cut.
+fn truncate(text: &str, bytes_max: usize) -> String {
     match text.split_at(text.floor_char_boundary(bytes_max)) {
         (whole, "") => whole.to_owned(),
         (start, _) => format!("{start}…"),

@@ -1,4 +1,4 @@
-//! The lists of keys: the content of a folder, or the keys whose names or values have a string.
+//! Lists of KV keys: the contents of a folder, or the keys whose names or values contain a string.
 
 use std::sync::Arc;
 
@@ -9,11 +9,13 @@ use super::search::Search;
 use crate::ids::Key;
 use crate::kv::KvRow;
 
-/// An excerpt begins so many bytes before the match, and is so long.
+/// The excerpt of a value starts this many bytes before the match.
 const EXCERPT_BEFORE_BYTES: usize = 30;
+/// The maximum length of the excerpt of a value.
 const EXCERPT_BYTES: usize = 160;
 
-/// In byte order. A key with the name of the folder itself is one of its keys.
+/// Lists the keys and subfolders directly below a prefix, in byte order. A key whose name equals
+/// the prefix is listed as one of the folder's keys.
 pub(super) fn folder<'a>(
     rows: impl Iterator<Item = &'a Arc<KvRow>>,
     prefix: &Key,
@@ -21,14 +23,17 @@ pub(super) fn folder<'a>(
 ) -> Page<ListedKey> {
     let prefix_bytes = prefix.as_bytes().len();
     let mut total = 0;
-    let mut last = None;
+    let mut previous_name = None;
     let mut on_page = Vec::new();
     for row in rows {
         let rest = row.key().get(prefix_bytes..).unwrap_or_default();
         let end = memchr::memchr(b'/', rest).map_or(rest.len(), |slash| slash + 1);
         let name = row.key().get(..prefix_bytes + end).unwrap_or_default();
-        let is_new = last.replace(name) != Some(name);
-        total += usize::from(is_new);
+        let is_new = previous_name != Some(name);
+        previous_name = Some(name);
+        if is_new {
+            total += 1;
+        }
         if total <= query.offset || total > query.end() {
             continue;
         }
@@ -39,18 +44,21 @@ pub(super) fn folder<'a>(
             count(entry, row);
         }
     }
-    let from_here = ListQuery {
+
+    // `on_page` already starts at the requested offset, so the offset must not be applied again.
+    let without_offset = ListQuery {
         offset: 0,
         ..query.clone()
     };
-    let named = |(name, entry)| ListedKey {
-        key: String::from_utf8_lossy(name).into(),
-        ..entry
-    };
-    from_here.page((total, HealthCounts::default()), on_page, named)
+    without_offset.page(total, HealthCounts::default(), on_page, |(name, entry)| {
+        ListedKey {
+            key: String::from_utf8_lossy(name).into(),
+            ..entry
+        }
+    })
 }
 
-/// The keys whose names match, then those whose values do.
+/// Lists the keys whose names contain the search string, followed by those whose values do.
 pub(super) fn matches<'a>(
     rows: impl Iterator<Item = &'a Arc<KvRow>>,
     query: &ListQuery,
@@ -60,10 +68,12 @@ pub(super) fn matches<'a>(
     let mut by_name = Vec::new();
     let mut by_value = Vec::new();
     for row in rows {
-        let found = match search.find(row.key()) {
-            Some(_) => &mut by_name,
-            None if search.find(row.value()).is_some() => &mut by_value,
-            None => continue,
+        let found = if search.find(row.key()).is_some() {
+            &mut by_name
+        } else if search.find(row.value()).is_some() {
+            &mut by_value
+        } else {
+            continue;
         };
         total += 1;
         if found.len() < query.end() {
@@ -71,7 +81,8 @@ pub(super) fn matches<'a>(
         }
     }
     query.page(
-        (total, HealthCounts::default()),
+        total,
+        HealthCounts::default(),
         by_name.into_iter().chain(by_value),
         |row| {
             let excerpt = excerpt(row.value(), search.find(row.value()).unwrap_or(0));
@@ -98,7 +109,7 @@ fn excerpt(value: &[u8], at: usize) -> String {
     let part = value
         .get(from..value.len().min(from + EXCERPT_BYTES))
         .unwrap_or_default();
-    // The cuts may go through characters.
+    // The excerpt may start or end in the middle of a character, which would show as U+FFFD.
     String::from_utf8_lossy(part)
         .trim_matches(char::REPLACEMENT_CHARACTER)
         .to_owned()

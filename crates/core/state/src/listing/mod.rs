@@ -1,5 +1,6 @@
-//! Lists for people: one page of the rows that match a search, the worst first. A server walks the
-//! table and returns only that page, so neither the answer nor its reader grows with the state.
+//! Paginated lists for people to read: one page of the rows that match a search, with the least
+//! healthy first. A server walks the table and returns only that page, so neither the response nor
+//! the client's memory grows with the state.
 //!
 //! Invariant: a row that the token may not read is neither searched nor counted.
 
@@ -26,31 +27,31 @@ use crate::ids::{Index, Key, NodeName, ServiceName};
 use crate::store::Tables;
 use crate::watch::Topic;
 
-/// The most rows of a page.
+/// The maximum number of rows on one page.
 pub const ROWS_MAX: usize = 1_000;
-/// A page ends early after the row with which it has this size.
+/// The size limit of a page. The row that reaches this size is the last one on the page.
 pub const PAGE_BYTES_MAX: usize = 512 << 10;
 
-/// One page of a list.
+/// A request for one page of a list.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct ListQuery {
     pub list: List,
-    /// A string that rows must contain, in any case of ASCII letters.
+    /// A string that each listed row must contain. ASCII letters match case-insensitively.
     pub search: String,
     /// A filter over instances, nodes or checks.
     pub filter: Option<Filter>,
     pub status: Option<StatusSelection>,
-    /// Only the rows of this node.
+    /// If set, only the rows of this node are listed.
     pub node: Option<NodeName>,
-    /// Only the rows of this service.
+    /// If set, only the rows of this service are listed.
     pub service: Option<ServiceName>,
     pub offset: usize,
     pub limit: usize,
-    /// The time in seconds since 1970, to tell which checks flap.
+    /// The current time in seconds since 1970, which is needed to tell which checks are flapping.
     pub now_s: u32,
 }
 
-/// Variants are appended, never reordered.
+/// Selects what a `ListQuery` lists. Variants are only appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum List {
     Services,
@@ -61,22 +62,23 @@ pub enum List {
     Keys(Key),
     /// The keys and folders directly below this prefix.
     Folder(Key),
-    /// Services, with their sidecars as a part of them.
+    /// Services, with each sidecar shown as part of its service instead of in a row of its own.
     FoldedServices,
 }
 
+/// Selects the rows of a list by their health.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
 pub enum StatusSelection {
     Only(Health),
-    /// Critical or a warning.
+    /// Selects the rows whose health is critical or warning.
     Failing,
-    /// Only checks flap.
+    /// Selects the checks that are flapping. This applies only to the list of checks.
     Flapping,
 }
 
-/// The rows of a [`ListQuery`]. Variants are appended, never reordered.
+/// The page that answers a [`ListQuery`]. Variants are only appended, never reordered.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum Listed {
     Services(Page<ListedService>),
@@ -84,12 +86,12 @@ pub enum Listed {
     Nodes(Page<ListedNode>),
     Checks(Page<ListedCheck>),
     Keys(Page<ListedKey>),
-    /// Each with the states of its sidecars.
+    /// Each service is paired with the health counts of its sidecars.
     FoldedServices(Page<(ListedService, HealthCounts)>),
 }
 
-/// The tables whose changes a list shows. A reader waits for their index, and then asks for the
-/// list: to make it for each change would delay all other waiting queries.
+/// The tables from which a list is built. A client blocks on the index of these tables, and then
+/// requests the list, because rebuilding a list on every change would delay other blocking queries.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
@@ -99,13 +101,15 @@ pub enum ListSource {
 }
 
 impl ListSource {
-    /// It also moves with the permissions of tokens.
+    /// Returns the index of the last change to the tables. ACL changes count too, because they can
+    /// change which rows a token sees.
     pub(crate) fn index(self, tables: &Tables) -> Index {
         let all = tables.catalog.indexes.all;
-        tables.acl.index().max(match self {
+        let rows_index = match self {
             ListSource::Catalog => all.nodes.max(all.services).max(all.checks),
             ListSource::Keys => tables.kv.index,
-        })
+        };
+        tables.acl.index().max(rows_index)
     }
 
     pub(crate) fn topics(self) -> Vec<Topic> {
@@ -117,16 +121,15 @@ impl ListSource {
 }
 
 impl ListQuery {
-    /// The first page of a whole list.
+    /// Returns a query for the first page of a list, without any search or filter.
     pub fn of(list: List) -> ListQuery {
-        let (search, filter, status, node, service) = Default::default();
         ListQuery {
             list,
-            search,
-            filter,
-            status,
-            node,
-            service,
+            search: String::new(),
+            filter: None,
+            status: None,
+            node: None,
+            service: None,
             offset: 0,
             limit: 50,
             now_s: 0,
@@ -141,33 +144,34 @@ impl ListQuery {
         }
     }
 
-    /// The number of rows up to the end of the page.
+    /// Returns the number of rows from the start of the list to the end of the requested page.
     fn end(&self) -> usize {
         self.offset.saturating_add(self.limit.min(ROWS_MAX))
     }
 
-    /// The page of the first rows of a list. Only those on the page are converted.
+    /// Builds the requested page from `leading_rows`, which start at the top of the list. Only the
+    /// rows within the page's range are passed to `convert`.
     fn page<T, R: Serialize>(
         &self,
-        (total, counts): (usize, HealthCounts),
-        first: impl IntoIterator<Item = T>,
-        convert: impl FnMut(T) -> R,
+        total: usize,
+        counts: HealthCounts,
+        leading_rows: impl IntoIterator<Item = T>,
+        mut convert: impl FnMut(T) -> R,
     ) -> Page<R> {
+        let mut rows = Vec::new();
         let mut bytes = 0;
-        let rows = first
-            .into_iter()
-            .take(self.end())
-            .skip(self.offset)
-            .map(convert);
-        let rows = rows.take_while(|row| {
-            let has_room = bytes < PAGE_BYTES_MAX;
-            bytes += encoded_bytes(row);
-            has_room
-        });
+        for row in leading_rows.into_iter().take(self.end()).skip(self.offset) {
+            let row = convert(row);
+            if bytes >= PAGE_BYTES_MAX {
+                break;
+            }
+            bytes += encoded_bytes(&row);
+            rows.push(row);
+        }
         Page {
             total,
             counts,
-            rows: rows.collect(),
+            rows,
         }
     }
 }

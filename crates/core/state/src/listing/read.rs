@@ -1,10 +1,10 @@
-//! Makes one page of a list from the tables.
+//! Builds one page of a list from the tables.
 
 use super::{List, ListQuery, Listed, catalog, keys};
 use crate::acl::{Resource, RowFilter};
 use crate::store::Tables;
 
-/// None if the filter takes too many steps.
+/// Answers a list query. Returns `None` if the query's filter exceeds its budget of steps.
 pub(crate) fn answer(tables: &Tables, query: &ListQuery, rights: &RowFilter<'_>) -> Option<Listed> {
     let listing = || catalog::Listing::new(&tables.catalog, query, rights);
     let keys_below = |prefix| {

@@ -1,4 +1,4 @@
-//! Finds a text in names and values. ASCII letters match in any case, in linear time.
+//! Searches names and values for a string, in linear time. ASCII letters match case-insensitively.
 
 use std::cell::RefCell;
 
@@ -6,7 +6,7 @@ use memchr::memmem::Finder;
 
 pub(super) struct Search {
     finder: Finder<'static>,
-    /// The last searched text, in lower case.
+    /// A reusable buffer for the lower-case copy of the text that is being searched.
     lowered: RefCell<Vec<u8>>,
 }
 
@@ -23,12 +23,12 @@ impl Search {
         self.finder.needle().is_empty()
     }
 
-    /// True if a name is the whole text.
-    pub fn is(&self, name: &str) -> bool {
+    /// Returns true if `name` equals the search string, ignoring the case of ASCII letters.
+    pub fn is_exact_match(&self, name: &str) -> bool {
         name.as_bytes().eq_ignore_ascii_case(self.finder.needle())
     }
 
-    /// The position of the first match.
+    /// Returns the byte offset of the first match in `text`.
     pub fn find(&self, text: &[u8]) -> Option<usize> {
         let mut lowered = self.lowered.borrow_mut();
         text.clone_into(&mut lowered);
@@ -36,7 +36,7 @@ impl Search {
         self.finder.find(&lowered)
     }
 
-    /// True if one of the texts matches, or if nothing is searched.
+    /// Returns true if any of the texts contains the search string, or the search string is empty.
     pub fn accepts<'a>(&self, texts: impl IntoIterator<Item = &'a str>) -> bool {
         self.is_empty()
             || texts

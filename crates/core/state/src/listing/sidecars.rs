@@ -1,4 +1,4 @@
-//! Which instance a sidecar belongs to, so that people see the two as one.
+//! Matches sidecars to the instances that they serve, so that a list can show both in one row.
 
 use serde::Deserialize;
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
@@ -7,12 +7,12 @@ use tribune_sorted::SortedMap;
 use crate::catalog::{CheckRow, ServiceRow};
 use crate::ids::{NodeName, ServiceId, ServiceName};
 
-/// Some sidecars, each with a value, by the instances that they serve. One that names no id serves
-/// all instances of its service on its node.
+/// A set of sidecars, each with an attached value, indexed by the instance that it serves. A
+/// sidecar without a `DestinationServiceID` serves all instances of its service on its node.
 pub struct Sidecars<T>(SortedMap<(NodeName, ServiceName, ServiceId), Vec<T>>);
 
 impl<T> Sidecars<T> {
-    /// Leaves out the rows that are not sidecars.
+    /// Indexes the given rows, and ignores those that are not sidecars.
     pub fn new<'a>(rows: impl IntoIterator<Item = (&'a ServiceRow, T)>) -> Self {
         let mut all = SortedMap::<_, Vec<T>>::new();
         for (row, value) in rows.into_iter().filter(|(row, _)| is_sidecar(row)) {
@@ -28,11 +28,13 @@ impl<T> Sidecars<T> {
     }
 
     /// Keeps only the lowest value among the sidecars that serve the same instances. A node may
-    /// have thousands of sidecars that name no id, and each instance would visit all of them.
+    /// have thousands of sidecars without a destination id, and each instance would otherwise visit
+    /// all of them.
     #[must_use]
     pub fn keep_lowest_by<K: Ord>(mut self, key: impl Fn(&T) -> K) -> Self {
         for values in self.0.values_mut() {
-            *values = values.drain(..).min_by_key(&key).into_iter().collect();
+            let lowest = values.drain(..).min_by_key(&key);
+            *values = lowest.into_iter().collect();
         }
         self
     }
@@ -41,21 +43,23 @@ impl<T> Sidecars<T> {
         self.0.is_empty()
     }
 
-    /// The values of the sidecars of an instance.
+    /// Returns the values of all sidecars that serve an instance.
     pub fn of(&self, instance: &ServiceRow) -> impl Iterator<Item = &T> + use<'_, T> {
-        let named = |id| {
+        let lookup = |id| {
             self.0
                 .get(&(instance.node.folded(), instance.service.folded(), id))
         };
-        [instance.id.clone(), ServiceId::default()]
-            .map(named)
+        let for_this_instance = lookup(instance.id.clone());
+        let for_all_instances = lookup(ServiceId::default());
+        for_this_instance
             .into_iter()
-            .flatten()
+            .chain(for_all_instances)
             .flatten()
     }
 }
 
-/// The alias check of a sidecar repeats the state of its instance, and says nothing about itself.
+/// Returns true for an alias check. On a sidecar, such a check only mirrors the health of the
+/// instance, and says nothing about the sidecar itself.
 pub fn is_alias(check: &CheckRow) -> bool {
     check.kind == "alias"
 }

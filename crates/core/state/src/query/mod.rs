@@ -1,6 +1,6 @@
-//! Every read, and its answer. A read is data, not a function, so that it can be sent to a server,
-//! and so that equal ones can share an answer. Readers make one with the functions of this module,
-//! which name the type of its rows. Variants are appended, never reordered.
+//! All queries and their answers. A query is data rather than a function, so that it can be sent to
+//! a server and equal queries can share an answer. Callers build a query with the functions of this
+//! module, which also fix the type of its result. Variants are only appended, never reordered.
 
 mod typed;
 
@@ -18,7 +18,7 @@ use crate::{
     txn,
 };
 
-/// One read. `Ord`, since identical waiting queries form one group.
+/// One read of the state. It implements `Ord` so that identical blocking queries can be grouped.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum Query {
     /// A key/value read.
@@ -35,29 +35,31 @@ pub enum Query {
     Coordinate(coordinate::CoordinateQuery),
     /// The settings of autopilot.
     Autopilot,
-    /// The cluster itself: its id and its servers.
+    /// The cluster's id and its servers.
     System,
     /// The number of rows in the tables, and the first rows.
     Summary,
-    /// The approximate size of the answer to these operations as JSON, whether they read or write.
+    /// Estimates the JSON size of the response to a transaction, without running it. The operations
+    /// may include writes.
     TxnBytes(txn::TxnQuery),
     /// The feature gates that were set.
     FeatureGates,
-    /// How scheduled backups go.
+    /// The status of scheduled backups.
     BackupSchedule,
-    /// Tokens, policies and so on.
+    /// A read of tokens, policies or other ACL objects.
     Acl(acl::AclQuery),
-    /// A page of a list for people.
+    /// One page of a list of services, instances, nodes, checks or keys.
     List(Box<listing::ListQuery>),
-    /// Only the index of such lists.
+    /// The index of the tables behind a list, without any rows. A client blocks on this query to
+    /// learn when to request the list again.
     ListIndex(listing::ListSource),
     /// The auth methods that a login page offers.
     SignOnMethods,
-    /// The changes of some rows.
+    /// A read of the feed, which is the ordered stream of row changes.
     Feed(Box<feed::FeedQuery>),
-    /// The past of keys, or a dry run.
+    /// A read of the history of keys, or a dry run of a write.
     History(Box<history::HistoryQuery>),
-    /// Staged rollouts, or the nodes that apply keys.
+    /// A read of staged rollouts, or of the nodes that report which keys they have applied.
     Push(Box<push::PushQuery>),
     /// The definitions of prepared queries.
     Prepared(PreparedRead),
@@ -65,12 +67,12 @@ pub enum Query {
     Entries(Box<EntryQuery>),
     /// The roots that the mesh trusts.
     Trust,
-    /// The changes that another datacenter copies.
+    /// The changes that another datacenter needs in order to update its copies.
     Copies(Box<CopyQuery>),
 }
 
 impl Query {
-    /// Frees the memory that only answering needs, while the query waits or is cached.
+    /// Frees the compiled filter, which is not needed while the query blocks or sits in a cache.
     pub fn unload(&self) {
         if let Query::Catalog(catalog::CatalogQuery {
             filter: Some(filter),
@@ -81,7 +83,7 @@ impl Query {
         }
     }
 
-    /// True if a client can wait until the answer changes.
+    /// Returns true if a client can block on this query until its answer changes.
     pub fn can_wait(&self) -> bool {
         !matches!(
             self,
@@ -94,7 +96,7 @@ impl Query {
         )
     }
 
-    /// True if the answer may have a row for each node, service or key.
+    /// Returns true if the answer may contain a row for every node, service or key.
     pub fn reads_many(&self) -> bool {
         use catalog::Catalog::{Census, Dump, Neighbourhood, NodeInfos, Nodes, Services, State};
         match self {
@@ -117,7 +119,7 @@ impl Query {
             }
             Query::Prepared(read) => *read == PreparedRead::List,
             Query::Feed(query) => {
-                query.after.is_none() && query.topics.iter().any(|it| it.query().reads_many())
+                query.after.is_none() && query.topics.iter().any(|topic| topic.query().reads_many())
             }
             Query::Entries(query) => matches!(**query, EntryQuery::List(_) | EntryQuery::Copies),
             Query::Copies(query) => query.detail == CopyDetail::All,
@@ -127,7 +129,7 @@ impl Query {
         }
     }
 
-    /// True if the client sent a filter or a search, which may take long.
+    /// Returns true if the query has a filter or a search string, which can make it slow.
     pub fn has_filter(&self) -> bool {
         match self {
             Query::Catalog(query) => query.filter.is_some(),
@@ -137,75 +139,78 @@ impl Query {
     }
 }
 
-/// The indexes of an answer. They differ where the answer's index also moves with other rows.
+/// The two indexes of an answer. They differ if the answer's index also advances when unrelated
+/// rows change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndexes {
-    /// The index of the answer: while it is the same, the answer is the same.
+    /// The index of the answer. As long as it stays the same, so does the answer.
     pub answer: Index,
-    /// The index of the last change that wakes a waiting client: at most the answer's.
+    /// The index of the last change that should wake a blocking client. It never exceeds `answer`.
     pub change: Index,
 }
 
 /// The answer to a query.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Answer {
-    /// The index of the answer, at least 1: clients wait on it.
+    /// The index of the answer, which clients pass to their next blocking query. It is at least 1.
     pub index: Index,
-    /// The index for a client that did not wait. It is smaller where Consul's index does not move
-    /// with everything that can change the answer. A client that waits on it misses nothing.
+    /// The index to report to a client that did not block. It is lower than `index` for queries
+    /// whose index in Consul ignores some changes to the answer. A client that blocks on this lower
+    /// index still misses no change.
     pub index_without_wait: Index,
-    /// The log position of the view that answered.
+    /// The log position of the state from which the answer was read.
     pub at: LogIndex,
-    /// The rows.
     pub body: Body,
-    /// True if access control left rows out. The codec appends it, for agents that send tokens.
+    /// True if ACLs removed rows from the answer. Serde skips this field: the codec appends it to
+    /// the encoded answer only when it is true, which happens only for agents that send tokens.
     #[serde(skip)]
     pub is_filtered: bool,
 }
 
-/// The rows of an answer, by noun.
+/// The rows of an answer, with one variant for each kind of data.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum Body {
-    /// Key/value rows or names.
+    /// Rows of the KV store, or only their keys.
     Kv(kv::KvBody),
     Session(Vec<std::sync::Arc<session::SessionRow>>),
-    /// Nodes, services, checks.
+    /// Nodes, services or checks from the catalog.
     Catalog(catalog::CatalogBody),
     /// A transaction's results or errors.
     Txn(Box<txn::TxnOutcome>),
     /// The certificate authority's roots.
     ConnectRoots(Vec<std::sync::Arc<connect::PublicCaRoot>>),
     Coordinate(Vec<std::sync::Arc<coordinate::CoordinateRow>>),
-    /// The settings of autopilot; none in a new cluster.
+    /// The autopilot settings, or `None` in a new cluster that has not stored any yet.
     Autopilot(Option<system::AutopilotRow>),
-    /// The cluster itself.
+    /// The cluster's id and its servers.
     System(Box<system::SystemInfo>),
     /// The number of rows in the tables, and the first rows.
     Summary(Box<Summary>),
-    /// A number of bytes.
+    /// The estimated size of a transaction's response, in answer to `Query::TxnBytes`.
     Bytes(usize),
-    /// The feature gates; none until all servers know them.
+    /// The feature gates, or `None` until all servers support them.
     FeatureGates(Option<system::FeatureGates>),
-    /// How scheduled backups go; none without them.
+    /// The status of scheduled backups, or `None` if backups are not scheduled.
     BackupSchedule(Option<std::sync::Arc<backup::Schedule>>),
-    /// Tokens, policies and so on.
+    /// Tokens, policies or other ACL objects.
     Acl(Vec<acl::AclRow>),
-    /// The rules of the caller; none if the server has access control off.
+    /// The ACL rules of the caller's token, or `None` if ACLs are disabled on the server.
     Rules(Option<acl::TokenRules>),
     /// A page of a list.
     List(listing::Listed),
     ListIndex(Index),
     /// The auth methods for single sign-on.
     SignOnMethods(Vec<tribune_api::listing::SignOnMethod>),
-    /// The changes of some rows.
+    /// A batch of row changes from the feed.
     Feed(Box<feed::Batch>),
-    /// The past of keys, or a dry run.
+    /// The history of keys, or the result of a dry run.
     History(history::HistoryBody),
-    /// Staged rollouts, or the nodes that apply keys.
+    /// The staged rollouts of keys, or the nodes that report which keys they have applied.
     Push(push::PushBody),
     Prepared(Result<Vec<PreparedRow>, PreparedError>),
     Entries(Vec<std::sync::Arc<EntryRow>>),
     Trust(connect::Trust),
-    /// None until all servers record lineage.
+    /// The changes for another datacenter to copy, or `None` until all servers are new enough to
+    /// record the origin and version of rows.
     Copies(Option<Box<SourceChanges>>),
 }

@@ -1,7 +1,8 @@
-//! Each query with the type of its rows.
+//! Constructors that pair each query with the type of its result.
 //!
-//! Between agents a read is one enum and its answer another, so the compiler cannot see which
-//! belong together. This table says it once. Readers name a row of it, and get rows of that type.
+//! Between agents, a query is one enum and its answer is another, so the compiler cannot see which
+//! variants belong together. The tables in this file state that once. Each of their lines becomes a
+//! function that builds the query and knows how to extract the result from the answer.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -35,16 +36,18 @@ use crate::txn::{TxnOutcome, TxnQuery};
 /// A query whose answer has rows of the type `T`.
 #[derive(Clone, Debug)]
 pub struct TypedQuery<T, Q> {
-    /// The query, or the part of it that names the rows.
+    /// The query, or for a catalog read the `Catalog` value that says which rows to read.
     pub query: Q,
-    /// Finds the rows in an answer; none in the answer to another query.
+    /// Extracts the rows from an answer. It returns `None` for the answer to a different query.
     pub rows: fn(&Body) -> Option<&T>,
 }
 
-/// A node with its services; none if it is not registered.
+/// A node with its services, or `None` if the node is not registered.
 pub type NodeServices = Option<(Arc<NodeRow>, Vec<Arc<ServiceRow>>)>;
 
-/// A row has the arguments, the query, the variant of its answer, and the type in that variant.
+/// Defines one constructor for each line of the form `name(arguments) = query => Variant: Type;`,
+/// where `Variant` is the variant of the answer that contains the result. The header gives the type
+/// of the query, and a pattern that extracts the enum of `Variant` from a `Body`.
 macro_rules! queries {
     ($part:ty: $body:pat => $rows:ident; $(
         $name:ident($($argument:ident: $kind:ty),*) = $query:expr => $variant:path: $type:ty;

@@ -1,9 +1,10 @@
-//! The store applies committed entries, one after the other. Readers need a state that holds still,
-//! and a refused write must leave the rows as they were. Tables that are cheap to clone solve both:
-//! a view is a clone, and a write of several steps runs on a clone that is kept only on success.
+//! The store applies committed entries, one after the other. Readers need a state that does not
+//! change under them, and a refused write must leave the rows as they were. Tables that are cheap
+//! to clone solve both: a view is a clone, and a write of several steps runs on a clone that is
+//! kept only on success.
 //!
-//! Apply cannot fail: it returns [`Outcome::Refused`]. Each outcome is folded into a chain hash, so
-//! that servers detect that their states differ.
+//! Applying an entry cannot fail: a rejected command returns [`Outcome::Refused`]. Each outcome is
+//! folded into a running hash, the chain hash, with which servers detect that their states differ.
 
 mod tables;
 
@@ -34,14 +35,15 @@ use crate::{
     push, session, system, txn,
 };
 
-/// A recovered cluster continues so many entries later: more than the lost servers can have had in
-/// addition. As a round number, it leaves the digits of an index readable.
+/// The number of log positions that a cluster skips when it recovers from the loss of most servers.
+/// The gap exceeds the number of entries by which the lost servers can have been ahead. It is a
+/// round number so that the lower digits of an index stay recognisable.
 pub const RECOVERY_GAP: u64 = 1_000_000_000_000;
 
-/// All indexes are below this, because JSON parsers read larger numbers inexactly.
+/// All indexes stay below this bound, because JSON parsers lose precision on larger numbers.
 const INDEX_END: u64 = 1 << 53;
 
-/// The state after some entry.
+/// The mutable state of a server, after the log entry at position `at`.
 #[derive(Clone, Debug, Default)]
 pub struct Store {
     tables: Tables,
@@ -50,19 +52,19 @@ pub struct Store {
     journal: FeedJournal,
 }
 
-/// A state that is being loaded from the records of a snapshot, in the order in which
-/// [`View::records`] gave them.
+/// A state that is being loaded from the records of a snapshot. The records must arrive in the
+/// order in which [`View::records`] produced them.
 #[derive(Debug, Default)]
 pub struct Restore {
     format: DataFormat,
     store: Store,
-    /// The number of records according to the header, once it is read.
-    want: Option<u64>,
-    have: u64,
+    /// The number of records that the header announces, or `None` until the header has been read.
+    expected_records: Option<u64>,
+    loaded_records: u64,
 }
 
 impl Restore {
-    /// Begins with an empty state, for records of this format.
+    /// Starts loading a snapshot of this format into an empty state.
     pub fn new(format: DataFormat) -> Restore {
         Restore {
             format,
@@ -70,11 +72,11 @@ impl Restore {
         }
     }
 
-    /// Loads the next records; `chunk` holds whole ones.
+    /// Loads the next records of the snapshot. `chunk` must contain only whole records.
     ///
     /// # Errors
-    /// If they do not decode, or this program does not know the state's level. The level comes
-    /// before any record that only a later program can read.
+    /// Fails if the records cannot be decoded, or this program does not know the state's level. A
+    /// snapshot stores the level before any record that only a newer program can read.
     pub fn load(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
         let mut rest = chunk;
         while !rest.is_empty() {
@@ -83,21 +85,21 @@ impl Restore {
                 DataFormat::One => match format1::take_record(&mut rest)? {
                     format1::Item::Record(record) => record,
                     format1::Item::CoordinateIndex(index) => {
-                        self.have += 1;
+                        self.loaded_records += 1;
                         self.store.tables.coordinates.index = index;
                         continue;
                     }
                 },
             };
-            match (record, self.want) {
+            match (record, self.expected_records) {
                 (Record::Header(header), None) => {
                     self.store.at = header.at;
                     self.store.chain = header.chain;
-                    self.want = Some(header.records);
+                    self.expected_records = Some(header.records);
                 }
                 (Record::Header(_), Some(_)) | (_, None) => return Err(RestoreError::Header),
                 (record, Some(_)) => {
-                    self.have += 1;
+                    self.loaded_records += 1;
                     if let Record::System(system) = &record {
                         level::known(system.level)?;
                     }
@@ -108,15 +110,15 @@ impl Restore {
         Ok(())
     }
 
-    /// The state, once every chunk is loaded.
+    /// Returns the loaded state. Call this after the last chunk.
     ///
     /// # Errors
-    /// If records are missing.
+    /// Fails if the header or any records are missing.
     pub fn finish(self) -> Result<Store, RestoreError> {
-        match self.want {
+        match self.expected_records {
             None => Err(RestoreError::Header),
-            Some(want) if want != self.have => Err(RestoreError::Short {
-                have: self.have,
+            Some(want) if want != self.loaded_records => Err(RestoreError::Short {
+                have: self.loaded_records,
                 want,
             }),
             Some(_) => Ok(self.store),
@@ -124,53 +126,61 @@ impl Restore {
     }
 }
 
-/// The result of one entry.
+/// The result of applying one log entry.
 #[derive(Debug)]
 pub struct AppliedEntry {
-    /// The answer for the proposer.
+    /// The result to return to whoever proposed the entry.
     pub outcome: Outcome,
-    /// The external index of the entry.
+    /// The index of the entry as clients see it.
     pub index: Index,
-    /// Its changes.
+    /// The changes that the entry made.
     pub events: Vec<Event>,
 }
 
 /// Why a snapshot could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// Its bytes do not decode.
+    /// The snapshot's bytes cannot be decoded.
     #[error("snapshot does not decode: {0}")]
     Codec(#[from] CodecError),
-    /// It does not begin with a header, or has two.
+    /// The snapshot does not start with a header, or has two headers.
     #[error("snapshot has no header, or two")]
     Header,
-    /// A later program wrote it.
+    /// A newer version of Tribune wrote the snapshot.
     #[error("{0}: run the later version that wrote it")]
     Level(#[from] UnknownLevel),
-    /// It ends before its last record.
+    /// The snapshot ends before its last record.
     #[error("snapshot ends early: {have} of {want} records")]
     Short {
         /// How many records were found.
         have: u64,
-        /// The number according to the header.
+        /// How many records the header announced.
         want: u64,
     },
 }
 
 impl Store {
-    /// Applies the next entry. Entries must come in order, each once. If the write was applied with
-    /// an earlier entry, the outcome is that one's, and nothing changes.
+    /// Applies the next entry. Entries must arrive in order, each once. If the entry repeats a
+    /// write that was already applied, nothing changes and the earlier outcome is returned.
     pub fn apply(&mut self, entry: &Entry) -> AppliedEntry {
         self.begin_journal();
+
+        // The journal needs the old rows, so keep the tables that this command may change.
         let is_kv = matches!(entry.command, Command::Kv(_));
-        let before = (!is_kv).then(|| self.tables.catalog.clone());
-        let floor = self.tables.kv.floor;
-        let is_of_mesh = matches!(
+        let catalog_before = if is_kv {
+            None
+        } else {
+            Some(self.tables.catalog.clone())
+        };
+        let kv_floor_before = self.tables.kv.floor;
+        let may_change_mesh = matches!(
             entry.command,
             Command::Entries(_) | Command::Connect(_) | Command::Copies(_)
         );
-        let mesh_before = is_of_mesh.then(|| Box::new(self.tables.clone()));
+        let tables_before = may_change_mesh.then(|| Box::new(self.tables.clone()));
+
         let (mut applied, keys) = self.run(entry, Answers::Kept);
+
         if !is_kv {
             let index = applied.index;
             let wall_ms = entry.stamp.wall_ms;
@@ -178,48 +188,50 @@ impl Store {
                 .session_deletions
                 .record(entry.at, index, wall_ms, &applied.events);
         }
-        let catalogs = before.as_ref().map(|before| [before, &self.tables.catalog]);
-        let of_mesh =
-            mesh_before.map(|before| feed::mesh_changes([&before, &self.tables], &applied.events));
-        // Journals begin at different entries, so the chain hash must not have this event.
-        if self.journal.record(
-            applied.index,
-            &applied.events,
-            keys,
-            catalogs,
-            of_mesh.unwrap_or_default(),
-        ) {
+        let catalogs = catalog_before
+            .as_ref()
+            .map(|before| [before, &self.tables.catalog]);
+        let mesh_changes = match tables_before {
+            Some(before) => feed::mesh_changes([&before, &self.tables], &applied.events),
+            None => Vec::new(),
+        };
+        let has_turned =
+            self.journal
+                .record(applied.index, &applied.events, keys, catalogs, mesh_changes);
+
+        // Each server's journal starts at a different entry, so `JournalTurned` must stay out of
+        // the chain hash. That is why it is added only here, after `run` has updated the hash.
+        if has_turned {
             applied.events.push(Event::JournalTurned);
         }
         if matches!(&entry.command, Command::History(command) if command.forgets_values()) {
             self.journal.clear(applied.index);
             applied.events.push(Event::JournalTurned);
         }
-        let reaps = matches!(
+
+        let reaps_tombstones = matches!(
             entry.command,
             Command::System(SystemCommand::ReapOldest { .. })
         );
-        if reaps || self.tables.kv.floor != floor {
+        if reaps_tombstones || self.tables.kv.floor != kv_floor_before {
             self.journal.reaped = applied.index;
         }
         applied
     }
 
-    /// Applies an entry whose outcome is not needed, as after a restart. State and chain hash are
-    /// the same as after [`Store::apply`]; a transaction's reads are counted and not collected.
+    /// Applies an entry whose outcome nobody waits for, such as during replay after a restart. The
+    /// state and the chain hash are the same as after [`Store::apply`], but the results of a
+    /// transaction are only counted instead of collected.
     pub fn replay(&mut self, entry: &Entry) -> Vec<Event> {
-        let is_remembered = entry.stamp.origin.is_some();
+        // The outcome of a write with an origin is stored for its retries, so it must be complete.
+        let answers = if entry.stamp.origin.is_some() {
+            Answers::Kept
+        } else {
+            Answers::Counted
+        };
         self.journal = FeedJournal::default();
-        self.run(
-            entry,
-            if is_remembered {
-                Answers::Kept
-            } else {
-                Answers::Counted
-            },
-        )
-        .0
-        .events
+        let (applied, _) = self.run(entry, answers);
+        applied.events
     }
 
     fn run(&mut self, entry: &Entry, answers: Answers) -> (AppliedEntry, KeyChanges) {
@@ -233,6 +245,7 @@ impl Store {
         if let Some(clock) = &mut self.tables.system.age_clock {
             clock.advance(index, entry.stamp.wall_ms);
         }
+
         let mut writer = Writer::new(&mut self.tables, index);
         let mut by = Authorship::from(&entry.stamp);
         let mut run =
@@ -241,6 +254,7 @@ impl Store {
             Some(origin) => run_once(&mut writer, entry.at, origin, run),
             None => run(&mut writer),
         };
+
         copies::track(&mut writer, &entry.command, &outcome);
         record_history(&mut writer, &entry.command, by);
         let Writer { events, keys, .. } = writer;
@@ -250,6 +264,7 @@ impl Store {
                 .lock_delays
                 .record(self.tables.system.running_ms(), &events);
         }
+
         // Servers of all versions compare this hash, so an entry must keep its outcome and its
         // events, including their number and order. Only a new level may change them.
         self.fold(&(index, &outcome, &events));
@@ -263,14 +278,15 @@ impl Store {
         )
     }
 
-    /// Folds the checksum of the next entry's bytes into the chain hash, so that states that differ
-    /// only in a value have different ones.
+    /// Folds the checksum of the next entry's bytes into the chain hash, so that two states that
+    /// differ only in a stored value still get different hashes.
     pub fn fold_data(&mut self, checksum: u32) {
         self.fold(&checksum);
     }
 
-    /// Moves past an entry that holds no command, such as a leader's first. The next stamp may come
-    /// from another clock, so the time up to it does not count towards any age.
+    /// Moves past an entry without a command, such as the first entry of a new leader. The next
+    /// timestamp may come from another clock, so the time until then does not count towards the age
+    /// of any row.
     pub fn skip(&mut self, at: LogIndex) {
         assert!(at > self.at, "entries are applied in order, each once");
         self.begin_journal();
@@ -285,23 +301,30 @@ impl Store {
             .begin(Index(self.at.0 + self.tables.system.index_base));
     }
 
-    /// Continues as a new cluster, after a loss of most servers, from a later position. None if no
-    /// position is left.
+    /// Continues as a new cluster after the loss of most servers. Returns `None` if the indexes
+    /// would grow too large.
     ///
-    /// The lost servers may have had entries that this state lacks, and shown their indexes.
+    /// The log position jumps ahead by `RECOVERY_GAP`, because the lost servers may have had
+    /// entries that this state lacks, and clients may have seen their indexes.
     pub fn recover(&mut self, id: uuid::Uuid) -> Option<()> {
         let system = &mut self.tables.system;
         let at = self.at.0.checked_add(RECOVERY_GAP)?;
         let index = Index(at.checked_add(system.index_base)?);
         system.recoveries.push(Recovery { id, index });
-        let (last, (_, epoch)) = (Index(self.at.0 + system.index_base), id.as_u64_pair());
-        copies::recover(Arc::make_mut(&mut self.tables.copies), epoch, last, index);
+        let last_index = Index(self.at.0 + system.index_base);
+        let (_, epoch) = id.as_u64_pair();
+        copies::recover(
+            Arc::make_mut(&mut self.tables.copies),
+            epoch,
+            last_index,
+            index,
+        );
         self.at = LogIndex(at);
         self.journal = FeedJournal::default();
         (index.0 < INDEX_END).then_some(())
     }
 
-    /// The state as it is now; it never changes.
+    /// Returns an immutable view of the current state. Later entries do not affect the view.
     pub fn view(&self) -> View {
         let tables = Tables {
             backup: self.tables.backup.for_view(),
@@ -315,17 +338,17 @@ impl Store {
         )
     }
 
-    /// The position of the last entry applied.
+    /// Returns the log position of the last applied entry.
     pub fn at(&self) -> LogIndex {
         self.at
     }
 
-    /// The cluster's time, in milliseconds since 1970.
+    /// Returns the cluster's time, in milliseconds since 1970.
     pub fn stamp_ms(&self) -> u64 {
         self.tables.system.stamp_ms
     }
 
-    /// The chain hash after the last entry.
+    /// Returns the running hash of all applied entries, which servers compare with each other.
     pub fn chain(&self) -> u64 {
         self.chain
     }
@@ -337,7 +360,7 @@ impl Store {
     }
 }
 
-/// Applies an entry, unless another copy of its write came before.
+/// Runs a write and stores its outcome, unless an earlier entry already contained the same write.
 fn run_once(
     writer: &mut Writer<'_>,
     at: LogIndex,
@@ -353,7 +376,8 @@ fn run_once(
     outcome
 }
 
-/// Nobody has asked to delete the keys of a session, so the history would not say why they went.
+/// Fills in an author and a reason for keys that were deleted because their session ended. Nobody
+/// asked for those deletions, so the history would otherwise not explain them.
 fn explain_session_end(mut by: Authorship) -> Authorship {
     if by.author == Author::Unknown {
         by.author = Author::Server;
@@ -364,7 +388,8 @@ fn explain_session_end(mut by: Authorship) -> Authorship {
     by
 }
 
-/// The history begins with the entry that raises the level for it.
+/// Records the key changes of an entry in the history. The history is started by the entry that
+/// raises the cluster's level to `LEVEL_HISTORY`.
 fn record_history(writer: &mut Writer<'_>, command: &Command, by: Authorship) {
     let Writer {
         tables,
@@ -378,7 +403,8 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, by: Authorship) {
         tables.backup.history.restored,
     );
     if ages.is_some() {
-        // The entry may have raised the level, or restored another history.
+        // This entry may have started the age clock by raising the level, or restored a history
+        // that is still ordered by date.
         tables.history.order_by_index();
     }
     if tables.history.has_begun() {
@@ -389,8 +415,8 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, by: Authorship) {
         );
         let mut deletions = session::deleted_with_sessions(events).peekable();
         if may_end_session && tables.has_lock_rule() && deletions.peek().is_some() {
-            // A transaction may also write other keys.
-            let names: SortedSet<&[u8]> = deletions
+            // A transaction may also write unrelated keys, which keep their own author and reason.
+            let deleted_keys: SortedSet<&[u8]> = deletions
                 .flat_map(|(_, keys)| keys)
                 .map(Key::as_bytes)
                 .collect();
@@ -399,7 +425,7 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, by: Authorship) {
                     before
                         .iter()
                         .chain(after)
-                        .any(|row| names.contains(row.key()))
+                        .any(|row| deleted_keys.contains(row.key()))
                 });
             tables
                 .history
@@ -448,8 +474,8 @@ fn run_command(
     }
 }
 
-/// A hash that is the same on every machine and in every release: FNV-1a of 64 bits. It finds
-/// accidents, not attacks.
+/// The 64-bit FNV-1a hash, which gives the same result on every machine and in every release. It
+/// detects accidental divergence, but is not meant to resist an attacker.
 struct ChainHasher(u64);
 
 const CHAIN_START: u64 = 0xcbf2_9ce4_8422_2325;

@@ -16,7 +16,7 @@ use crate::system::{AutopilotRow, FeatureGates, LeftServers, ModeRow, Servers, S
 use crate::write_results::WriteResults;
 use crate::{acl, catalog, coordinate, history, kv, push, session};
 
-/// Every table of the cluster. A clone shares all of it.
+/// All tables of the replicated state. Cloning is cheap, because the clone shares the rows.
 #[derive(Clone, Debug, Default)]
 pub struct Tables {
     pub(crate) kv: kv::KvTables,
@@ -32,7 +32,8 @@ pub struct Tables {
     pub(crate) acl: acl::AclTables,
     pub(crate) history: history::HistoryTables,
     pub(crate) pushes: push::PushTables,
-    /// It changes seldom, and each view clones these tables.
+    /// The prepared queries are behind an `Arc`, because they rarely change and every view clones
+    /// `Tables`.
     pub(crate) prepared: Arc<PreparedTables>,
     pub(crate) copies: Arc<CopyTables>,
 }
@@ -44,29 +45,32 @@ pub(crate) struct Members {
     pub left_servers: LeftServers,
 }
 
-/// What operators set for the whole cluster; none in a new one.
+/// The settings that operators choose for the whole cluster. In a new cluster, all are unset.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OperatorSettings {
     pub autopilot: Option<AutopilotRow>,
     pub feature_gates: Option<FeatureGates>,
     pub mode: Option<ModeRow>,
-    /// True once it has copied the tokens and policies of a primary datacenter.
+    /// True once this datacenter has copied the tokens and policies of a primary datacenter.
     pub has_acl_copies: bool,
 }
 
 impl Tables {
-    /// Entries from before this level are applied without its rules, as their servers did.
+    /// Returns true if the rules of `LEVEL_SAFETY` apply. Older entries must be applied without
+    /// them, as the servers that wrote those entries did.
     pub(crate) fn has_safety_rules(&self) -> bool {
         self.system.level >= LEVEL_SAFETY
     }
 
-    /// Below this level, only the undo of a prefix and a partial restore leave held keys alone.
+    /// Returns true if no push, undo or partial restore may change a key whose lock is held. Below
+    /// `LEVEL_LOCKS`, only the undo of a prefix and a partial restore protect such keys.
     pub(crate) fn has_lock_rule(&self) -> bool {
         self.system.level >= LEVEL_LOCKS
     }
 
-    /// The time ignores the small differences between the clocks of leaders. After a larger step
-    /// back it follows, or a clock that was once ahead would freeze it.
+    /// Updates the cluster's time from the timestamp of an entry. A small step backwards, as
+    /// between the clocks of two leaders, is ignored. A larger one is followed, because a clock
+    /// that was once far ahead would otherwise freeze the cluster's time.
     pub(super) fn set_time(&mut self, wall_ms: u64) {
         let behind_ms = self.system.stamp_ms.saturating_sub(wall_ms);
         if behind_ms == 0 {
@@ -79,28 +83,29 @@ impl Tables {
         }
     }
 
-    /// Loads the record of a snapshot. It comes before the history, which need not be sorted twice.
+    /// Loads the age clock from a snapshot. Its record comes before those of the history, so the
+    /// history can be ordered by index from the start instead of being sorted twice.
     pub(crate) fn load_age_clock(&mut self, clock: AgeClock) {
         self.system.age_clock = Some(clock);
         self.history.order_by_index();
     }
 
-    /// The lowest index of any answer.
+    /// Returns the lowest index that any answer may have. It rises with a recovery or a restore.
     pub(crate) fn index_min(&self) -> Index {
         self.system.index_min().max(self.backup.history.restored)
     }
 }
 
-/// The tables while an entry is applied, the entry's index, and the events of its changes.
+/// The context for applying one entry: the tables, the entry's index, and the changes made so far.
 pub(crate) struct Writer<'a> {
     pub tables: &'a mut Tables,
     pub index: Index,
     pub events: Vec<Event>,
-    /// For the journal.
+    /// The old and new rows of each key that the entry changed, for the journal and the history.
     pub keys: KeyChanges,
-    /// The policies, roles and global tokens that have changed, for the copies.
+    /// The policies, roles and global tokens that have changed, which other datacenters must copy.
     pub global_rows: Vec<RowId>,
-    /// The nodes whose instances all have this entry's index already.
+    /// The nodes whose instances have all been marked with this entry's index already.
     pub touched_nodes: BTreeSet<NodeName>,
 }
 
@@ -116,21 +121,22 @@ impl Writer<'_> {
         }
     }
 
-    /// Does all of `work`, or nothing of it if it fails.
+    /// Runs `work` on a copy of the tables, and keeps its changes only if it succeeds.
     pub fn all_or_nothing<T, E>(
         &mut self,
         work: impl FnOnce(&mut Writer<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
         let mut tables = self.tables.clone();
         let mut trial = Writer::new(&mut tables, self.index);
-        let done = work(&mut trial)?;
+        let result = work(&mut trial)?;
         self.events.append(&mut trial.events);
         self.keys.append(&mut trial.keys);
         self.global_rows.append(&mut trial.global_rows);
         *self.tables = tables;
-        Ok(done)
+        Ok(result)
     }
 }
 
-/// The longest time for which the cluster's time waits for a leader whose clock is behind.
+/// If a leader's clock is behind by at most this much, the cluster's time stands still until the
+/// clock catches up. A larger difference sets the cluster's time back.
 const CLOCK_SKEW_MS_MAX: u64 = 5000;

@@ -11,24 +11,25 @@ use tribune_positional::DeserializePositional;
 
 use crate::ids::Index;
 
-/// The settings. The default has the values of Consul.
+/// The settings of autopilot. The defaults are the same as Consul's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AutopilotSettings {
     /// True if the leader removes servers that are gone.
     pub cleanup_dead_servers: bool,
-    /// A server that was not heard for longer is not healthy.
+    /// A server is unhealthy if the leader has not heard from it for longer than this.
     pub last_contact_threshold: Duration,
-    /// A server that lacks more entries is not healthy.
+    /// A server is unhealthy if its log is behind by more than this many entries.
     pub max_trailing_logs: u64,
-    /// The leader removes no voter if fewer than this number would run; 0 for its own limit.
+    /// The leader does not remove a voter if fewer than this many would be left running. With 0,
+    /// only the leader's built-in limit applies.
     pub min_quorum: u64,
-    /// A new server gets its vote after it was healthy for this time.
+    /// A new server becomes a voter after it has been healthy for this long.
     pub server_stabilization_time: Duration,
-    /// These belong to Consul Enterprise: they are kept, and have no effect.
+    /// Redundancy zones are a feature of Consul Enterprise. The value is stored but has no effect.
     pub redundancy_zone_tag: String,
-    /// As above.
+    /// Upgrade migration is a feature of Consul Enterprise. The value is stored but has no effect.
     pub disable_upgrade_migration: bool,
-    /// As above.
+    /// This tag is a setting of Consul Enterprise. The value is stored but has no effect.
     pub upgrade_version_tag: String,
 }
 
@@ -53,26 +54,26 @@ impl From<AutopilotConfiguration> for AutopilotSettings {
     }
 }
 
-/// The settings in the state.
+/// The autopilot settings as the state stores them, with their indexes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AutopilotRow {
     pub settings: AutopilotSettings,
-    /// The index of the entry that first wrote them.
+    /// The index of the entry that first wrote the settings.
     pub create_index: Index,
-    /// The index of their last change.
+    /// The index of the last change to the settings.
     pub modify_index: Index,
 }
 
-/// Replaces the settings.
+/// The command that replaces the autopilot settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AutopilotSet {
-    /// The new settings.
     pub settings: AutopilotSettings,
-    /// Only if the last change has this index; 0 if there are none yet.
+    /// If set, the write succeeds only if the stored settings have this modify index. Index 0 means
+    /// that no settings may be stored yet.
     pub cas: Option<Index>,
 }
 
-/// Writes the settings; false if the condition does not hold.
+/// Writes the autopilot settings. Returns false if the check-and-set condition does not hold.
 pub(super) fn set(row: &mut Option<AutopilotRow>, set: &AutopilotSet, index: Index) -> bool {
     let modify_index = row.as_ref().map_or(Index(0), |row| row.modify_index);
     if set.cas.is_some_and(|cas| cas != modify_index) {

@@ -1,4 +1,5 @@
-//! Feature gates: named switches of the cluster. They are only stored and shown.
+//! Feature gates, which are named switches for the whole cluster. Tribune only stores and reports
+//! them.
 //!
 //! Source: Consul 2.1 documentation, "Feature gates".
 
@@ -9,64 +10,64 @@ use tribune_positional::DeserializePositional;
 
 use crate::ids::Index;
 
-/// The gates that were set. The leader creates them, without any, once all servers know them.
+/// The feature gates that have been set. The leader creates this row, without any gates, once all
+/// servers support feature gates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct FeatureGates {
-    /// By name.
+    /// The setting of each gate, by the gate's name.
     pub gates: BTreeMap<String, GateSetting>,
     /// The index of the last change.
     pub index: Index,
 }
 
-/// The state that somebody has given a gate.
+/// The value of one feature gate, and who set it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct GateSetting {
-    /// True for on.
     pub is_enabled: bool,
-    /// Who it was.
     pub source: GateSource,
 }
 
-/// Who has set a gate. Variants are appended, never reordered.
+/// Says who has set a feature gate. Variants are only appended, never reordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum GateSource {
-    /// The configuration of the first leader.
+    /// The gate was set from the configuration of the cluster's first leader.
     Bootstrap,
-    /// An operator, through the API.
+    /// An operator set the gate through the API.
     Operator,
 }
 
-/// Sets gates.
+/// The command that sets feature gates. Gates that it does not mention keep their values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct FeatureGatesSet {
-    /// Their new states, by name.
+    /// Whether each gate should be enabled, by the gate's name.
     pub gates: BTreeMap<String, bool>,
-    /// Who sets them.
     pub source: GateSource,
-    /// Only if the last change has this index; 0 if there are no gates yet.
+    /// If set, the write succeeds only if the gates last changed at this index. Index 0 means that
+    /// the row of gates must not exist yet.
     pub cas: Option<Index>,
 }
 
-/// Sets gates. True if this changes any; none if the condition does not hold.
+/// Sets feature gates, and returns whether anything changed. Returns `None` if the check-and-set
+/// condition does not hold.
 pub(super) fn set(
     row: &mut Option<FeatureGates>,
     set: &FeatureGatesSet,
     index: Index,
 ) -> Option<bool> {
-    let last = row.as_ref().map_or(Index(0), |row| row.index);
-    if set.cas.is_some_and(|cas| cas != last) {
+    let modify_index = row.as_ref().map_or(Index(0), |row| row.index);
+    if set.cas.is_some_and(|cas| cas != modify_index) {
         return None;
     }
+
     let mut next = row.clone().unwrap_or_default();
-    let setting = |is_enabled: &bool| GateSetting {
-        is_enabled: *is_enabled,
-        source: set.source,
-    };
-    next.gates.extend(
-        set.gates
-            .iter()
-            .map(|(name, is_enabled)| (name.clone(), setting(is_enabled))),
-    );
+    for (name, &is_enabled) in &set.gates {
+        let setting = GateSetting {
+            is_enabled,
+            source: set.source,
+        };
+        next.gates.insert(name.clone(), setting);
+    }
+
     if row.as_ref().is_some_and(|row| row.gates == next.gates) {
         return Some(false);
     }

@@ -9,22 +9,23 @@ use tribune_positional::DeserializePositional;
 use super::{ServerRow, Servers};
 use crate::table::Table;
 
-/// The maximum number of servers that have left. The oldest is forgotten first.
+/// The maximum number of departed servers that stay listed. The oldest is forgotten first.
 pub const LEFT_SERVERS_MAX: usize = 64;
 
-/// Why a server left. Variants are appended, never reordered.
+/// Why a server left the cluster. Variants are only appended, never reordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum LeaveReason {
-    /// It asked for that, because it was about to stop. Its next start brings it back.
+    /// The server asked to leave because it was shutting down. It rejoins when it starts again.
     Stopped {
-        /// Identifies the start of the server that asked.
+        /// Identifies the run of the server that asked to leave.
         process: u64,
     },
-    /// It was gone. It comes back by itself.
+    /// The server was removed because it was no longer running. It may rejoin by itself.
     Gone,
-    /// As [`LeaveReason::Gone`], and it is not listed any more.
+    /// The server was removed as with [`LeaveReason::Gone`], but does not stay listed afterwards.
     Pruned,
-    /// An operator removed it. Its data directory never comes back while it is listed.
+    /// An operator removed the server. While it is listed as having left, it cannot rejoin with the
+    /// same data directory.
     Removed,
 }
 
@@ -33,12 +34,12 @@ pub enum LeaveReason {
 pub struct LeftServer {
     pub server: ServerRow,
     pub reason: LeaveReason,
-    /// The time of the entry, as [`super::System::running_ms`].
+    /// The time at which the server left, on the clock of [`super::System::running_ms`].
     pub since_ms: u64,
 }
 
 impl LeftServer {
-    /// True if this start of the server may join again.
+    /// Returns true if the server may rejoin in the run that `process` identifies.
     pub fn may_return(&self, process: u64) -> bool {
         match self.reason {
             LeaveReason::Stopped { process: stopped } => stopped != process,
@@ -51,7 +52,7 @@ impl LeftServer {
 /// The servers that have left, by Raft id.
 pub(crate) type LeftServers = Table<u64, Arc<LeftServer>>;
 
-/// Records that a server leaves. True if this changes anything.
+/// Records that a server is leaving. Returns true if anything changed.
 pub(super) fn leave(
     servers: &Servers,
     left: &mut LeftServers,
@@ -59,21 +60,25 @@ pub(super) fn leave(
     reason: LeaveReason,
     now_ms: u64,
 ) -> bool {
-    let known = left.get(&raft_id).cloned();
+    let previous = left.get(&raft_id).cloned();
     let is_member = servers.get(&raft_id).is_some();
     if reason == LeaveReason::Pruned && !is_member {
         return left.remove(&raft_id).is_some();
     }
-    // Only a new reason of an operator counts for a server that has left already.
-    if known
+
+    // For a server that has already left, only a different reason is recorded. `Gone` never
+    // replaces an earlier reason.
+    if previous
         .as_ref()
-        .is_some_and(|known| known.reason == reason || reason == LeaveReason::Gone)
+        .is_some_and(|previous| previous.reason == reason || reason == LeaveReason::Gone)
     {
         return false;
     }
-    let server = servers.get(&raft_id).map(|row| (**row).clone());
-    let Some(server) = server.or(known.map(|known| known.server.clone())) else {
-        return false;
+
+    let server = match (servers.get(&raft_id), previous) {
+        (Some(member), _) => ServerRow::clone(member),
+        (None, Some(previous)) => previous.server.clone(),
+        (None, None) => return false,
     };
     left.insert(
         raft_id,
@@ -83,12 +88,15 @@ pub(super) fn leave(
             since_ms: now_ms,
         }),
     );
+
     if left.len() > LEFT_SERVERS_MAX {
         let oldest = left
             .values()
             .min_by_key(|left| (left.since_ms, left.server.raft_id));
-        let oldest = oldest.map(|left| left.server.raft_id);
-        oldest.into_iter().for_each(|id| drop(left.remove(&id)));
+        let oldest_id = oldest.map(|left| left.server.raft_id);
+        if let Some(oldest_id) = oldest_id {
+            left.remove(&oldest_id);
+        }
     }
     true
 }

@@ -1,4 +1,5 @@
-//! The cluster itself: its id, its level and its servers. Its commands also maintain other tables.
+//! The cluster's own data: its id, its level, its servers and its settings. The commands in this
+//! module also perform maintenance on other tables, such as removing tombstones.
 
 mod autopilot;
 mod feature_gates;
@@ -26,23 +27,23 @@ use crate::level::{LEVEL_ADDRESSES, LEVEL_EXPIRY, Level};
 use crate::outcome::Outcome;
 use crate::store::{Members, Tables, Writer};
 
-/// One write of the cluster's settings. Variants are appended, never reordered.
+/// A write to the cluster's own data. Variants are only appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum SystemCommand {
     /// Sets the cluster's id, if it has none yet.
     ClusterId(uuid::Uuid),
-    /// Raises the level.
+    /// Raises the cluster's level, which decides the commands that may be written.
     Level(Level),
-    /// Changes nothing; proves that writes work.
+    /// Changes nothing. Committing it proves that the cluster can write.
     Barrier,
     /// Removes the oldest tombstones of deleted keys.
     ReapOldest {
-        /// Up to this index.
+        /// Only tombstones up to and including this index are removed.
         through: Index,
-        /// The maximum number.
+        /// The maximum number of tombstones to remove.
         most: u32,
     },
-    /// Adds or changes a server. It replaces those that it [conflicts](ServerRow::conflicts) with.
+    /// Adds or changes a server, and removes any that it [conflicts](ServerRow::conflicts) with.
     PutServer(Box<ServerRow>),
     /// Removes the server with this Raft id.
     RemoveServer(u64),
@@ -54,33 +55,34 @@ pub enum SystemCommand {
         reason: LeaveReason,
     },
     FeatureGates(Box<FeatureGatesSet>),
-    /// Begins or ends a standby.
+    /// Puts the cluster into standby, or returns it to serving.
     Mode(Mode),
 }
 
-/// The cluster itself, for clients of the HTTP API and other agents.
+/// The cluster's id and servers, as reported to clients of the HTTP API and to other agents.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SystemInfo {
-    /// The cluster's id, nil before its first leader.
+    /// The cluster's id, which is nil until the cluster has had a leader.
     pub cluster_id: uuid::Uuid,
-    /// The servers by Raft id, also those that are about to leave.
+    /// The servers in the order of their Raft ids, including those that are about to leave.
     pub servers: Vec<Arc<ServerRow>>,
-    /// The servers that have left or are about to, by Raft id.
+    /// The servers that have left or are about to, in the order of their Raft ids.
     pub left_servers: Vec<Arc<LeftServer>>,
 }
 
 impl SystemInfo {
-    /// The servers that have not left, and are not about to.
+    /// Iterates over the servers that have not left and are not about to leave.
     pub fn current_servers(&self) -> impl Iterator<Item = &ServerRow> {
-        let has_left = |id| {
-            self.left_servers
-                .iter()
-                .any(|left| left.server.raft_id == id)
-        };
         self.servers
             .iter()
             .map(|row| &**row)
-            .filter(move |row| !has_left(row.raft_id))
+            .filter(|row| !self.has_left(row.raft_id))
+    }
+
+    fn has_left(&self, raft_id: u64) -> bool {
+        self.left_servers
+            .iter()
+            .any(|left| left.server.raft_id == raft_id)
     }
 }
 
@@ -140,7 +142,8 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         SystemCommand::Mode(wanted) => {
             let is_changed = mode::set(&mut writer.tables.settings.mode, *wanted, writer.index);
             if is_changed && *wanted == Mode::Serving {
-                // A restore from the standby must not replace what clients write from now on.
+                // Cancel a restore that was started during the standby. If it finished later, it
+                // would overwrite what clients write from now on.
                 writer.tables.backup.staged = None;
             }
             is_changed
@@ -148,8 +151,10 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         SystemCommand::FeatureGates(set) => {
             match feature_gates::set(&mut writer.tables.settings.feature_gates, set, writer.index) {
                 Some(true) => true,
-                // The gates are as wanted, unless the condition does not hold.
-                unchanged => return Outcome::Flag(unchanged.is_some()),
+                // The gates already have the requested values, which counts as success.
+                Some(false) => return Outcome::Flag(true),
+                // The check-and-set condition does not hold.
+                None => return Outcome::Flag(false),
             }
         }
     };
@@ -160,29 +165,38 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
     Outcome::Flag(is_changed)
 }
 
-/// True if this changes anything.
+/// Adds or updates a server. Returns true if anything changed.
 fn put_server(tables: &mut Tables, row: &ServerRow) -> bool {
     let Members {
         servers,
         left_servers,
     } = &mut tables.members;
-    let back = left_servers.values().map(|left| &left.server);
-    let back = back.filter(|left| left.raft_id == row.raft_id || left.conflicts(row));
-    let back: Vec<u64> = back.map(|left| left.raft_id).collect();
-    back.iter()
-        .for_each(|raft_id| drop(left_servers.remove(raft_id)));
-    if servers
-        .get(&row.raft_id)
-        .is_some_and(|stored| **stored == *row)
-    {
-        return !back.is_empty();
+
+    // A server that comes back, or is replaced by this one, is no longer listed as having left.
+    let returned_ids: Vec<u64> = left_servers
+        .values()
+        .map(|left| &left.server)
+        .filter(|server| server.raft_id == row.raft_id || server.conflicts(row))
+        .map(|server| server.raft_id)
+        .collect();
+    for raft_id in &returned_ids {
+        left_servers.remove(raft_id);
     }
-    let earlier = servers
+
+    let is_unchanged = servers
+        .get(&row.raft_id)
+        .is_some_and(|stored| **stored == *row);
+    if is_unchanged {
+        return !returned_ids.is_empty();
+    }
+
+    let conflicting_ids: Vec<u64> = servers
         .values()
         .filter(|server| server.conflicts(row))
-        .map(|server| server.raft_id);
-    for raft_id in earlier.collect::<Vec<u64>>() {
-        servers.remove(&raft_id);
+        .map(|server| server.raft_id)
+        .collect();
+    for raft_id in &conflicting_ids {
+        servers.remove(raft_id);
     }
     servers.insert(row.raft_id, Arc::new(row.clone()));
     true

@@ -10,7 +10,7 @@ use crate::ids::{Index, NodeName};
 use crate::level::{LEVEL_FIRST, Level};
 use crate::table::Table;
 
-/// One server of the cluster. Whether it votes is in Raft's configuration.
+/// One server of the cluster. Raft's configuration, not this row, says whether the server votes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct ServerRow {
     /// The id of the server's log. A server whose data was deleted comes back with a new id.
@@ -25,40 +25,43 @@ pub struct ServerRow {
     pub version: String,
     /// The highest level that the server can apply.
     pub level: Level,
-    /// How often the server has started. If this number falls, its data is an older copy.
+    /// How often the server has started. If this number falls, the server's data directory was
+    /// replaced by an older copy.
     pub boot_count: u64,
 }
 
 impl ServerRow {
-    /// True if the two servers cannot be in one cluster, because they share an id, name or address.
+    /// Returns true if the two servers cannot be in the same cluster, because they share a node id,
+    /// a name or an address.
     pub fn conflicts(&self, other: &ServerRow) -> bool {
         self.shares(other).is_some()
     }
 
-    /// Names the first property that the two servers share although it must be unique.
+    /// Returns the name of the first property that must be unique but that both servers share.
     pub fn shares(&self, other: &ServerRow) -> Option<&'static str> {
-        let shared = [
-            (self.name == other.name, "name"),
-            (self.address == other.address, "address"),
-            (self.node_id == other.node_id, "node ID"),
-        ];
-        shared
-            .into_iter()
-            .find_map(|(is_shared, what)| is_shared.then_some(what))
+        if self.name == other.name {
+            Some("name")
+        } else if self.address == other.address {
+            Some("address")
+        } else if self.node_id == other.node_id {
+            Some("node ID")
+        } else {
+            None
+        }
     }
 }
 
 /// The servers by Raft id.
 pub(crate) type Servers = Table<u64, Arc<ServerRow>>;
 
-/// The cluster's settings.
+/// The cluster's own data: its identity, its level and its time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct System {
-    /// The cluster's id, nil before its first leader.
+    /// The cluster's id, which is nil until the cluster has had a leader.
     pub cluster_id: uuid::Uuid,
     /// The level of the commands that may be written.
     pub level: Level,
-    /// External indexes are this much above log positions.
+    /// The offset that is added to a log position to get the index that clients see.
     pub index_base: u64,
     /// The index of the last change of these settings.
     pub index: Index,
@@ -87,16 +90,16 @@ impl Default for System {
 }
 
 impl System {
-    /// Returns the time for deadlines and ages that users never see. From
-    /// [`crate::level::LEVEL_EXPIRY`] on it is the running time, which starts at the date when that
-    /// level began. Below that level it is the date.
+    /// Returns the current time on the clock for internal deadlines and ages, which users never
+    /// see. From [`crate::level::LEVEL_EXPIRY`] on, this is the cluster's running time, counted on
+    /// from the wall time at which it reached that level. Below that level, it is the wall time.
     pub fn running_ms(&self) -> u64 {
         self.age_clock
             .as_ref()
             .map_or(self.stamp_ms, AgeClock::now_ms)
     }
 
-    /// The lowest index of any answer.
+    /// Returns the lowest index that any answer may have: that of the last recovery, or else 1.
     pub(crate) fn index_min(&self) -> Index {
         self.recoveries
             .last()
@@ -104,13 +107,13 @@ impl System {
     }
 }
 
-/// The recovery of a cluster from the data of one server. Servers with other recoveries do not
-/// belong to the same cluster, although it has the same id.
+/// One recovery of a cluster from the data of a single server. Servers with different lists of
+/// recoveries do not belong to the same cluster, even if their cluster id is the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Recovery {
-    /// A random id.
+    /// A random id that tells this recovery apart from any other.
     pub id: uuid::Uuid,
     /// The index from which the cluster continued. Every answer has at least this index, because
-    /// the lost servers may have shown higher ones than this data has.
+    /// the lost servers may have shown clients higher indexes than the surviving data contains.
     pub index: Index,
 }

@@ -1,7 +1,7 @@
-//! The ordinary persistent map. All its instances share the machine code of one [`Tree`].
+//! The general-purpose persistent map. All its instances share the machine code of one [`Tree`].
 //!
-//! Each entry is an allocation of its own, and the tree does not know its type. That costs two
-//! indirect calls for each comparison, and saves about 90 kB of unoptimised code for each table.
+//! Each entry is a separate allocation whose type the tree does not know. That costs two indirect
+//! calls for each comparison, and saves about 90 kB of unoptimised code for each table.
 
 use std::any::Any;
 use std::cmp::Ordering;
@@ -13,7 +13,7 @@ use equivalent::{Comparable, Equivalent};
 
 use super::tree::Tree;
 
-/// The keys and values that a [`Table`] can hold.
+/// The bounds on the keys and values that a [`Table`] can hold.
 pub(crate) trait Stored: Clone + Send + Sync + 'static {}
 
 impl<T: Clone + Send + Sync + 'static> Stored for T {}
@@ -44,17 +44,17 @@ impl<K: Stored + Ord, V: Stored> Table<K, V> {
         self.get(key).is_some()
     }
 
-    /// The entry with the lowest key.
+    /// Returns the entry with the lowest key.
     pub fn first(&self) -> Option<(&K, &V)> {
         self.entries.first().map(Self::pair)
     }
 
-    /// The last entry whose key is less than `key`.
+    /// Returns the last entry whose key is less than `key`.
     pub fn last_before(&self, key: &K) -> Option<(&K, &V)> {
         self.entries.last_before(&Self::lookup(key)).map(Self::pair)
     }
 
-    /// Returns the replaced value.
+    /// Inserts an entry, and returns the previous value of the key, if any.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         let old = self.entries.insert(Entry(Arc::new((key, value))))?;
         Some(Self::pair(&old).1.clone())
@@ -65,8 +65,8 @@ impl<K: Stored + Ord, V: Stored> Table<K, V> {
         Some(Self::pair(&old).1.clone())
     }
 
-    /// Changes the value under a key, if there is one. The table gives up its own copy first, so
-    /// `Arc::make_mut` copies only what a clone of the table shares.
+    /// Changes the value of a key, if the key exists. The value is removed from the table while
+    /// `change` runs, so `Arc::make_mut` copies it only if a clone of the table still shares it.
     pub fn update(&mut self, key: &K, change: impl FnOnce(&mut V)) {
         if let Some(mut value) = self.remove(key) {
             change(&mut value);
@@ -86,12 +86,12 @@ impl<K: Stored + Ord, V: Stored> Table<K, V> {
         self.entries.iter().map(|entry| Self::pair(entry).1)
     }
 
-    /// The entries, from the highest key to the lowest.
+    /// Iterates over the entries from the highest key to the lowest.
     pub fn descending(&self) -> impl Iterator<Item = (&K, &V)> {
         self.entries.descending().map(Self::pair)
     }
 
-    /// The entries whose keys are not less than `key`.
+    /// Iterates over the entries whose keys are not less than `key`.
     pub fn starting_at<'a>(
         &'a self,
         key: &K,
@@ -137,7 +137,7 @@ impl<K: Stored + Ord + fmt::Debug, V: Stored + fmt::Debug> fmt::Debug for Table<
     }
 }
 
-/// A key and a value of any types. Entries are ordered by their keys.
+/// A key and a value whose types have been erased. Entries are ordered by their keys.
 #[derive(Clone)]
 struct Entry(Arc<dyn Pair>);
 
@@ -168,7 +168,7 @@ impl PartialEq for Entry {
 impl Eq for Entry {}
 
 trait Pair: Any + Send + Sync {
-    /// `other` must have the type of `self`.
+    /// Compares the keys of two pairs. `other` must have the same concrete type as `self`.
     fn compare_keys(&self, other: &dyn Any) -> Ordering;
 }
 

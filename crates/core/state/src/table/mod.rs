@@ -1,11 +1,11 @@
-//! Persistent ordered tables: they share structure, so that a clone costs a few pointers.
+//! Persistent ordered tables. Clones share their structure, so a clone copies only a few pointers.
 //!
 //! Only this module uses imbl; all tables and secondary indexes are built from these types.
-//! Most keys are pairs, so that the entries of one first part are next to each other.
+//! Most keys are pairs, so that all entries with the same first part are next to each other.
 //!
 //! Use [`Table`] and [`Set`], unless a hot path such as a KV put or a DNS lookup needs the table.
-//! imbl keeps some keys in its branches after their entries are gone. So the key of a [`HotTable`]
-//! must not own a row: pointers to rows are its values, or belong in a [`Tree`] or a [`RowSet`].
+//! imbl keeps some keys in its branches after their entries are gone, so the key of a [`HotTable`]
+//! must not own a row. Store pointers to rows as its values, or in a [`Tree`] or a [`RowSet`].
 
 mod map;
 mod queue;
@@ -27,14 +27,14 @@ pub(crate) use self::section::{Section, section};
 pub(crate) use self::set::Set;
 pub(crate) use self::tree::Tree;
 
-/// An ordered map that clones in O(1). It is faster than a [`Table`], but each pair of types
-/// compiles a whole tree.
+/// An ordered map that clones in O(1). It is faster than a [`Table`], but each combination
+/// of key and value types compiles its own copy of the tree's code.
 pub type HotTable<K, V> = imbl::OrdMap<K, V>;
 
-/// The set that corresponds to a [`HotTable`], for secondary indexes and other small items.
+/// The set counterpart of a [`HotTable`], for secondary indexes and other small items.
 pub type HotSet<T> = imbl::OrdSet<T>;
 
-/// The rows whose keys begin with `first`, by the second part.
+/// Iterates over the rows whose key has `first` as its first part, ordered by the second part.
 pub(crate) fn rows_of<A: Clone + Ord, B: Default + Ord, V>(
     table: &HotTable<(A, B), V>,
     first: A,
@@ -44,7 +44,7 @@ pub(crate) fn rows_of<A: Clone + Ord, B: Default + Ord, V>(
         .map(|(_, row)| row)
 }
 
-/// The second parts of the pairs that begin with `first`.
+/// Iterates over the second parts of the pairs whose first part is `first`.
 pub(crate) fn seconds_of<A: Clone + Ord, B: Default + Ord>(
     set: &HotSet<(A, B)>,
     first: A,
@@ -55,7 +55,7 @@ pub(crate) fn seconds_of<A: Clone + Ord, B: Default + Ord>(
         .map(|(_, second)| second)
 }
 
-/// An order of rows by some of their fields.
+/// Defines the order of the rows in a `RowSet`, by a key made from some of their fields.
 pub(crate) trait Order: Clone + Debug {
     type Row: Clone + Debug;
     type Key<'a>: Copy;
@@ -64,7 +64,8 @@ pub(crate) trait Order: Clone + Debug {
     fn compare(key: Self::Key<'_>, row: &Self::Row) -> Ordering;
 }
 
-/// Shared rows in an order. An entry is one pointer, where a [`Table`] also has a copy of the key.
+/// An ordered set of shared rows. Each entry is a single pointer, whereas a [`Table`] would also
+/// store a copy of the key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RowSet<O: Order>(Tree<OrderedRow<O>>);
 
@@ -85,12 +86,12 @@ impl<O: Order> RowSet<O> {
         self.0.first().map(|OrderedRow(row)| row)
     }
 
-    /// The first row from a key on.
+    /// Returns the first row whose key is not less than `key`.
     pub fn first_from(&self, key: O::Key<'_>) -> Option<&Arc<O::Row>> {
         self.starting_at(key).next()
     }
 
-    /// Returns the replaced row.
+    /// Inserts a row, and returns the row with the same key that it replaces, if any.
     pub fn insert(&mut self, row: &Arc<O::Row>) -> Option<Arc<O::Row>> {
         self.0
             .insert(OrderedRow(row.clone()))
@@ -150,9 +151,9 @@ impl<O: Order> Equivalent<OrderedRow<O>> for Lookup<'_, O> {
     }
 }
 
-/// Compares, orders and hashes a type by one key, so that the three always agree.
+/// Implements equality, ordering and hashing for a type through one key, so that all three agree.
 macro_rules! compare_by_key {
-    ($name:ty, |$it:ident| $key:expr) => {
+    ($name:ty, |$value:ident| $key:expr) => {
         impl PartialEq for $name {
             fn eq(&self, other: &Self) -> bool {
                 self.cmp(other).is_eq()
@@ -169,16 +170,16 @@ macro_rules! compare_by_key {
 
         impl Ord for $name {
             fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-                let $it = self;
-                let own = $key;
-                let $it = other;
-                own.cmp(&$key)
+                let $value = self;
+                let self_key = $key;
+                let $value = other;
+                self_key.cmp(&$key)
             }
         }
 
         impl std::hash::Hash for $name {
             fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
-                let $it = self;
+                let $value = self;
                 std::hash::Hash::hash(&$key, state);
             }
         }

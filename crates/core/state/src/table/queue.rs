@@ -22,7 +22,7 @@ impl<T: Stored> Queue<T> {
         self.items.remove(&oldest)
     }
 
-    /// The items, the oldest first.
+    /// Iterates over the items, the oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.items.values()
     }

@@ -1,7 +1,8 @@
 //! Speeds up scans of tables that do not fit in the processor's cache.
 //!
-//! Rows lie in memory in the order of their writes, so a scan waits for each of them in turn. A
-//! short loop that only reads a batch of rows lets the processor fetch them all at once.
+//! Rows lie in memory in the order in which they were written, so a scan in key order waits for a
+//! cache miss on each row. A short loop that only touches a batch of rows lets the processor fetch
+//! all of them at once.
 
 use std::hint::black_box;
 use std::iter;
@@ -10,7 +11,8 @@ use smallvec::SmallVec;
 
 const BATCH_ROWS: usize = 32;
 
-/// The same rows. `read` should only read a byte of each allocation that the scan needs.
+/// Yields the same rows, but first calls `read` on each batch to pull it into the processor's
+/// cache. `read` should only touch one byte of each allocation that the scan will need.
 pub(crate) fn read_ahead<'a, T: 'a, R>(
     rows: impl Iterator<Item = &'a T>,
     read: impl Fn(&T) -> R,

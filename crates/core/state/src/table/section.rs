@@ -1,15 +1,16 @@
-//! Lazy lists of the rows of many tables, for snapshots, backups and listings.
+//! Lazy sequences of rows from many tables, for snapshots, backups and listings.
 //!
 //! A long series of calls to `chain` compiles each adapter again for each link. A vector of boxed
 //! sections, flattened, gives the same items with one set of adapters.
 
 use std::iter::{self, FromFn};
 
-/// A list of rows, or a part of one, as a boxed iterator. A `Box<dyn Iterator>` would also compile
-/// `size_hint`, `nth` and `advance_by` for each iterator that is put into it.
+/// A sequence of rows as a boxed iterator. It boxes a closure, because a `Box<dyn Iterator>` would
+/// also compile `size_hint`, `nth` and `advance_by` for every type of iterator that is put into it.
 pub(crate) type Section<'a, T> = FromFn<Box<dyn FnMut() -> Option<T> + 'a>>;
 
-/// Boxes any rows, so that they have the same type as the rows from another table or branch.
+/// Boxes an iterator of rows, so that it has the same type as iterators from other tables or from
+/// other branches of a `match`.
 pub(crate) fn section<'a, I>(rows: I) -> Section<'a, I::Item>
 where
     I: IntoIterator,

@@ -25,18 +25,19 @@ impl<T: Stored + Ord> Set<T> {
         self.0.keys()
     }
 
-    /// The items, from the highest to the lowest.
+    /// Iterates over the items from the highest to the lowest.
     pub fn descending(&self) -> impl Iterator<Item = &T> {
         self.0.descending().map(|(item, _)| item)
     }
 }
 
 impl<A: Stored + Ord, B: Stored + Ord + Default> Set<(A, B)> {
-    /// The second parts of the pairs that begin with `first`. `B::default()` must be the least `B`.
+    /// Iterates over the second parts of the pairs whose first part is `first`. `B::default()` must
+    /// be the smallest value of `B`.
     pub fn seconds_of(&self, first: A) -> impl Iterator<Item = &B> {
         let start = (first, B::default());
         let pairs = self.0.starting_at(&start);
-        pairs.map_while(move |((own, second), _)| (*own == start.0).then_some(second))
+        pairs.map_while(move |((key, second), _)| (*key == start.0).then_some(second))
     }
 }
 

@@ -1,8 +1,8 @@
 //! A persistent B+ tree for sets of pointers to rows.
 //!
-//! It differs from imbl's in two ways. Each node has exactly its length, so a half-full node wastes
-//! no memory. And a branch never holds an item that has left the set, which would keep a replaced
-//! row alive with its whole value.
+//! The tree differs from imbl's in two ways. Each node is allocated at exactly its length, so a
+//! half-full node wastes no memory. And a branch never holds an item that has left the set, which
+//! would keep a replaced row alive with its whole value.
 //!
 //! Invariant: all leaves have the same depth, and every node but the root has [`NODE_ITEMS_MIN`] to
 //! [`NODE_ITEMS_MAX`] items. A branch has at least two children.
@@ -45,7 +45,7 @@ impl<T> Tree<T> {
         }
     }
 
-    /// The last item that is less than a key.
+    /// Returns the last item that is less than `key`.
     pub fn last_before<Q: Comparable<T> + ?Sized>(&self, key: &Q) -> Option<&T> {
         let mut node = &self.root;
         loop {
@@ -67,12 +67,12 @@ impl<T> Tree<T> {
         }
     }
 
-    /// The items, from the highest to the lowest.
+    /// Iterates over the items from the highest to the lowest.
     pub fn descending(&self) -> Descending<'_, T> {
         Descending(self.iter())
     }
 
-    /// The items that are not less than a key.
+    /// Iterates over the items that are not less than `key`.
     pub fn starting_at<Q: Comparable<T> + ?Sized>(&self, key: &Q) -> Iter<'_, T> {
         let mut later = SmallVec::new();
         let mut node = &self.root;
@@ -92,10 +92,12 @@ impl<T> Tree<T> {
 }
 
 impl<T: Clone + Ord> Tree<T> {
-    /// Returns the equal item that this one replaces.
+    /// Inserts an item, and returns the equal item that it replaces, if any.
     pub fn insert(&mut self, item: T) -> Option<T> {
         let old = self.root.insert(item);
-        self.len += usize::from(old.is_none());
+        if old.is_none() {
+            self.len += 1;
+        }
         if self.root.items().len() > NODE_ITEMS_MAX {
             let children = regrouped(slice::from_ref(&self.root)).into_boxed_slice();
             let firsts = firsts_of(&children).into();
@@ -129,10 +131,10 @@ impl<T: fmt::Debug> fmt::Debug for Tree<T> {
     }
 }
 
-/// The items of a [`Tree`], in ascending order.
+/// An iterator over the items of a [`Tree`], in ascending order.
 pub(crate) struct Iter<'a, T> {
     leaf: slice::Iter<'a, T>,
-    /// For each level from the root down, the nodes that are still to come.
+    /// For each level from the root down, the nodes that have not been visited yet.
     later: SmallVec<[slice::Iter<'a, Node<T>>; 6]>,
 }
 
@@ -148,13 +150,16 @@ impl<'a, T> Iterator for Iter<'a, T> {
             match self.later.last_mut()?.next() {
                 Some(Node::Leaf(items)) => self.leaf = items.iter(),
                 Some(Node::Branch(branch)) => self.later.push(branch.children.iter()),
-                None => _ = self.later.pop(),
+                None => {
+                    self.later.pop();
+                }
             }
         }
     }
 }
 
-/// The items of a [`Tree`], in descending order. It consumes a new [`Iter`] from the other end.
+/// An iterator over the items of a [`Tree`], in descending order. It wraps an unused [`Iter`] and
+/// consumes it from the back.
 pub(crate) struct Descending<'a, T>(Iter<'a, T>);
 
 impl<'a, T> Iterator for Descending<'a, T> {
@@ -169,7 +174,9 @@ impl<'a, T> Iterator for Descending<'a, T> {
             match later.last_mut()?.next_back() {
                 Some(Node::Leaf(items)) => *leaf = items.iter(),
                 Some(Node::Branch(branch)) => later.push(branch.children.iter()),
-                None => _ = later.pop(),
+                None => {
+                    later.pop();
+                }
             }
         }
     }
@@ -196,7 +203,7 @@ impl<T> Node<T> {
         }))
     }
 
-    /// The items of a leaf, or the first item of each child.
+    /// Returns the items of a leaf or, for a branch, the first item below each child.
     fn items(&self) -> &[T] {
         match self {
             Node::Leaf(items) => items,
@@ -212,7 +219,8 @@ impl<T> Node<T> {
     }
 }
 
-/// A change may leave a node one item beyond its bounds, which its parent then corrects.
+/// An insertion or removal may leave a node with one item too many or too few. The node's parent
+/// then restores the size limits.
 impl<T: Clone + Ord> Node<T> {
     fn insert(&mut self, item: T) -> Option<T> {
         let found = search(self.items(), &item);
@@ -248,14 +256,15 @@ impl<T: Clone + Ord> Node<T> {
 
 #[derive(Clone)]
 struct Branch<T> {
-    /// The first item below each child. Few writes change these, so the copies of a branch share
-    /// them: that halves the reference counts that a copy raises, and it touches no row.
+    /// The first item below each child. Few writes change this list, so copies of a branch share
+    /// it. That halves the reference counts that a copy increments, and avoids touching any row.
     firsts: Arc<[T]>,
     children: Box<[Node<T>]>,
 }
 
 impl<T: Clone> Branch<T> {
-    /// Changes the child that a search of `firsts` has led to, and restores the invariant.
+    /// Applies `change` to the child that `found`, the result of a search in `firsts`, points to.
+    /// Afterwards, splits or merges children to restore the size limits, and updates `firsts`.
     fn change_child(
         &mut self,
         found: Result<usize, usize>,
@@ -286,7 +295,7 @@ impl<T: Clone> Branch<T> {
     }
 }
 
-/// The content of neighbouring nodes as one node, or as two halves if it is too much for one.
+/// Merges neighbouring nodes into one node, or into two halves if one node would be too large.
 fn regrouped<T: Clone>(nodes: &[Node<T>]) -> Vec<Node<T>> {
     let mut items = Vec::new();
     let mut children = Vec::new();
@@ -315,7 +324,8 @@ fn firsts_of<T: Clone>(nodes: &[Node<T>]) -> Vec<T> {
     firsts
 }
 
-/// Copies a leaf with `new` in place of a range. Most writes call this, so it allocates only once.
+/// Copies a leaf with `new` in place of the items in `range`. Most writes call this function, so it
+/// is written to allocate only once.
 fn leaf_with<T: Clone>(all: &[T], range: Range<usize>, new: Option<T>) -> Arc<[T]> {
     let before = all.get(..range.start).unwrap_or_default();
     let after = all.get(range.end..).unwrap_or_default();
@@ -338,7 +348,8 @@ fn branch_list_with<T: Clone>(all: &[T], range: Range<usize>, new: &[T]) -> Vec<
     copy
 }
 
-/// As `binary_search_by`, which makes more comparisons to avoid jumps. Here each one reads a row.
+/// A binary search with the result of `slice::binary_search_by`. The standard version makes extra
+/// comparisons to avoid branches, which is slower here because each comparison reads a row.
 fn search<T, Q: Comparable<T> + ?Sized>(mut items: &[T], key: &Q) -> Result<usize, usize> {
     let mut skipped = 0;
     while let (before, [middle, after @ ..]) = items.split_at(items.len() / 2) {
@@ -354,14 +365,17 @@ fn search<T, Q: Comparable<T> + ?Sized>(mut items: &[T], key: &Q) -> Result<usiz
     Err(skipped)
 }
 
-/// The child in which a key belongs, given the search for it in a branch.
+/// Returns the position of the child in which a key belongs, given the result of searching a
+/// branch's `firsts` for that key.
 fn child_at(found: Result<usize, usize>) -> usize {
     found.unwrap_or_else(|after| after.saturating_sub(1))
 }
 
-/// A write copies one node of each level. Smaller nodes make that cheaper, but take more memory.
+/// The maximum number of items in a node. A write copies one node on each level, so smaller nodes
+/// make writes cheaper, but take more memory in total.
 const NODE_ITEMS_MAX: usize = 32;
-/// Well below half, so that the halves of a split are not joined again by the next removal.
+/// The minimum number of items in a node other than the root. It is well below half of the maximum,
+/// so that the next removal does not merge the two halves of a split again.
 const NODE_ITEMS_MIN: usize = 8;
 
 #[cfg(test)]
@@ -375,7 +389,8 @@ mod tests {
 
     const KEYS: u16 = 3000;
 
-    /// Ordered by its key alone. The version tells an item from the one that it has replaced.
+    /// A test item that is ordered by its key alone. Its version distinguishes it from the item
+    /// that it has replaced.
     #[derive(Clone, Copy, Debug)]
     struct Item {
         key: u16,
@@ -407,7 +422,7 @@ mod tests {
         heights[0] + 1
     }
 
-    /// Compares all reads with the model. Those by key start at `key`, and at both ends.
+    /// Compares all read methods with the model. Lookups are tried at `key` and at both ends.
     fn check(tree: &Tree<Item>, model: &BTreeSet<Item>, key: u16) {
         check_node(&tree.root, 0);
         assert_eq!(
@@ -435,7 +450,7 @@ mod tests {
         }
     }
 
-    /// Inserts or removes keys at equal distances: ascending, descending or scattered.
+    /// Inserts or removes evenly spaced keys, in ascending, descending or scattered order.
     #[derive(Clone, Debug)]
     struct Run {
         inserts: bool,
