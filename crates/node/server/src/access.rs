@@ -1,5 +1,5 @@
-//! Access control for what is neither a command nor a query: signals, backups, and the rows that a
-//! transaction returns.
+//! Access control for everything other than commands and queries: signals, backups, and the rows
+//! that a transaction returns.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tribune_state::{Caller, Key, NodeName, Outcome, Rights, Source, level, query
 
 use super::Server;
 
-/// The permissions of a caller by the state of this server.
+/// Resolves a caller's permissions from this server's own state, which may be behind the leader's.
 pub(super) fn known_rights(server: &Server, caller: &Caller) -> Option<Rights> {
     let shared = &server.shared;
     shared
@@ -23,19 +23,21 @@ pub(super) fn known_rights(server: &Server, caller: &Caller) -> Option<Rights> {
         .ok()
 }
 
-/// The same, with the help of the leader if this server may be behind.
+/// Resolves a caller's permissions, with the help of the leader if this server may be behind.
 pub(super) async fn rights(
     server: &Server,
     caller: Caller,
     consistency: Consistency,
 ) -> Result<Rights, ClusterError> {
     let role = server.shared.role();
-    let is_current = consistency == Consistency::Stale
-        && (role.leader == 0 || role.caught_up && !role.is_stuck());
+    let is_up_to_date = role.caught_up && !role.is_stuck();
+    let has_no_leader = role.leader == 0;
+    let may_use_local_state = consistency == Consistency::Stale && (has_no_leader || is_up_to_date);
     match known_rights(server, &caller) {
-        Some(rights) if is_current || rights == Rights::All => return Ok(rights),
+        Some(rights) if may_use_local_state || rights == Rights::All => return Ok(rights),
         _ => {}
     }
+
     let read = Read {
         consistency,
         source: Source::Agent,
@@ -45,7 +47,8 @@ pub(super) async fn rights(
     Ok(server.shared.acl().with_own_default(&caller, rules.clone()))
 }
 
-/// False if the cluster stays below a level. It rises a moment after the last server is upgraded.
+/// Waits for the cluster to reach a format level, and returns false if it does not in time. The
+/// level rises shortly after the last server is upgraded.
 pub(super) async fn await_level(server: &Server, level: level::Level) -> bool {
     let until = Instant::now() + LEVEL_WAIT_MAX;
     while server.view().system().level < level {
@@ -59,13 +62,16 @@ pub(super) async fn await_level(server: &Server, level: level::Level) -> bool {
 
 const LEVEL_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// False if the signal is for a session that does not exist.
+/// Checks that the caller may send a signal. Returns false if the signal renews a session that does
+/// not exist.
 pub(super) async fn check_signal(
     server: &Server,
     signal: &Signal,
     caller: Caller,
 ) -> Result<bool, ClusterError> {
     let rights = rights(server, caller, Consistency::Stale).await?;
+
+    // The permission to renew a session depends on the session's node.
     let mut node = Some(NodeName::default());
     if let (Signal::SessionRenew(id), Rights::Of(_)) = (signal, &rights) {
         node = server
@@ -85,13 +91,13 @@ pub(super) async fn check_signal(
         }
     }
     let Some(node) = node else { return Ok(false) };
-    signal
-        .need(&node)
-        .map_or(Ok(()), |need| rights.require(need))?;
+    if let Some(permission) = signal.need(&node) {
+        rights.require(permission)?;
+    }
     Ok(true)
 }
 
-/// Leaves out the nodes and services that a caller may not read.
+/// Removes the nodes and services that the caller may not read from the outcome of a signal.
 pub(super) async fn filter_reports(
     server: &Server,
     caller: Caller,
@@ -99,17 +105,20 @@ pub(super) async fn filter_reports(
 ) -> Result<(), ClusterError> {
     let rights = rights(server, caller, Consistency::Stale).await?;
     let filter = RowFilter::new(&rights);
-    // A wildcard says only that there are more pairs than the leader counts.
-    let shows = |name: &str| name == WILDCARD || filter.shows(Resource::Service, name);
+    // Anyone may see the wildcard. It reveals only that there are more pairs of services than the
+    // leader counts individually.
+    let is_visible = |name: &str| name == WILDCARD || filter.shows(Resource::Service, name);
     match outcome {
         SignalOutcome::Reports(reports, _) => {
-            reports.retain_mut(|held| held.keep(&Key::default(), &filter))
+            reports.retain_mut(|report| report.keep(&Key::default(), &filter))
         }
-        SignalOutcome::Traffic(pairs) => pairs.retain(|(to, from, _)| shows(to) && shows(from)),
+        SignalOutcome::Traffic(pairs) => {
+            pairs.retain(|(to, from, _)| is_visible(to) && is_visible(from))
+        }
         SignalOutcome::Calls(list) => {
             let count = list.pairs.len();
             list.pairs
-                .retain(|pair| shows(&pair.destination) && shows(&pair.source));
+                .retain(|pair| is_visible(&pair.destination) && is_visible(&pair.source));
             list.is_filtered = list.pairs.len() < count;
         }
         _ => {}
@@ -117,15 +126,15 @@ pub(super) async fn filter_reports(
     Ok(())
 }
 
-/// Leaves out the results of a transaction that its caller may not read.
-pub(super) async fn filtered(
+/// Removes the results of a transaction that its caller may not read.
+pub(super) async fn filter_txn_results(
     server: &Server,
     caller: Caller,
     mut outcome: Box<TxnOutcome>,
 ) -> Outcome {
     match server.rights(caller, Consistency::Stale).await {
         Ok(rights) => RowFilter::new(&rights).filter_results(&mut outcome),
-        // The write is done, so it must not fail.
+        // The transaction is already applied, so hide its results instead of reporting an error.
         Err(_) => outcome.results.clear(),
     }
     Outcome::Txn(outcome)

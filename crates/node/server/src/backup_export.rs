@@ -1,7 +1,7 @@
-//! The backups of a server: for its own clients, and part by part for client agents.
+//! Exports a server's state as a backup, both to its own clients and, in parts, to client agents.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -14,42 +14,48 @@ use tribune_state::acl::{Caller, Resource};
 
 use super::Server;
 
-/// The most backups of a server at a time. Each keeps the rows that were replaced since its start.
+/// The maximum number of concurrent backups on one server. Each backup keeps the rows in memory
+/// that have been replaced since it started.
 pub(crate) const EXPORTS_MAX: usize = 8;
-/// How often a server that is behind compares its state with that of the leader's answer.
+/// How often a lagging server checks whether it has caught up with the leader's answer.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Starts a backup of this server's state, once that state is as recent as `read` requires.
 pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, ClusterError> {
     let shared = &server.shared;
     server
         .rights(read.caller.clone(), read.consistency)
         .await?
         .require(Resource::Acl.write(""))?;
-    let at = server
+
+    let required_position = server
         .ask(Query::ConnectRoots, Read { wait: None, ..read })
         .await?
         .answer()
         .at;
     let until = shared.now() + shared.leader_wait();
-    while shared.view().at() < at {
+    while shared.view().at() < required_position {
         if shared.now() >= until {
             return Err(ClusterError::AnswerTooLong);
         }
         tokio::time::sleep(CATCH_UP_INTERVAL).await;
     }
+
     let view = server.view();
-    // Without access control anybody may save a backup, so it has the CA only if a mesh needs it.
-    // Tokens show that the data is from a closed cluster, whose secrets stay hidden.
+    // Without access control anybody may save a backup, so the backup includes the CA's secrets
+    // only if a mesh needs them. If the state contains tokens, it comes from a cluster that had
+    // access control, and its secrets stay hidden.
     let has_mesh =
         view.mesh_endpoint_count() + view.entries().count() > 0 || view.mesh_ca().config.is_some();
     let needs_ca = has_mesh && view.acl().all().next().is_none();
     let has_secrets = shared.acl().settings.is_enabled || needs_ca;
+
     let permit = server.export_permits.clone().try_acquire_owned();
     let permit = permit.map_err(|_| ClusterError::Overloaded)?;
     Export::of(view, shared.role().term, has_secrets, permit).await
 }
 
-/// The backups of one client agent, each with its id and the offset of its next part.
+/// The unfinished backups of one client agent, each with its id and the offset of its next part.
 #[derive(Default)]
 pub(super) struct AgentExports(Mutex<VecDeque<((u64, u64), Export)>>);
 
@@ -61,26 +67,17 @@ impl AgentExports {
         step: ExportStep,
         caller: &Caller,
     ) -> Result<Reply, ClusterError> {
-        let open = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (reply, offset, export) = match step {
             ExportStep::Begin(consistency) => {
-                let export = begin(
-                    server,
-                    Read {
-                        consistency,
-                        ..Read::of(caller)
-                    },
-                )
-                .await?;
+                let read = Read {
+                    consistency,
+                    ..Read::of(caller)
+                };
+                let export = begin(server, read).await?;
                 (Reply::ExportHead(export.head), 0, export)
             }
             ExportStep::Part(offset) => {
-                let found = {
-                    let mut open = open();
-                    let at = open.iter().position(|(next, _)| *next == (id, offset));
-                    at.and_then(|at| open.remove(at))
-                };
-                let Some((_, mut export)) = found else {
+                let Some(mut export) = self.take(id, offset) else {
                     return Ok(Reply::ExportPart(None));
                 };
                 let Some(part) = export.parts.next().await.transpose()? else {
@@ -90,11 +87,26 @@ impl AgentExports {
                 (Reply::ExportPart(Some(part)), next, export)
             }
         };
+
         if offset < export.head.bytes {
-            let mut open = open();
-            open.push_front(((id, offset), export));
-            open.truncate(EXPORTS_MAX);
+            let mut unfinished = self.lock();
+            unfinished.push_front(((id, offset), export));
+            unfinished.truncate(EXPORTS_MAX);
         }
         Ok(reply)
+    }
+
+    /// Removes and returns the backup with this id, if its next part starts at `offset`.
+    fn take(&self, id: u64, offset: u64) -> Option<Export> {
+        let mut unfinished = self.lock();
+        let position = unfinished
+            .iter()
+            .position(|(next, _)| *next == (id, offset))?;
+        let (_, export) = unfinished.remove(position)?;
+        Some(export)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<((u64, u64), Export)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,6 +1,7 @@
 //! Opens the data directory, and checks that it belongs to Tribune and that no file is missing. A
-//! server that starts without a part of its files would have lost data without an error.
-//! Invariant: it writes nothing before it knows that the directory is complete or new.
+//! server that started without some of its files would silently lose data.
+//!
+//! Invariant: nothing is written until the directory is known to be complete or new.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +19,7 @@ use super::start::{ServerError, recover_identity};
 /// The directory of the log within the data directory.
 pub(super) const LOG_DIR: &str = "log";
 
-/// Files that only a server of Consul has in its data directory.
+/// Files that appear only in the data directory of a Consul server.
 ///
 /// Source: Consul 2.1 documentation of `data_dir`, and directories that its agents have made.
 pub const CONSUL_SERVER_FILES: [&str; 4] = [
@@ -27,10 +28,10 @@ pub const CONSUL_SERVER_FILES: [&str; 4] = [
     "raft/peers.info",
     "server_metadata.json",
 ];
-/// Files that Consul's client agents have too.
+/// Files that appear in the data directory of any Consul agent, including a client agent.
 pub const CONSUL_CLIENT_FILES: [&str; 2] = ["serf", "node-id"];
 
-/// With this file, an operator tells Consul the servers that remain.
+/// The file in which an operator lists the surviving servers to recover a Consul cluster.
 ///
 /// Source: Consul 2.1 documentation, "Disaster recovery".
 const PEERS_FILE: &str = "raft/peers.json";
@@ -44,7 +45,7 @@ pub struct DataDir {
     pub disk: FileDisk,
     root: FileDisk,
     is_client: bool,
-    /// Locks the directory until the agent ends.
+    /// Keeps the directory locked until the agent stops.
     _lock: DirLock,
 }
 
@@ -52,7 +53,7 @@ pub struct DataDir {
 #[derive(Clone, Debug, Default)]
 pub struct DataDirOptions {
     pub node: NodeName,
-    /// The node id in the configuration, if it has one.
+    /// The node id from the agent's configuration, if one is set.
     pub node_id: Option<Uuid>,
     /// The names of the files that may be missing, from -accept-missing.
     pub accepted: Vec<String>,
@@ -63,16 +64,16 @@ pub struct DataDirOptions {
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
-    /// Another agent uses it.
+    /// Another agent is using the directory.
     #[error(transparent)]
     Lock(#[from] LockError),
-    /// The disk fails.
+    /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The identity cannot be read or written.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// It belongs to Consul.
+    /// The directory belongs to Consul.
     #[error(
         "data directory {path:?} belongs to Consul ({file} is in it), and only a client agent can \
          take over, from a client agent: give a server an empty directory. To move a running \
@@ -80,12 +81,12 @@ pub enum DataDirError {
          Consul runs, and `tribune snapshot restore` afterwards"
     )]
     Consul {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
-        /// The file that shows this.
+        /// The file of Consul's that was found in the directory.
         file: &'static str,
     },
-    /// It has a file that Consul reads to recover a cluster.
+    /// The directory contains `peers.json`, which only Consul reads to recover a cluster.
     #[error(
         "{file:?} has no effect in Tribune: to continue with this server after most others were \
          lost, run `tribune recover -data-dir={path}`, which says what to do. Delete the file \
@@ -93,7 +94,7 @@ pub enum DataDirError {
         path = path.display()
     )]
     PeersFile {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
         file: PathBuf,
     },
@@ -103,16 +104,16 @@ pub enum DataDirError {
          -accept-missing={name} {instead}"
     )]
     Missing {
-        /// The file or directory.
+        /// The path of the missing file or directory.
         file: PathBuf,
-        /// Its name for -accept-missing.
+        /// The value of `-accept-missing` that accepts the loss of this file.
         name: &'static str,
-        /// What it contains.
+        /// The part of the message that describes the contents of the missing file.
         holds: &'static str,
-        /// What the agent does without it.
+        /// The part of the message that says what the agent would do without the file.
         instead: &'static str,
     },
-    /// The file of registrations is shorter or longer than when the agent ended.
+    /// The registrations file is shorter or longer than it was when the agent stopped.
     #[error(
         "{file:?} is damaged: it has {found} bytes, but had {expected} when the agent stopped. \
          Restore it from a copy, or start once with -accept-missing={REGISTRATIONS_FILE} to \
@@ -120,12 +121,12 @@ pub enum DataDirError {
     )]
     Truncated {
         file: PathBuf,
-        /// Its current length.
+        /// The current length of the file, in bytes.
         found: u64,
-        /// The expected length.
+        /// The length that the file should have, in bytes.
         expected: u64,
     },
-    /// Somebody removed it while the agent ran.
+    /// The directory, or a part of it, was removed while the agent was running.
     #[error(
         "{path:?} was removed or truncated while the agent ran: put it back before the next \
          start, or its data will be missing"
@@ -146,8 +147,8 @@ impl DataDir {
     /// Opens a data directory. Creates it if it does not exist.
     ///
     /// # Errors
-    /// If it is in use, belongs to Consul, or lacks a file that the options do not accept as
-    /// missing.
+    /// Fails if the directory is in use, belongs to Consul, or lacks a file that the options do not
+    /// accept as missing.
     pub fn open(path: &Path, options: &DataDirOptions) -> Result<DataDir, DataDirError> {
         refuse_consul(path)?;
         let lock = DirLock::acquire(path)?;
@@ -157,6 +158,7 @@ impl DataDir {
             Some(identity) => missing_files(path, identity, options)?,
             None => missing_identity(path, options)?,
         };
+
         let disk = FileDisk::open(&path.join(LOG_DIR))?;
         let saved = saved
             .map(|identity| recovery::finish(identity, &mut root, &disk))
@@ -167,7 +169,8 @@ impl DataDir {
             }
             (None, Some(_)) => Identity::fresh(None),
             (Some(saved), None) if saved.is_complete || options.is_client || has_log(path) => saved,
-            // A new log needs a new Raft id, also after an interruption of `leave_log`.
+            // The server starts a new log, which needs a new Raft id. This also happens if
+            // `leave_log` was interrupted.
             (Some(saved), _) => Identity::fresh(Some(saved.node_id)),
             (None, None) => Identity::fresh(None),
         };
@@ -177,6 +180,7 @@ impl DataDir {
                 "continuing without a part of the data directory"
             );
         }
+
         identity.node_id = options.node_id.unwrap_or(identity.node_id);
         identity.had_no_log = options.is_client && !has_log(path);
         if options.has_accepted(LOG_DIR) {
@@ -193,9 +197,13 @@ impl DataDir {
         })
     }
 
-    /// Notices when somebody removes a part of the directory.
+    /// Returns a monitor that notices when a part of the directory is removed.
     pub fn monitor(&self) -> DirMonitor {
-        let log = (!self.is_client).then(|| self.disk.clone());
+        let log = if self.is_client {
+            None
+        } else {
+            Some(self.disk.clone())
+        };
         DirMonitor {
             root: self.root.clone(),
             log,
@@ -206,7 +214,7 @@ impl DataDir {
     /// Records that all files exist. From then on, a start fails if one is missing.
     ///
     /// # Errors
-    /// If the identity cannot be written.
+    /// Fails if the identity cannot be written.
     pub fn record_complete(&mut self) -> Result<(), DataDirError> {
         if !self.identity.is_complete && registrations_bytes(self.root.root()).is_some() {
             self.identity.is_complete = true;
@@ -215,10 +223,11 @@ impl DataDir {
         Ok(())
     }
 
-    /// Records the state of the files after the last write to them.
+    /// Records the state of the files at a clean stop, so that the next start can verify it. Call
+    /// this after the last write to the directory.
     ///
     /// # Errors
-    /// If the identity cannot be written.
+    /// Fails if the identity cannot be written.
     pub fn record_stop(mut self) -> Result<(), DataDirError> {
         if !self.root.is_directory_in_place() {
             return Err(DataDirError::Removed {
@@ -234,9 +243,13 @@ impl DataDir {
         if removed.is_none() {
             self.identity.newest_log_file = newest_log_file(&self.disk)?;
         }
-        // Without its log, the next start will refuse to begin with no data.
+        // Save the identity even if the log was removed, so that the next start reports the missing
+        // log instead of starting without data.
         self.identity.save(&mut self.root)?;
-        removed.map_or(Ok(()), |path| Err(DataDirError::Removed { path }))
+        match removed {
+            Some(path) => Err(DataDirError::Removed { path }),
+            None => Ok(()),
+        }
     }
 }
 
@@ -244,13 +257,15 @@ impl DataDir {
 #[derive(Debug)]
 pub struct DirMonitor {
     root: FileDisk,
-    /// None on a client agent.
+    /// The directory of the log, or `None` on a client agent.
     log: Option<FileDisk>,
+    /// True once the monitor has seen the registrations file, which must exist from then on.
     has_registrations: bool,
 }
 
 impl DirMonitor {
-    /// What is missing now, though the agent uses it; none if the directory is complete.
+    /// Returns a path that the agent uses but that has been removed, or `None` if nothing is
+    /// missing.
     pub fn removed(&mut self) -> Option<PathBuf> {
         if !self.root.is_directory_in_place() {
             return Some(self.root.root().to_owned());
@@ -264,10 +279,13 @@ impl DirMonitor {
     }
 }
 
+/// Fails if the directory belongs to Consul, or contains Consul's file for cluster recovery.
 fn refuse_consul(path: &Path) -> Result<(), DataDirError> {
     let mut files = CONSUL_SERVER_FILES.into_iter().chain(CONSUL_CLIENT_FILES);
     let found = files.find(|file| path.join(file).exists());
-    if let Some(file) = found.filter(|_| !path.join(IDENTITY_FILE).exists()) {
+    if let Some(file) = found
+        && !path.join(IDENTITY_FILE).exists()
+    {
         return Err(DataDirError::Consul {
             path: path.to_owned(),
             file,
@@ -284,8 +302,8 @@ fn refuse_consul(path: &Path) -> Result<(), DataDirError> {
     }
 }
 
-/// Checks a directory without an identity: none if the directory is new. Otherwise returns the
-/// missing file, if the options accept that.
+/// Checks a directory that has no identity file. Returns `None` if the directory is new. Otherwise
+/// returns the name of the identity file if the options accept its loss, and fails if they do not.
 fn missing_identity(
     path: &Path,
     options: &DataDirOptions,
@@ -308,7 +326,8 @@ fn missing_identity(
 
 const LOG_HOLDS: &str = "or has no wal- file: it contains all keys, sessions and services";
 
-/// Checks the files of a directory with an identity. Returns a missing one that the options accept.
+/// Checks the files of a directory that has an identity file. Returns the name of the log directory
+/// if the log is missing and the options accept its loss.
 fn missing_files(
     path: &Path,
     identity: &Identity,
@@ -323,14 +342,14 @@ fn missing_files(
                 "which contains the services and checks that were registered with this agent";
             options.accepts(path, REGISTRATIONS_FILE, holds, "to continue without them")?;
         }
-        // The file is never empty, and does not change after a clean stop.
-        Some(found)
-            if identity
-                .registrations_bytes
-                .map_or(found == 0, |bytes| bytes != found) =>
-        {
+        // The registrations file is never empty, and does not change after a clean stop.
+        Some(found) => {
+            let is_damaged = match identity.registrations_bytes {
+                Some(bytes_at_stop) => found != bytes_at_stop,
+                None => found == 0,
+            };
             let expected = identity.registrations_bytes.unwrap_or(1);
-            if !options.has_accepted(REGISTRATIONS_FILE) {
+            if is_damaged && !options.has_accepted(REGISTRATIONS_FILE) {
                 let file = path.join(REGISTRATIONS_FILE);
                 return Err(DataDirError::Truncated {
                     file,
@@ -339,15 +358,15 @@ fn missing_files(
                 });
             }
         }
-        Some(_) => {}
     }
+
     if options.is_client || identity.had_no_log {
         return Ok(None);
     }
     if !has_log(path) {
         return options.accepts(path, LOG_DIR, LOG_HOLDS, "to start without any");
     }
-    // The log itself refuses to open if it has snapshots but no segment.
+    // A log with snapshots but no segment passes this check, because opening the log rejects it.
     let is_newest = |name: &str| newest_log(path).is_none_or(|found| found == name);
     match &identity.newest_log_file {
         Some(newest) if !is_newest(newest) && !options.has_accepted(LOG_DIR) => {
@@ -367,6 +386,7 @@ impl DataDirOptions {
         self.accepted.iter().any(|accepted| accepted == name)
     }
 
+    /// Returns `name` if `-accept-missing` lists it, and otherwise the error for that missing file.
     fn accepts(
         &self,
         path: &Path,
@@ -386,14 +406,15 @@ impl DataDirOptions {
     }
 }
 
-/// The current length of the file of registrations.
+/// The current length of the registrations file, or `None` if it is missing or inaccessible.
 fn registrations_bytes(path: &Path) -> Option<u64> {
     std::fs::metadata(path.join(REGISTRATIONS_FILE))
         .ok()
-        .map(|found| found.len())
+        .map(|metadata| metadata.len())
 }
 
-/// True if the log has a segment or a snapshot. The ballast and temporary files do not count.
+/// True if the log has a segment or a snapshot. Temporary files and the ballast file, which only
+/// reserves disk space, do not count.
 fn has_log(path: &Path) -> bool {
     let has_snapshot = |disk| snapshot_file::list(&disk).is_ok_and(|found| !found.is_empty());
     newest_log(path).is_some() || log_disk(path).is_some_and(has_snapshot)
@@ -404,6 +425,9 @@ fn newest_log(path: &Path) -> Option<String> {
 }
 
 fn log_disk(path: &Path) -> Option<FileDisk> {
-    let folder = path.join(LOG_DIR);
-    folder.is_dir().then(|| FileDisk::open(&folder).ok())?
+    let directory = path.join(LOG_DIR);
+    if !directory.is_dir() {
+        return None;
+    }
+    FileDisk::open(&directory).ok()
 }

@@ -1,8 +1,9 @@
-//! Passes the connection of a client agent on to a server of another datacenter. Only servers can
-//! reach those.
+//! Relays the connection of a client agent to a server of another datacenter, which only servers
+//! can reach directly.
 //!
-//! Invariant: it connects only to servers in the WAN pool. It does not read what passes, so the
-//! other server sees the agent's own tokens, and applies a repeated write once.
+//! Invariant: the tunnel connects only to servers in the WAN pool. It does not interpret the bytes
+//! that it relays, so the remote server sees the agent's own tokens, and applies a repeated write
+//! only once.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,10 +16,12 @@ use tribune_rpc::{OpenConnection, Stream, agent_message, frame, greet};
 
 use super::calls::CallSettings;
 
-/// Less than the agent waits, so that it learns the cause.
+/// The time limit for connecting to the remote server. It is shorter than the client agent's own
+/// timeout, so that the agent learns why the connection failed.
 const CONNECT_TIME_MAX: Duration = Duration::from_millis(2_500);
 
-/// Returns when one end closes. The greeting names the other datacenter.
+/// Relays bytes between `agent` and the server at `address` until the connection closes. The
+/// greeting says which datacenter that server belongs to.
 pub(super) async fn pass_on(
     settings: &CallSettings,
     mut agent: Stream,
@@ -45,20 +48,32 @@ async fn open(
 ) -> io::Result<OpenConnection> {
     let unknown = || io::Error::other("it is not in the WAN pool");
     let (pool, access) = settings.wan.as_ref().ok_or_else(unknown)?;
-    // A client agent of an earlier version does not ask for conflicts.
+    // An older client agent does not check whether several clusters share the datacenter's name.
     if let Some(conflict) = pool
         .name_conflicts()
         .iter()
-        .find(|it| it.is_about(&greeting.datacenter))
+        .find(|conflict| conflict.is_about(&greeting.datacenter))
     {
         return Err(io::Error::other(conflict.to_string()));
     }
-    let all = pool.datacenters().await;
-    let mut named = all.iter().filter(|it| it.is_named(&greeting.datacenter));
-    named
-        .find(|it| it.servers.iter().any(|server| server.address == address))
-        .ok_or_else(unknown)?;
-    let mut open = access.dial_in(&greeting.datacenter, address).await?;
-    let refusal = greet(&mut open.stream, greeting, Some(Hop::FromServer)).await?;
-    refusal.map_or(Ok(open), |why| Err(io::Error::other(why)))
+
+    let datacenters = pool.datacenters().await;
+    let is_in_pool = datacenters
+        .iter()
+        .filter(|datacenter| datacenter.is_named(&greeting.datacenter))
+        .any(|datacenter| {
+            datacenter
+                .servers
+                .iter()
+                .any(|server| server.address == address)
+        });
+    if !is_in_pool {
+        return Err(unknown());
+    }
+
+    let mut connection = access.dial_in(&greeting.datacenter, address).await?;
+    match greet(&mut connection.stream, greeting, Some(Hop::FromServer)).await? {
+        Some(refusal) => Err(io::Error::other(refusal)),
+        None => Ok(connection),
+    }
 }

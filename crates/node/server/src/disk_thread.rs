@@ -14,10 +14,10 @@ use tribune_storage::{
 
 use crate::job_queue::{JobSender, ReplicaJob};
 
-/// A job for the disk's thread.
+/// A job for the disk thread.
 pub(crate) enum DiskJob {
     Log(LogJob),
-    /// The result of a prefill on another thread.
+    /// The result of filling the next log segment in advance, which another thread does.
     Prefilled(Result<(), DiskError>),
     /// Run the replica, which has new writes.
     Turn,
@@ -28,22 +28,22 @@ pub(crate) enum DiskJob {
 /// How often an idle log checks that its files are still there.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The disk's thread.
+/// The state of the thread that writes the log.
 pub(crate) struct DiskThread<D: Disk> {
     writer: LogWriter<D>,
-    /// A second handle of the directory, for prefill threads.
+    /// A second handle to the log directory, for the threads that fill the next segment in advance.
     disk: D,
     jobs: Receiver<DiskJob>,
-    /// For the results of prefill threads.
-    pub own_jobs: Sender<DiskJob>,
+    /// Sends jobs to this thread. Prefill threads use it to report their results.
+    pub job_sender: Sender<DiskJob>,
     replica: JobSender,
     clock: Clock,
 }
 
 impl<D: Disk + Clone + 'static> DiskThread<D> {
     pub fn new(writer: LogWriter<D>, disk: D, replica: JobSender, clock: Clock) -> Self {
-        let (own_jobs, jobs) = channel();
-        let waker = own_jobs.clone();
+        let (job_sender, jobs) = channel();
+        let waker = job_sender.clone();
         replica
             .turns
             .set_disk(move || drop(waker.send(DiskJob::Turn)));
@@ -51,7 +51,7 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
             writer,
             disk,
             jobs,
-            own_jobs,
+            job_sender,
             replica,
             clock,
         }
@@ -72,11 +72,12 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         }
     }
 
-    /// Takes turns until there is a job for the log. They must not postpone the log's timeout.
+    /// Waits up to `wait` for a job for the log, and runs the replica whenever it is asked to in
+    /// the meantime. Those turns do not extend the wait, so they cannot postpone the log's timeout.
     fn next_job(&self, wait: Duration) -> Result<DiskJob, RecvTimeoutError> {
         let until = self.clock.now() + wait;
-        while let Some(left) = until.checked_sub(self.clock.now()) {
-            match self.jobs.recv_timeout(left)? {
+        while let Some(remaining) = until.checked_sub(self.clock.now()) {
+            match self.jobs.recv_timeout(remaining)? {
                 DiskJob::Turn => self.replica.turns.take_on_disk_thread(),
                 job => return Ok(job),
             }
@@ -95,7 +96,7 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
             let DiskThread {
                 writer,
                 disk,
-                own_jobs,
+                job_sender,
                 replica,
                 clock,
                 ..
@@ -106,7 +107,7 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
                     replica.push(ReplicaJob::Input(Input::Log(event)));
                     replica.turns.take();
                 }
-                LogOutput::Prefill(plan) => *prefill = start_prefill(plan, disk, own_jobs),
+                LogOutput::Prefill(plan) => *prefill = start_prefill(plan, disk, job_sender),
                 LogOutput::Failed { task, error } => {
                     tracing::warn!(%error, "could not {task}; trying again later");
                 }
@@ -127,7 +128,7 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
 fn log_event(event: LogEvent) {
     match event {
         LogEvent::Appended { .. } => {}
-        // The agent says what is missing, and what to do.
+        // The agent itself logs which files were removed, and what to do about it.
         LogEvent::AppendWaits(Obstacle::Removed) => {}
         LogEvent::AppendWaits(Obstacle::ReadOnly) => tracing::error!(
             "the disk of the data directory is read-only: no writes are accepted. Check the disk, \
@@ -161,17 +162,17 @@ fn start_prefill<D: Disk + Clone + 'static>(
     let spawned = spawn_thread("prefill", move || {
         let _ = done.send(DiskJob::Prefilled(plan.run(&mut disk)));
     });
-    spawned
-        .inspect_err(|error| {
-            // The log then creates the segment itself.
-            let call = "starting a thread to fill";
-            let name = "the next log file".to_owned();
+    match spawned {
+        Ok(thread) => Some(thread),
+        Err(error) => {
+            // After a failed prefill, the log writer creates the segment itself.
             let error = DiskError::Io {
-                call,
-                name,
+                call: "starting a thread to fill",
+                name: "the next log file".to_owned(),
                 text: error.to_string(),
             };
             let _ = jobs.send(DiskJob::Prefilled(Err(error)));
-        })
-        .ok()
+            None
+        }
+    }
 }

@@ -5,13 +5,13 @@ use tribune_replica::boot::BootError;
 use tribune_replica::clusters::ClusterId;
 use tribune_storage::{AppendError, SnapshotError};
 
-/// A fatal error of a running server: to continue could lose or corrupt data.
+/// An error that stops a running server, because continuing could lose or corrupt data.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerFailure {
     /// An entry cannot be applied, or consensus failed.
     #[error(transparent)]
     Replica(#[from] Fatal),
-    /// The log cannot continue.
+    /// Writing the log failed in a way that cannot be retried.
     #[error(transparent)]
     Log(#[from] AppendError),
     /// The disk failed while a snapshot was written, and earlier writes may be lost.
@@ -25,7 +25,8 @@ pub enum ServerFailure {
 }
 
 impl ServerFailure {
-    /// The cluster for which that of this server ends; none after a real failure.
+    /// The cluster that this server must join because its own cluster has given way to it. Returns
+    /// `None` for a real failure.
     pub fn successor(&self) -> Option<ClusterId> {
         match self {
             ServerFailure::Replica(Fatal::GivesWay { cluster, .. }) => Some(*cluster),

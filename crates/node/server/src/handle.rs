@@ -1,4 +1,4 @@
-//! The handle of a server for the HTTP API and DNS. It never blocks a thread.
+//! The handle through which the HTTP API and DNS use a server. None of its calls blocks a thread.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,23 +35,24 @@ use crate::job_queue::{JobSender, ReplicaJob, Responder};
 use crate::metrics::RequestMetrics;
 use crate::shared_state::Shared;
 
-/// A server that stops waits no longer than this for another one to lead.
+/// The longest time that a stopping leader waits for another server to take over.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 
-/// A server that leaves waits no longer than this until the others have removed it.
+/// The longest time that a leaving server waits for the others to remove it from the cluster.
 ///
 /// Source: Consul 2.1 documentation, "Leave a datacenter".
 const LEAVE_MAX: Duration = Duration::from_secs(5);
 
-/// Why a cluster that has a leader fails requests as if it had none.
+/// Explains a "no leader" error in a cluster that does have a leader, but is in standby.
 const SUPERSEDED: &str = "this cluster is in standby, and Consul's servers may have newer data, \
     so it answers only stale reads. Run `tribune status` to see why";
 
-/// Why a server in standby fails requests, if standby is not the cause.
+/// Explains a "no leader" error on a server in standby when the leader really does not answer.
 const LEADER_SILENT: &str =
     "no leader answers this server in time. Run `tribune status` on the other servers";
 
-/// How long an explanation waits for the leader. A client agent waits a second for the explanation.
+/// How long `why_no_leader` waits for the leader. This must stay below the one second that a client
+/// agent waits for the explanation.
 const LEADER_PROBE_MAX: Duration = Duration::from_millis(500);
 
 /// A running server.
@@ -61,9 +62,9 @@ pub struct Server {
     pub(crate) jobs: JobSender,
     pub(crate) profile: Arc<Profile>,
     pub(crate) metrics: Arc<RequestMetrics>,
-    /// True while Consul's servers in the pool could elect a leader. It mirrors the pool's duty,
-    /// which is behind a lock, because reads and DNS queries check it.
-    pub(crate) has_rivals: Arc<AtomicBool>,
+    /// True while Consul's servers in the gossip pool could elect a leader. This is a lock-free
+    /// copy of a part of the pool's `Duty`, because reads and DNS queries check it.
+    pub(crate) consul_can_elect: Arc<AtomicBool>,
     /// Each running backup holds one of these permits.
     pub(crate) export_permits: Arc<Semaphore>,
 }
@@ -74,12 +75,12 @@ pub(crate) struct Profile {
     pub datacenter: String,
     pub rpc_address: String,
     pub raft_id: u64,
-    /// Identifies this start of the server.
+    /// Distinguishes this run of the server from earlier runs with the same Raft id.
     pub process: u64,
     pub calls: super::CallSettings,
 }
 
-/// A read that stops waiting when its client disconnects.
+/// A read in progress. Dropping it, as when the client disconnects, unregisters a blocking query.
 struct ActiveRead<'a> {
     shared: &'a Shared,
     request: ReadRequest,
@@ -92,7 +93,7 @@ impl Drop for ActiveRead<'_> {
 }
 
 impl Server {
-    /// Counts a request against the limits of the configuration.
+    /// Counts a request against `limits.request_limits`, and fails if the limit refuses it.
     fn check_rate(
         &self,
         is_write: bool,
@@ -104,8 +105,9 @@ impl Server {
         };
         let now = self.shared.now();
         let rights = access::known_rights(self, caller);
-        let rights = rights.filter(|rights| rights.caller().is_some_and(|it| !it.is_anonymous()));
-        let accessor = rights.map(|rights| rights.accessor().to_owned());
+        let accessor = rights
+            .filter(|rights| rights.caller().is_some_and(|caller| !caller.is_anonymous()))
+            .map(|rights| rights.accessor().to_owned());
         let sender = RequestSender { accessor, address };
         let verdict = limits
             .lock()
@@ -114,6 +116,7 @@ impl Server {
         if verdict == RateVerdict::Within {
             return Ok(());
         }
+
         let limit = if is_write {
             "global/write"
         } else {
@@ -129,7 +132,8 @@ impl Server {
         }
     }
 
-    /// The same for a write. What keeps services and locks correct has no limit.
+    /// Counts a write against the rate limits. Writes that keep services and locks correct are
+    /// exempt.
     fn check_write_rate(&self, command: &Command, write: &Write) -> Result<(), ClusterError> {
         match Priority::of_write(command, write.source) {
             Priority::Essential => Ok(()),
@@ -143,7 +147,7 @@ impl Server {
         self.metrics.request_error.incr();
     }
 
-    /// The most connections of client agents with one address.
+    /// The maximum number of client agent connections from one IP address.
     pub(super) fn agents_per_address_max(&self) -> usize {
         match self.shared.agents.per_address_max.load(Ordering::Relaxed) {
             0 => usize::MAX,
@@ -151,7 +155,8 @@ impl Server {
         }
     }
 
-    /// Waits for a condition of the role; false if the time is over.
+    /// Waits until this server's Raft role meets `condition`. Returns false if `until` passes
+    /// first.
     async fn await_role(
         &self,
         until: Duration,
@@ -166,6 +171,7 @@ impl Server {
         }
     }
 
+    /// Queues a job for the replica, and waits for its answer.
     async fn send<T>(
         &self,
         priority: Priority,
@@ -176,7 +182,7 @@ impl Server {
         answer.await.unwrap_or(Err(ClusterError::Stopping))
     }
 
-    /// Refuses a read for another datacenter, or above the limits of the configuration.
+    /// Refuses a read that is meant for another datacenter, or that exceeds the rate limits.
     pub(super) fn admit_read(&self, read: &Read) -> Result<(), ClusterError> {
         check_datacenter(read.datacenter.as_deref(), &self.profile.datacenter)?;
         match read.source {
@@ -185,6 +191,7 @@ impl Server {
         }
     }
 
+    /// Answers a query in this datacenter, by carrying out the steps that `ReadRequest` asks for.
     pub(super) async fn ask_here(
         &self,
         query: Query,
@@ -200,7 +207,8 @@ impl Server {
         let mut step = reading.request.begin(shared);
         loop {
             step = match step {
-                // A waiting query is registered by now, so it is woken if this changes later.
+                // A blocking query is registered by now, so it is woken if the cluster is
+                // superseded after this check.
                 ReadStep::Done(Ok(_)) | ReadStep::Wait(_)
                     if needs_current_data && self.is_superseded() =>
                 {
@@ -229,7 +237,8 @@ impl Server {
         }
     }
 
-    /// Waits for a change; none if the time is over or the server is about to stop.
+    /// Waits for a blocking query to be woken. Returns `None` if `until` passes first, or if the
+    /// server is about to stop.
     async fn await_wakeup(
         &self,
         wakeup: Option<oneshot::Receiver<Wakeup<SharedAnswer>>>,
@@ -242,14 +251,16 @@ impl Server {
             woken = wakeup => woken.map(Some).map_err(|_| ClusterError::Stopping),
             () = tokio::time::sleep(until.saturating_sub(self.shared.now())) => Ok(None),
             () = self.shared.ending.cancelled() => {
-                // A caller that asks again at once must not keep its thread from stopping it.
+                // Yield, so that a caller that repeats its query at once cannot monopolise the
+                // thread and keep the shutdown from stopping it.
                 tokio::task::yield_now().await;
                 Ok(None)
             }
         }
     }
 
-    /// Queues a write at once, so that the future is small: it does not hold the command.
+    /// Proposes a write in this datacenter. The write is queued before this function returns, so
+    /// that the future does not hold the command and stays small.
     pub(super) fn write_here(
         &self,
         command: Command,
@@ -258,7 +269,12 @@ impl Server {
     ) -> impl Future<Output = Result<Outcome, ClusterError>> {
         let began = self.shared.now();
         let sample = self.metrics.write(&command);
-        let reader = matches!(command, Command::Txn(_)).then(|| write.caller.clone());
+        // The results of a transaction are filtered by its caller's permissions afterwards.
+        let txn_caller = if matches!(command, Command::Txn(_)) {
+            Some(write.caller.clone())
+        } else {
+            None
+        };
         let priority = Priority::of_write(&command, write.source);
         let (responder, answer) = oneshot::channel();
         let queued = check_datacenter(write.datacenter.as_deref(), &self.profile.datacenter)
@@ -269,6 +285,7 @@ impl Server {
                     priority,
                 )
             });
+
         self.count(async move {
             queued?;
             let outcome = answer.await.unwrap_or(Err(ClusterError::Stopping));
@@ -278,15 +295,17 @@ impl Server {
             if matches!(outcome, Ok(Outcome::Refused(_))) {
                 self.metrics.request_error.incr();
             }
-            match (outcome?, reader) {
+            match (outcome?, txn_caller) {
                 (Outcome::Txn(outcome), Some(caller)) => {
-                    Ok(Box::pin(access::filtered(self, caller, outcome)).await)
+                    Ok(Box::pin(access::filter_txn_results(self, caller, outcome)).await)
                 }
                 (outcome, _) => Ok(outcome),
             }
         })
     }
 
+    /// Sends a signal to this datacenter's leader, and filters the outcome by the caller's
+    /// permissions.
     pub(super) async fn signal_here(
         &self,
         signal: Signal,
@@ -299,7 +318,7 @@ impl Server {
         let is_renewal = matches!(signal, Signal::SessionRenew(_));
         let priority = Priority::of_signal(&signal);
         let mut outcome = self
-            .send(priority, |it| ReplicaJob::Signal(signal, it))
+            .send(priority, |responder| ReplicaJob::Signal(signal, responder))
             .await;
         if let Ok(
             reports @ (SignalOutcome::Reports(..)
@@ -317,7 +336,8 @@ impl Server {
         outcome
     }
 
-    /// Counts a request, and its error if it fails. An `async fn` would hold the request twice.
+    /// Counts a request in the metrics, and its error if it fails. This is not an `async fn`,
+    /// because the future of one would store `request` twice.
     pub(super) fn count<T>(
         &self,
         request: impl Future<Output = Result<T, ClusterError>>,
@@ -326,33 +346,39 @@ impl Server {
         request.inspect_err(|_| self.metrics.request_error.incr())
     }
 
-    /// Ends all blocking queries, which then return the current answer, and lets no other wait. To
-    /// be called before the server stops.
+    /// Makes all blocking queries return their current answer, and keeps new ones from waiting.
+    /// Call this before the server stops.
     pub fn end_blocking_queries(&self) {
         self.shared.ending.cancel();
     }
 
-    /// Mirrors the rivals of the pool's duty. Only the task that sets that duty may call it.
+    /// Records whether Consul's servers in the gossip pool could elect a leader. Only the task that
+    /// sets the pool's `Duty` may call this, so that the two stay in agreement.
     pub fn set_rivals(&self, rivals: Rivals) {
-        let has_rivals = rivals == Rivals::Electable;
-        let had_rivals = self.has_rivals.swap(has_rivals, Ordering::SeqCst);
-        if has_rivals && !had_rivals {
+        let can_elect = rivals == Rivals::Electable;
+        let could_elect = self.consul_can_elect.swap(can_elect, Ordering::SeqCst);
+        if can_elect && !could_elect {
             self.shared.restart_waiting_queries();
         }
     }
 
-    /// Lets another server lead, if there is one, so that clients need not wait for an election. To
-    /// be called before this server stops.
+    /// Transfers leadership to another server, if there is one, so that clients need not wait for
+    /// an election. Call this before this server stops.
     pub async fn hand_over(&self) {
-        if self.shared.view().servers().nth(1).is_some() {
+        if self.has_other_servers() {
             self.jobs.send(ReplicaJob::Input(Input::HandOver));
             let until = self.shared.now() + HAND_OVER_MAX;
             let _ = self.await_role(until, |role| !role.is_leader).await;
         }
     }
 
-    async fn leave_inner(&self) {
-        if self.shared.view().servers().nth(1).is_none() {
+    fn has_other_servers(&self) -> bool {
+        self.shared.view().servers().nth(1).is_some()
+    }
+
+    /// Asks the cluster to remove this server, and waits briefly for that. A single server stays.
+    async fn leave_cluster(&self) {
+        if !self.has_other_servers() {
             return;
         }
         access::await_level(self, tribune_state::level::LEVEL_OPERATOR).await;
@@ -361,8 +387,8 @@ impl Server {
         } = *self.profile;
         let reason = LeaveReason::Stopped { process };
         let command = Command::System(SystemCommand::Leave { raft_id, reason });
-        let why = match self.propose(command, Write::of_server()).await {
-            Ok(Outcome::Refused(why)) => why.to_string(),
+        let reason = match self.propose(command, Write::of_server()).await {
+            Ok(Outcome::Refused(refusal)) => refusal.to_string(),
             Err(error) => error.to_string(),
             Ok(_) => {
                 let until = self.shared.now() + LEAVE_MAX;
@@ -374,28 +400,29 @@ impl Server {
             }
         };
         tracing::warn!(
-            why,
+            why = reason,
             "this server is stopping but remains a member of its cluster: start it again, or run \
              force-leave on another server"
         );
     }
 
-    /// The cluster of this server, and each change of it.
+    /// Watches which cluster this server belongs to.
     pub fn watch_cluster(&self) -> watch::Receiver<ClusterTag> {
         self.shared.cluster.subscribe()
     }
 
-    /// The health of this server's disk, and each change of it.
+    /// Watches the health of this server's disk.
     pub fn watch_disk(&self) -> watch::Receiver<DiskHealth> {
         self.shared.disk.subscribe()
     }
 
-    /// The seconds by which this server's clock is ahead of the leader's; 0 if they agree.
+    /// Watches how many seconds this server's clock is ahead of the leader's; 0 if they agree.
     pub fn watch_clock_offset(&self) -> watch::Receiver<i64> {
         self.profile.calls.diagnosis.clock_offset_s.subscribe()
     }
 
-    /// Changes when another server leads, or none.
+    /// Returns a receiver that is notified when the leader changes or is lost, and when this server
+    /// catches up with the leader or falls behind.
     pub fn watch_leader(&self) -> watch::Receiver<()> {
         self.shared.agents.news.subscribe()
     }
@@ -419,7 +446,7 @@ impl Server {
             .set(Arc::downgrade(federation));
     }
 
-    /// The number of waiting queries.
+    /// The number of blocking queries that are currently waiting.
     pub fn waiting(&self) -> usize {
         self.shared.with_waiters(|waiters| waiters.count())
     }
@@ -427,7 +454,7 @@ impl Server {
     /// Waits until the cluster has a leader, which accepts writes.
     ///
     /// # Errors
-    /// If it has none in time, or this server is stopping.
+    /// Fails if no leader is elected in time, or if this server is stopping.
     pub async fn await_writable(&self) -> Result<(), ClusterError> {
         let until = self.shared.now() + self.shared.leader_wait;
         let has_leader = self.await_role(until, |role| role.leader != 0).await?;
@@ -450,7 +477,7 @@ impl ClusterStatus for Server {
             if cause.is_some() || !self.is_superseded() {
                 return cause;
             }
-            // Standby allows this read, so only a missing leader fails it.
+            // Standby allows this read, so it fails only if there really is no leader.
             let read = Box::pin(self.ask_here(Query::System, Read::of(&Caller::Server)));
             let cause = match tokio::time::timeout(LEADER_PROBE_MAX, read).await {
                 Ok(Err(ClusterError::NoLeader | ClusterError::LeadershipLost)) | Err(_) => {
@@ -463,8 +490,7 @@ impl ClusterStatus for Server {
     }
 
     fn is_superseded(&self) -> bool {
-        let has_rivals = self.has_rivals.load(Ordering::SeqCst);
-        let rivals = if has_rivals {
+        let rivals = if self.consul_can_elect.load(Ordering::SeqCst) {
             Rivals::Electable
         } else {
             Rivals::None
@@ -519,7 +545,7 @@ impl ClusterStatus for Server {
 
 impl Upkeep for Server {
     fn leave(&self) -> Pending<'_, ()> {
-        Box::pin(self.leave_inner())
+        Box::pin(self.leave_cluster())
     }
 
     fn memory_use(&self) -> Vec<MemoryUse> {
@@ -537,7 +563,7 @@ impl Upkeep for Server {
             (
                 "blocking queries",
                 "queues",
-                self.shared.with_waiters(|all| all.query_bytes()),
+                self.shared.with_waiters(|waiters| waiters.query_bytes()),
             ),
             ("writes", "queues", self.jobs.bytes()),
         ];
@@ -550,9 +576,11 @@ impl Upkeep for Server {
 
     fn set_limits(&self, limits: &ClusterLimits) {
         let requests = RequestLimits::new(limits.mode, limits.reads_per_s, limits.writes_per_s);
-        let requests = requests
-            .is_enabled()
-            .then(|| Arc::new(Mutex::new(requests)));
+        let requests = if requests.is_enabled() {
+            Some(Arc::new(Mutex::new(requests)))
+        } else {
+            None
+        };
         self.shared.limits.store(requests);
         let agents = limits.agents_per_address_max;
         self.shared
@@ -596,7 +624,7 @@ mod tests {
             jobs,
             profile: Arc::new(profile),
             metrics: Arc::new(ServerMetrics::new(&Registry::new()).requests),
-            has_rivals: Arc::default(),
+            consul_can_elect: Arc::default(),
             export_permits: Arc::new(Semaphore::new(1)),
         };
         server.set_rivals(Rivals::Electable);

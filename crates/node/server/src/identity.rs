@@ -1,7 +1,7 @@
 //! The identity of a data directory: the node id, its Raft id, and the number of starts.
 //!
-//! It is stored in the file `identity.json`. Every new log gets a new Raft id, because a server
-//! that has lost its log must not vote as the one that it was before.
+//! The identity is stored in the file `identity.json`. Every new log gets a new Raft id, because a
+//! server that has lost its log must not vote under its former id.
 
 use serde::{Deserialize, Serialize};
 use tribune_base::entropy::random_uuid;
@@ -12,31 +12,32 @@ use uuid::Uuid;
 /// The identity of a data directory.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Identity {
-    /// The format of this file.
+    /// The version of the format of `identity.json`.
     format: u32,
     /// The node id, which clients see.
     pub node_id: Uuid,
-    /// Identifies this log. The Raft id is a part of it.
+    /// Identifies this directory's log. The upper 64 bits are the server's Raft id.
     pub incarnation: Uuid,
-    /// The incarnation after a recovery of the cluster from this directory. It takes effect once
-    /// the log says so too.
+    /// The incarnation that is planned for a recovery of the cluster from this directory. It
+    /// replaces `incarnation` only once the log contains the new Raft id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered: Option<Uuid>,
-    /// The number of starts.
+    /// How many times an agent has started with this directory.
     pub boot_count: u64,
-    /// True after all other files were created. From then on none may be missing.
+    /// True once all other files of the data directory exist. From then on none may be missing.
     #[serde(default)]
     pub is_complete: bool,
     /// True if the last start was that of a client agent, and the directory had no log.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_no_log: bool,
-    /// The length of the file of registrations at the last clean stop.
+    /// The length of the registrations file at the last clean stop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registrations_bytes: Option<u64>,
     /// The newest segment of the log at the last clean stop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newest_log_file: Option<String>,
-    /// The log must reach this position: see `log_mark`.
+    /// The position that the log is known to have reached, as read from the `log-mark` file. A
+    /// shorter log is refused at startup.
     #[serde(skip)]
     pub log_mark: Option<u64>,
 }
@@ -44,7 +45,7 @@ pub struct Identity {
 /// The format that this program writes.
 const FORMAT: u32 = 1;
 
-/// The name of the file.
+/// The name of the identity file within the data directory.
 pub const IDENTITY_FILE: &str = "identity.json";
 
 /// Why an identity could not be read or written.
@@ -68,7 +69,7 @@ pub enum IdentityError {
 }
 
 impl Identity {
-    /// A new identity.
+    /// Creates the identity for a new log. Without `node_id`, the node id is random too.
     pub fn fresh(node_id: Option<Uuid>) -> Identity {
         Identity {
             format: FORMAT,
@@ -93,10 +94,10 @@ impl Identity {
         }
     }
 
-    /// Reads the identity of a directory; none if the file does not exist.
+    /// Reads the identity of a data directory. Returns `None` if the file does not exist.
     ///
     /// # Errors
-    /// If the file cannot be read or understood.
+    /// Fails if the file cannot be read or understood.
     pub fn read(data_dir: &FileDisk) -> Result<Option<Identity>, IdentityError> {
         let Some(bytes) = read_file(data_dir, IDENTITY_FILE)? else {
             return Ok(None);
@@ -108,10 +109,11 @@ impl Identity {
         }
     }
 
-    /// Counts a start, and clears the data that is only valid after a clean stop.
+    /// Increments the start counter, clears the fields that describe the last clean stop, and saves
+    /// the identity.
     ///
     /// # Errors
-    /// If the file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn begin(&mut self, data_dir: &mut FileDisk) -> Result<(), DiskError> {
         self.boot_count += 1;
         self.registrations_bytes = None;
@@ -131,17 +133,18 @@ impl Identity {
         raft_id(self.incarnation)
     }
 
-    /// Writes the file.
+    /// Replaces the identity file atomically.
     ///
     /// # Errors
-    /// If it cannot be written. The previous file then remains.
+    /// Fails if the file cannot be written. The previous file then remains.
     pub fn save(&self, data_dir: &mut FileDisk) -> Result<(), DiskError> {
-        let text = serde_json::to_vec_pretty(self).unwrap_or_default();
-        replace_file(data_dir, IDENTITY_FILE, &text)
+        // Serialising strings, numbers and booleans cannot fail.
+        let json = serde_json::to_vec_pretty(self).unwrap_or_default();
+        replace_file(data_dir, IDENTITY_FILE, &json)
     }
 }
 
-/// The Raft id that is a part of an incarnation.
+/// Derives the Raft id from the upper 64 bits of an incarnation. Raft does not allow the id 0.
 pub(super) fn raft_id(incarnation: Uuid) -> u64 {
     let (high, _) = incarnation.as_u64_pair();
     high.max(1)

@@ -1,7 +1,9 @@
-//! The replica's queue of jobs. The bounded channel of the standard library would allocate
-//! memory for a full queue at once, which is more than the rest of an idle server needs.
-//! Invariants: the requests in the queue have at most [`JOBS_BYTES_MAX`]. Jobs of the server itself
-//! are never refused.
+//! The replica's queue of jobs. The queue counts its own bytes, because the bounded channel of the
+//! standard library would allocate memory for a full queue at once, which is more than the rest of
+//! an idle server needs.
+//!
+//! Invariants: the requests in the queue take at most [`JOBS_BYTES_MAX`] bytes. The server's own
+//! jobs are never refused.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,11 +22,12 @@ use tribune_state::{Command, Outcome};
 use crate::fatal_errors::ServerFailure;
 use crate::replica_driver::turns::Turns;
 
-/// The maximum bytes of the jobs in the queue. Further requests are refused, low-priority requests
-/// earlier.
+/// The maximum total size of the queued jobs. Further requests are refused, and low-priority
+/// requests are refused before the queue is full.
 pub(crate) const JOBS_BYTES_MAX: usize = 64 << 20;
 
-/// The memory of a job besides its command or query. It bounds the number of short ones.
+/// The bytes charged for each job on top of its command or query. This limits the number of small
+/// jobs.
 const JOB_FIXED_BYTES: usize = 1 << 10;
 
 /// Sends the answer to a request.
@@ -32,9 +35,11 @@ pub(crate) type Responder<T> = oneshot::Sender<Result<T, ClusterError>>;
 
 /// A job for the replica.
 pub(crate) enum ReplicaJob {
-    /// A write, with the origin that a client agent gave it.
+    /// A write. If a client agent sent it, its origin ensures that a repetition is applied only
+    /// once.
     Write(Command, Write, Option<Origin>, Responder<Outcome>),
-    /// A read that a quorum must confirm, with its query for the leader.
+    /// A read that a quorum must confirm. It carries the encoded query, in case the leader has to
+    /// answer it.
     Read(Bytes, Responder<ConfirmedRead>),
     /// A change of the data that only the leader holds.
     Signal(Signal, Responder<SignalOutcome>),
@@ -56,7 +61,7 @@ pub(crate) struct ReceivedMessage {
 }
 
 impl ReceivedMessage {
-    /// The message, for the replica to process now.
+    /// Returns the message, after deducting the time that it was queued from its remaining time.
     pub fn into_message(mut self) -> ServerMessage {
         self.message.waited(self.received_at.elapsed());
         self.message
@@ -95,11 +100,11 @@ impl JobSender {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Checks whether the server has time for a request: the queue grows if the replica is too
-    /// slow.
+    /// Checks whether the server can take on a request of this priority. A long queue shows that
+    /// the replica is not keeping up.
     ///
     /// # Errors
-    /// If requests of this priority must not begin now.
+    /// Fails with `Overloaded` if the queue is too full for this priority.
     pub fn admit(&self, priority: Priority) -> Result<(), ClusterError> {
         let bytes = self.bytes();
         if priority.has_room(bytes, JOBS_BYTES_MAX) {
@@ -112,10 +117,10 @@ impl JobSender {
     /// Adds a client's request.
     ///
     /// # Errors
-    /// If too much waits for this priority, or the replica's thread has ended.
+    /// Fails if the queue is too full for this priority, or if the replica's thread has ended.
     pub fn request(&self, job: ReplicaJob, priority: Priority) -> Result<(), ClusterError> {
         let bytes = job_bytes(&job);
-        // Counting before sending keeps the receiver from counting below 0.
+        // Add the bytes before sending, so that the receiver's subtraction cannot underflow.
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);
         if !priority.has_room(before + bytes, JOBS_BYTES_MAX) {
             self.bytes.fetch_sub(bytes, Ordering::Relaxed);
@@ -133,14 +138,15 @@ impl JobSender {
         Ok(())
     }
 
-    /// Adds a job of the server itself, which no limit refuses. Does nothing if the replica's
-    /// thread has ended: its end stops the server's other threads.
+    /// Adds one of the server's own jobs, which is never refused. If the replica's thread has
+    /// ended, the job is dropped, because the server's other threads are then stopping too.
     pub fn send(&self, job: ReplicaJob) {
         self.push(job);
         self.turns.wake();
     }
 
-    /// The same without waking a thread. The caller must take a turn afterwards.
+    /// Adds one of the server's own jobs without waking a thread. The caller must make sure that
+    /// the replica runs afterwards, with `Turns::take`.
     pub fn push(&self, job: ReplicaJob) {
         self.bytes.fetch_add(JOB_FIXED_BYTES, Ordering::Relaxed);
         let _ = self.sender.send((JOB_FIXED_BYTES, job));
@@ -171,12 +177,12 @@ impl JobQueue {
 }
 
 fn job_bytes(job: &ReplicaJob) -> usize {
-    JOB_FIXED_BYTES
-        + match job {
-            ReplicaJob::Write(command, ..) => encoded_bytes(command),
-            ReplicaJob::Read(query, _) => query.len(),
-            _ => 0,
-        }
+    let payload_bytes = match job {
+        ReplicaJob::Write(command, ..) => encoded_bytes(command),
+        ReplicaJob::Read(query, _) => query.len(),
+        _ => 0,
+    };
+    JOB_FIXED_BYTES + payload_bytes
 }
 
 #[cfg(test)]

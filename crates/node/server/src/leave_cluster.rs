@@ -1,7 +1,8 @@
-//! Puts the log of a server aside whose cluster ends for another one. The next start joins that.
+//! Sets aside the log of a server whose cluster has given way to another cluster. The server joins
+//! that other cluster at its next start.
 //!
-//! Invariant: an interruption leaves a directory that starts: with the former log, or without any
-//! and with another Raft id. The former log is never removed.
+//! Invariant: after an interruption the server can still start, either with its former log, or with
+//! no log and a new Raft id. The former log is never deleted.
 
 use std::fs;
 use std::path::Path;
@@ -15,41 +16,38 @@ use tribune_storage::{Disk as _, DiskError};
 use super::data_dir::{DataDirError, LOG_DIR};
 use super::identity::Identity;
 
-/// The name of the folder with a former log, before the id of that log.
+/// The prefix of the directory that holds a former log. The incarnation of that log follows it.
 const FORMER_LOG: &str = "log.former-";
 
-/// Puts the log in the data directory of a stopped server aside, and remembers the cluster to join.
-/// Services, checks and the node ID remain.
+/// Renames the log directory of a stopped server, and records `successor` as the cluster to join.
+/// The server keeps its services, its checks and its node id.
 ///
 /// # Errors
-/// If the directory is in use, or the disk fails.
+/// Fails if the data directory is in use, or if a disk operation fails.
 pub fn leave_log(path: &Path, successor: ClusterId) -> Result<(), DataDirError> {
     let _lock = DirLock::acquire(path)?;
     let mut root = FileDisk::open_existing(path)?;
     let Some(mut identity) = Identity::read(&root)? else {
         return Ok(());
     };
-    // This has no effect as long as there is a log.
-    own_cluster::write(
-        path,
-        &RememberedCluster {
-            id: successor,
-            earlier: None,
-            size: 0,
-        },
-    )?;
-    // A start must not take the log for lost.
+
+    // The remembered cluster is ignored while a log exists, so it is safe to write it first.
+    let remembered = RememberedCluster {
+        id: successor,
+        earlier: None,
+        size: 0,
+    };
+    own_cluster::write(path, &remembered)?;
+
+    // Mark the directory as incomplete, so that a start does not report the renamed log as lost.
     identity.is_complete = false;
     identity.save(&mut root)?;
+
     let former = format!("{FORMER_LOG}{}", identity.incarnation);
-    fs::rename(path.join(LOG_DIR), path.join(former)).map_err(|error| {
-        let call = "rename";
-        let name = path.join(LOG_DIR).display().to_string();
-        DiskError::Io {
-            call,
-            name,
-            text: error.to_string(),
-        }
+    fs::rename(path.join(LOG_DIR), path.join(former)).map_err(|error| DiskError::Io {
+        call: "rename",
+        name: path.join(LOG_DIR).display().to_string(),
+        text: error.to_string(),
     })?;
     root.sync_dir()?;
     Ok(Identity::fresh(Some(identity.node_id)).save(&mut root)?)

@@ -1,5 +1,6 @@
-//! How far the log of a single server has reached, in a file outside the log's directory. A log
-//! that was overwritten by an older copy is valid in itself, and no other server would notice.
+//! Records how far the log of a single-server cluster has reached, in a file outside the log
+//! directory. This detects a log that was overwritten by an older copy: such a log is valid in
+//! itself, and there is no other server to notice the loss.
 //!
 //! Invariant: the mark is never ahead of the durable log. It may be behind, or missing.
 
@@ -11,10 +12,15 @@ use tribune_state::View;
 
 const FILE: &str = "log-mark";
 
-/// The Raft id and the position of a single server, which applies only durable entries.
+/// Returns the Raft id and the applied position of the cluster's only server, or `None` unless
+/// there is exactly one. A single server applies only durable entries, so the position is a safe
+/// mark.
 pub fn of(view: &View) -> Option<(u64, u64)> {
     let mut servers = view.servers();
-    let only = servers.next().filter(|_| servers.next().is_none())?;
+    let only = servers.next()?;
+    if servers.next().is_some() {
+        return None;
+    }
     Some((only.raft_id, view.at().0))
 }
 
@@ -27,11 +33,11 @@ pub fn write(data_dir: &Path, (raft_id, position): (u64, u64)) {
         .mode(0o600)
         .open(data_dir.join(FILE));
     let line = format!("{raft_id:016x} {position:020}\n");
-    // The log reports a disk that fails.
+    // An error is ignored here, because the log writer already reports a failing disk.
     let _ = file.and_then(|file| file.write_all_at(line.as_bytes(), 0));
 }
 
-/// The position for the log with this Raft id.
+/// Reads the recorded position. Returns `None` if there is no valid mark for this Raft id.
 pub(super) fn read(data_dir: &Path, raft_id: u64) -> Option<u64> {
     let text = fs::read_to_string(data_dir.join(FILE)).ok()?;
     text.strip_prefix(&format!("{raft_id:016x} "))?

@@ -14,13 +14,13 @@ pub(crate) struct ServerMetrics {
     pub wal: WalMetrics,
 }
 
-/// The requests through the handle.
+/// The metrics of the reads and writes that arrive through the `Server` handle.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestMetrics {
     pub request: Counter,
     pub request_error: Counter,
     pub query: Counter,
-    /// Requests above the limits of the configuration.
+    /// Counts the requests that exceed `limits.request_limits`.
     pub exceeded: CounterFamily,
     pub txn_read: Sample,
     kvs: Sample,
@@ -105,7 +105,7 @@ impl ServerMetrics {
 }
 
 impl RequestMetrics {
-    /// The sample for the duration of such a write; None for internal writes.
+    /// The sample that records the duration of this kind of write, or `None` if it is not timed.
     pub fn write(&self, command: &Command) -> Option<&Sample> {
         Some(match command {
             Command::Kv(_) | Command::History(_) | Command::Push(_) => &self.kvs,

@@ -1,8 +1,9 @@
-//! Opens the data directory of a stopped server, after most servers of its cluster were lost, and
-//! makes it continue alone. `replica` decides what that means.
+//! Recovers a cluster that has lost most of its servers: opens the data directory of a stopped
+//! server, and makes that server continue alone. The `replica` crate decides how its log changes.
 //!
-//! Invariant: a process that ends at any point leaves the old state or the new one. The new Raft id
-//! is first only a plan in the identity. It takes effect when the log names it.
+//! Invariant: if the process is killed at any point, it leaves either the old state or the new one.
+//! The new Raft id is first saved in the identity as a plan, and takes effect only once the log
+//! contains it.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -25,26 +26,26 @@ pub struct SurvivingServer {
     _lock: DirLock,
 }
 
-/// Why a directory cannot be used.
+/// Why a cluster cannot be recovered from a data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// It does not exist, or is not the data directory of a server.
+    /// The path does not exist, or is not the data directory of a server.
     #[error("{0:?} is not the data directory of a server: it has no {IDENTITY_FILE}")]
     NoServer(PathBuf),
     #[error("{0}. If an agent uses the directory, stop it first")]
     Lock(#[from] LockError),
-    /// Another user owns it.
+    /// The data directory belongs to another user.
     #[error(
         "{path:?} belongs to the user {owner}: run this command as that user, for example with \
          `sudo -u '#{owner}'`, because the agent must read the new files"
     )]
     Owner {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
-        /// The id of the user.
+        /// The user id of the directory's owner.
         owner: u32,
     },
-    /// The disk fails.
+    /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The identity cannot be read or written.
@@ -68,19 +69,20 @@ impl SurvivingServer {
     /// Locks the data directory of a stopped server and reads it. Changes no data.
     ///
     /// # Errors
-    /// If an agent runs, or the data is missing or damaged.
+    /// Fails if an agent is using the directory, or if the data is missing or damaged.
     pub fn open(path: &Path) -> Result<SurvivingServer, RecoverError> {
         let no_server = || RecoverError::NoServer(path.to_owned());
         if !path.join(IDENTITY_FILE).exists() || !path.join(LOG_DIR).exists() {
             return Err(no_server());
         }
-        let owner = std::fs::metadata(path).map_or(0, |found| found.uid());
+        let owner = std::fs::metadata(path).map_or(0, |metadata| metadata.uid());
         if owner != tribune_os::posix::geteuid().as_raw() {
             return Err(RecoverError::Owner {
                 path: path.to_owned(),
                 owner,
             });
         }
+
         let lock = DirLock::acquire(path)?;
         let mut root = FileDisk::open(path)?;
         let disk = FileDisk::open(&path.join(LOG_DIR))?;
@@ -100,7 +102,8 @@ impl SurvivingServer {
     /// Makes this server the only member of its cluster, so that it leads when it starts.
     ///
     /// # Errors
-    /// If the data does not allow it, or cannot be written. It is then as before.
+    /// Fails if the data does not allow a recovery, or cannot be written. The server then keeps its
+    /// previous state.
     pub fn lead_alone(mut self) -> Result<(), RecoverError> {
         self.data.check()?;
         let incarnation = random_uuid();
@@ -113,10 +116,11 @@ impl SurvivingServer {
     }
 }
 
-/// Completes or forgets a planned recovery: the log says whether it has happened.
+/// Resolves a recovery that is planned in the identity. If the log contains the planned Raft id,
+/// the identity adopts it. Otherwise the recovery never happened, and the plan is discarded.
 ///
 /// # Errors
-/// If the log cannot be read, or the identity cannot be written.
+/// Fails if the log cannot be read, or the identity cannot be written.
 pub(super) fn finish(
     mut identity: Identity,
     root: &mut FileDisk,

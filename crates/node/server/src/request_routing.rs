@@ -1,5 +1,5 @@
-//! Takes each request to a server to the part that carries it out, which may be in the primary
-//! datacenter.
+//! Implements `Cluster` for a server: routes each request to the code that carries it out, either
+//! here or in the primary datacenter.
 
 use std::sync::Arc;
 
@@ -15,14 +15,15 @@ use tribune_cluster::{
 };
 use tribune_replica::requests::{ServerAccess as _, current_view};
 use tribune_state::stamp::Origin;
-use tribune_state::{Caller, Command, Outcome, Query, Rights, Source, View};
+use tribune_state::{Caller, Command, Outcome, Query, Rights, Source};
 
 use super::copies::writes::{self, WriteSender};
 use super::{Server, access, calls, copies};
 use crate::backup_export;
 use crate::copies::token_lookup;
 
-/// A client agent may send a write again with the same origin.
+/// Applies a write here, or routes it to the datacenter that owns its rows. `origin` identifies the
+/// write, so that it is applied only once if a client agent sends it again.
 pub(super) fn write(
     server: &Server,
     command: Command,
@@ -39,7 +40,8 @@ pub(super) fn write(
     }
 }
 
-async fn ask_owner(
+/// Answers a read here, unless it asks for a token that only the primary datacenter has.
+async fn route_read(
     server: &Server,
     query: Query,
     read: Read,
@@ -48,15 +50,11 @@ async fn ask_owner(
     if token_lookup::concerns(server, &query, &read.caller)
         && let Some(primary) = Box::pin(token_lookup::prepare(server, &query, &read)).await?
     {
-        return primary
-            .ask(
-                query,
-                Read {
-                    source: Source::Agent,
-                    ..read
-                },
-            )
-            .await;
+        let read = Read {
+            source: Source::Agent,
+            ..read
+        };
+        return primary.ask(query, read).await;
     }
     server.ask_here(query, read).await
 }
@@ -69,8 +67,12 @@ impl Cluster for Server {
     fn ask(&self, query: Query, read: Read) -> PendingResult<'_, Arc<SharedAnswer>> {
         Box::pin(async move {
             self.metrics.query.incr();
-            let transaction_began = matches!(query, Query::Txn(_)).then(|| self.shared.now());
-            let answer = self.count(ask_owner(self, query, read)).await;
+            let transaction_began = if matches!(query, Query::Txn(_)) {
+                Some(self.shared.now())
+            } else {
+                None
+            };
+            let answer = self.count(route_read(self, query, read)).await;
             if let Some(began) = transaction_began {
                 self.metrics
                     .txn_read
@@ -121,16 +123,16 @@ impl Cluster for Server {
     }
 
     fn memory(&self, caller: &Caller) -> Arc<dyn Memory> {
-        let rights = |view: Arc<View>| {
-            let rights = self
-                .shared
-                .acl()
-                .rights(&view, caller, || self.shared.wall_ms());
-            Some((view, rights.ok()?))
+        let Some(view) = current_view(&*self.shared) else {
+            return Arc::new(NoMemory);
         };
-        match current_view(&*self.shared).and_then(rights) {
-            Some(memory) => Arc::new(memory),
-            None => Arc::new(NoMemory),
+        match self
+            .shared
+            .acl()
+            .rights(&view, caller, || self.shared.wall_ms())
+        {
+            Ok(rights) => Arc::new((view, rights)),
+            Err(_) => Arc::new(NoMemory),
         }
     }
 }

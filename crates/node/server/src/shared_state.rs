@@ -34,22 +34,23 @@ pub(crate) struct Shared {
     pub role: watch::Sender<Role>,
     pub cluster: watch::Sender<ClusterTag>,
     pub disk: watch::Sender<DiskHealth>,
-    /// Why there is no leader; none if there is one.
+    /// Why the cluster has no leader, or `None` while it has one.
     no_leader: Mutex<Option<NoLeaderCause>>,
     answers: Mutex<AnswerCache<SharedAnswer>>,
     waiters: Mutex<Waiters<Waker>>,
     pub feeds: Feeds,
     /// Cancelled when the server is about to stop, to end all blocking queries.
     pub ending: CancellationToken,
-    /// None if there are none, so that requests take no lock.
+    /// The rate limits for requests. `None` if none are configured, so that requests take no lock.
     pub limits: ArcSwapOption<Mutex<RequestLimits>>,
     pub agents: SharedWithAgents,
 }
 
-/// The part that concerns the connections of client agents.
+/// The shared state that the connections of client agents use.
 #[derive(Default)]
 pub(crate) struct SharedWithAgents {
-    /// Changes when they must get the status. The role changes too often to wake them all.
+    /// Notified when client agents must be sent a new status. They do not watch the role itself,
+    /// because it changes too often to wake them all.
     pub news: watch::Sender<()>,
     /// See [`tribune_cluster::ClusterLimits::agents_per_address_max`].
     pub per_address_max: AtomicUsize,
@@ -97,19 +98,24 @@ impl Shared {
         cause.as_ref().map(ToString::to_string)
     }
 
-    /// Makes each blocking query begin again, without its wait.
+    /// Wakes every blocking query and makes it start again, this time without waiting for a change.
     pub fn restart_waiting_queries(&self) {
         for waker in self.with_waiters(Waiters::take_all) {
-            // The client may have disconnected.
+            // Sending fails only if the client has disconnected, which needs no handling.
             let _ = waker.send(Wakeup::Restart);
         }
     }
 
     /// Sets the role and returns the previous one.
     pub fn set_role(&self, role: Role) -> Role {
-        self.disk
-            .send_if_modified(|disk| std::mem::replace(disk, role.disk) != role.disk);
-        // The role changes with each write, and seldom has anyone waiting for it.
+        self.disk.send_if_modified(|disk| {
+            let has_changed = *disk != role.disk;
+            *disk = role.disk;
+            has_changed
+        });
+
+        // The role changes with each write but is seldom watched, so notify only if it has
+        // receivers.
         let mut before = role;
         self.role.send_if_modified(|current| {
             std::mem::swap(current, &mut before);

@@ -45,33 +45,33 @@ pub struct ServerConfig {
     pub calls: super::CallSettings,
     /// The identity of the data directory.
     pub identity: Identity,
-    /// The address for other servers.
+    /// The address at which other servers reach this one.
     pub rpc_address: String,
-    /// How it reaches them.
+    /// The settings for the connections to other servers.
     pub rpc: RpcConfig,
     /// The number of servers that form a new cluster; 0 to wait for an existing one.
     pub bootstrap_expect: u32,
     /// True if there are other agents to join.
     pub joins: bool,
-    /// The cluster that this agent remembers, for the case that its log is lost.
+    /// The cluster that this agent belonged to before, which it rejoins if its log is lost.
     pub remembered_cluster: Option<ClusterId>,
-    /// The factor of Raft's timeouts, from 1 to 10.
+    /// The factor by which Raft's timeouts are multiplied, from 1 to 10.
     pub raft_multiplier: u32,
-    /// Finds the permissions of callers.
+    /// Resolves the tokens of callers to permissions.
     pub acl: Arc<tribune_state::acl::Resolver>,
     /// The registration of this server in the catalog.
     pub own: Register,
     pub new_cluster: NewCluster,
-    /// The number of entries after which a snapshot may be due.
+    /// The number of new log entries after which the server considers writing a snapshot.
     pub snapshot_entries: u64,
     /// The maximum time that a request waits for a leader.
     pub leader_wait: Duration,
     pub metrics: Registry,
-    /// The runtime of its clients.
+    /// The runtime on which the server's clients wait for their answers.
     pub runtime: tokio::runtime::Handle,
 }
 
-/// What a cluster begins with if this server is its first leader.
+/// The initial settings of a new cluster, which are used if this server becomes its first leader.
 #[derive(Default)]
 pub struct NewCluster {
     pub autopilot: AutopilotSettings,
@@ -93,7 +93,7 @@ pub enum ServerError {
     Boot(#[from] BootError),
     #[error("the log does not contain the Raft id of its server")]
     NoWriter,
-    /// The log was longer before.
+    /// The log ends before the position that it is known to have reached.
     #[error(
         "the log ends at entry {last}, but it had reached entry {mark}: it was damaged, or \
          replaced by an older copy. Put the newer one back, or start once with \
@@ -108,7 +108,7 @@ pub enum ServerError {
     Thread(#[from] std::io::Error),
 }
 
-/// What to do about damage: the end of a message.
+/// The advice that is appended to an error message about damaged data.
 const RESTORE: &str = ". Restore the data directory from a copy. In a cluster, delete it instead, \
     and this server copies the data of the others";
 
@@ -128,7 +128,7 @@ fn advice(error: &OpenError) -> &'static str {
 fn boot_advice(error: &BootError) -> &'static str {
     match error {
         BootError::Snapshot(_) | BootError::Restore(_) => RESTORE,
-        // They say what to do.
+        // The messages of these errors already say what to do.
         BootError::Members | BootError::OtherServer(_) | BootError::Replica(_) => "",
     }
 }
@@ -141,25 +141,24 @@ pub struct ServerControl {
 }
 
 impl ServerControl {
-    /// The connections of client agents, to be served as long as the server runs; none after the
-    /// first call.
+    /// Takes the incoming connections of client agents, which the caller must serve for as long as
+    /// the server runs. Later calls return `None`.
     pub fn take_agents(&mut self) -> Option<ClientConnections> {
         self.agents.take()
     }
 
     /// Waits until the server has failed.
     pub async fn failed(&mut self) -> ServerFailure {
-        let ended = (&mut self.ended).await;
-        ended
-            .unwrap_or(Ok(()))
-            .err()
-            .unwrap_or(ServerFailure::Thread(REPLICA_THREAD))
+        match (&mut self.ended).await {
+            Ok(Err(failure)) => failure,
+            Ok(Ok(())) | Err(_) => ServerFailure::Thread(REPLICA_THREAD),
+        }
     }
 
     /// Stops the server, and waits until all data is written.
     ///
     /// # Errors
-    /// If the server had already failed.
+    /// Fails if the server had already failed.
     pub async fn stop(self) -> Result<(), ServerFailure> {
         self.jobs.send(ReplicaJob::Stop);
         self.ended
@@ -168,17 +167,16 @@ impl ServerControl {
     }
 }
 
-/// The names of the threads.
-const DISK: &str = "disk";
-const NOTIFIER: &str = "notifier";
+const DISK_THREAD: &str = "disk";
+const NOTIFIER_THREAD: &str = "notifier";
 
-/// The bytes of entries after which a snapshot is due, regardless of the size of the state.
+/// A snapshot is due after this many bytes of log entries, regardless of the size of the state.
 const SNAPSHOT_BYTES: u64 = 256 << 20;
 
 /// Starts a server. Without a disk it keeps everything in memory.
 ///
 /// # Errors
-/// If the log cannot be opened, its data cannot be loaded, or a thread cannot be started.
+/// Fails if the log cannot be opened, its data cannot be loaded, or a thread cannot be started.
 pub fn start(
     config: ServerConfig,
     disk: Option<FileDisk>,
@@ -188,6 +186,7 @@ pub fn start(
     let (sender, jobs) = queue();
     let id = config.identity.raft_id();
     let replica_config = own_replica_config(&config, disk.as_ref());
+
     let (replica, disk, disk_thread) = match disk {
         None => {
             let replica = Replica::in_memory(replica_config, clock.now());
@@ -199,18 +198,16 @@ pub fn start(
             check_end(&recovered, &config.identity)?;
             let replica = boot::boot(&disk, recovered, replica_config, clock.now())?;
             let thread = DiskThread::new(LogWriter::new(wal), disk.clone(), sender.clone(), clock);
-            let handle = (disk, thread.own_jobs.clone());
-            (
-                replica,
-                Some(handle),
-                Some(spawn_thread(DISK, move || thread.run())?),
-            )
+            let disk_jobs = thread.job_sender.clone();
+            let running_thread = spawn_thread(DISK_THREAD, move || thread.run())?;
+            (replica, Some((disk, disk_jobs)), Some(running_thread))
         }
     };
     metrics
         .raft
         .restore_duration
         .set(clock.now().as_secs_f64() * 1e3);
+
     let shared = Arc::new(Shared::new(
         replica.view().clone(),
         clock,
@@ -231,6 +228,7 @@ pub fn start(
         .access
         .state
         .get_or_init(|| Box::new(move || state.view()));
+
     let driver = Driver {
         connections: Connections::start(id, config.rpc, sender.clone(), agents, registry, files)?,
         replica,
@@ -249,11 +247,16 @@ pub fn start(
     let turns = sender.turns.clone();
     spawn_thread(REPLICA_THREAD, move || {
         let mut result = turns.run(Box::new(driver));
-        if disk_thread.is_some_and(|thread| thread.join().is_err()) && result.is_ok() {
-            result = Err(ServerFailure::Thread(DISK));
+        let has_disk_thread_panicked = match disk_thread {
+            Some(thread) => thread.join().is_err(),
+            None => false,
+        };
+        if has_disk_thread_panicked && result.is_ok() {
+            result = Err(ServerFailure::Thread(DISK_THREAD));
         }
         let _ = end.send(result);
     })?;
+
     let ServerConfig {
         rpc_address, calls, ..
     } = config;
@@ -269,7 +272,7 @@ pub fn start(
         jobs: sender.clone(),
         profile,
         metrics: Arc::new(metrics.requests),
-        has_rivals: Arc::default(),
+        consul_can_elect: Arc::default(),
         export_permits: Arc::new(Semaphore::new(EXPORTS_MAX)),
     };
     register_gauges(&server, &config.metrics);
@@ -309,7 +312,7 @@ fn log_recovery(recovered: &RecoveredLog) {
     tracing::info!(
         segments = report.segments,
         entries = recovered.entries.len(),
-        // Absent unless the last batch was incomplete.
+        // This field is logged only if the last batch of the log was incomplete.
         incomplete_bytes = report.torn_tail.as_ref().map(|tail| tail.bytes),
         "recovered the log"
     );
@@ -321,7 +324,7 @@ fn log_recovery(recovered: &RecoveredLog) {
     }
 }
 
-/// The introduction of this server to others.
+/// The message with which this server introduces itself to other servers.
 fn hello(config: &ServerConfig) -> Hello {
     let server = ServerRow {
         raft_id: config.identity.raft_id(),
@@ -360,7 +363,7 @@ fn own_replica_config(config: &ServerConfig, log: Option<&FileDisk>) -> ReplicaC
         was_down_long: log
             .and_then(|log| log.root().parent())
             .is_some_and(was_down_long),
-        // Only a server that can meet no other elects itself at once.
+        // A server elects itself at once only if it expects no other server and joins no agents.
         voters: if config.bootstrap_expect == 1 && !config.joins {
             vec![id]
         } else {
@@ -370,8 +373,9 @@ fn own_replica_config(config: &ServerConfig, log: Option<&FileDisk>) -> ReplicaC
     }
 }
 
-/// Judges by the heartbeat of the agent that last used this data directory. An earlier version has
-/// left none, and a power failure may have damaged it.
+/// Decides from the heartbeat file of the previous run whether the agent was down for a long time.
+/// A missing file counts as a short downtime, because earlier versions write none. A damaged file
+/// counts as a long one, because a power failure may have caused the damage.
 fn was_down_long(data_dir: &Path) -> bool {
     let Ok(bytes) = std::fs::read(data_dir.join(HEARTBEAT_FILE)) else {
         return false;
@@ -395,23 +399,22 @@ fn replica_config(id: u64) -> ReplicaConfig {
     }
 }
 
+/// Fails if the log ends before the position that the `log-mark` file has recorded.
 fn check_end(log: &RecoveredLog, identity: &Identity) -> Result<(), ServerError> {
-    let of_snapshot = log.snapshot.as_ref().map(|(meta, _)| meta.index);
-    let last = log
-        .entries
-        .last()
-        .map(|entry| entry.index)
-        .max(of_snapshot)
-        .unwrap_or(0);
-    let mark = identity.log_mark.filter(|mark| last < *mark);
-    mark.map_or(Ok(()), |mark| Err(ServerError::OlderLog { last, mark }))
+    let snapshot_index = log.snapshot.as_ref().map(|(meta, _)| meta.index);
+    let last_entry_index = log.entries.last().map(|entry| entry.index);
+    let last = last_entry_index.max(snapshot_index).unwrap_or(0);
+    match identity.log_mark {
+        Some(mark) if last < mark => Err(ServerError::OlderLog { last, mark }),
+        _ => Ok(()),
+    }
 }
 
 /// Restores a lost identity from the log. The log contains the Raft id, and the catalog the id of
 /// the node with the name `node`.
 ///
 /// # Errors
-/// If the log cannot be opened, or does not contain the Raft id.
+/// Fails if the log cannot be opened, or does not contain the Raft id.
 pub(super) fn recover_identity<D: Disk + Clone>(
     disk: &D,
     node: &NodeName,
@@ -434,10 +437,10 @@ pub(super) fn recover_identity<D: Disk + Clone>(
 /// Starts the thread that wakes the blocking queries whose answers have changed.
 fn start_notifier(shared: Arc<Shared>) -> std::io::Result<Sender<()>> {
     let (notifier, published) = channel();
-    spawn_thread(NOTIFIER, move || {
+    spawn_thread(NOTIFIER_THREAD, move || {
         while published.recv().is_ok() {
             requests::announce(&*shared, |waker, woken| {
-                // The client may have disconnected.
+                // Sending fails only if the client has disconnected, which needs no handling.
                 let _ = waker.send(woken);
             });
         }

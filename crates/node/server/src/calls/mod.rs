@@ -1,8 +1,8 @@
 //! Carries out the calls of operators, and signs the certificates of client agents.
 //!
-//! A machine that is set up from a shared folder has a token that may only add a node. Its agent
-//! chooses a secret, and the first request makes that the token of its node. The accessor follows
-//! from the name of the node, so that a name is given only once.
+//! A machine that is set up from a shared directory has a token that may only add a node. Its agent
+//! chooses a secret, and its first certificate request turns that secret into the node's token. The
+//! token's accessor is derived from the node name, so each name can be claimed only once.
 
 mod diagnosis;
 mod mode;
@@ -33,7 +33,7 @@ use tribune_state::acl::{
     is_uuid,
 };
 use tribune_state::backup::tokens::{NEW_NODE_POLICY, REPORT_EVENT, is_new_node_policy};
-use tribune_state::connect::{ConnectCommand, LeafKind, ROOTS_MAX, Trust};
+use tribune_state::connect::{CaRoot, ConnectCommand, LeafKind, ROOTS_MAX, Trust};
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::level::LEVEL_MESH;
 use tribune_state::{Caller, Command, NodeName, Outcome, Rights, query};
@@ -42,17 +42,18 @@ pub use self::diagnosis::keep_diagnosing;
 pub use self::diagnosis::state::DiagnosisState;
 pub use self::mode::{NEW_LEADER_EVENT, await_current};
 pub use self::settings::{BackupRequest, CallSettings};
-use super::copies::{self, SiteNow};
-use super::datacenters::{self, Home, links};
+use super::copies::{self, CurrentSite};
+use super::datacenters::{self, LocalServer, links};
 use super::{Server, access, mesh};
 
-/// Why a server refuses a client agent, for the logs of both.
+/// Why a server refuses a client agent. Both the server and the agent log the message.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(super) enum AgentRefusal {
-    /// Usual in the first moment of a new agent.
+    /// The leader has not registered the agent's node yet, which is normal just after it joins.
     #[error("its node is not in the catalog yet")]
     NotRegistered,
-    /// Usual in a new cluster. The agent asks again.
+    /// The cluster cannot sign certificates yet, which is normal in a new one. The agent asks
+    /// again.
     #[error("{CLUSTER_NOT_READY}: {0}")]
     NotReady(&'static str),
     #[error("{0:?} is the name of a server; give the agent another node_name")]
@@ -71,16 +72,18 @@ pub(super) enum AgentRefusal {
 }
 
 impl From<String> for AgentRefusal {
-    fn from(why: String) -> AgentRefusal {
-        AgentRefusal::Other(why)
+    fn from(reason: String) -> AgentRefusal {
+        AgentRefusal::Other(reason)
     }
 }
 
-/// How long a note for keepers lasts: with access control, and without.
+/// The lifetime of a keeper's note if access control has checked the agent's token.
 const CHECKED_NOTE_MS: u64 = 3_600_000;
+/// The lifetime of a keeper's note in a cluster without access control.
 const OPEN_NOTE_MS: u64 = 7 * 24 * CHECKED_NOTE_MS;
 
-/// Shorter than the time after which a client agent doubts its server.
+/// How long a call waits for a backup before it answers `Pending`. This is shorter than the time
+/// after which a client agent suspects that its server has failed.
 const BACKUP_WAIT: Duration = Duration::from_millis(400);
 
 pub(super) async fn call(
@@ -89,13 +92,14 @@ pub(super) async fn call(
     caller: Caller,
 ) -> Result<CallOutcome, ClusterError> {
     let settings = &server.profile.calls;
-    let home = home(server);
+    let local = local_server(server);
+    // The permissions are resolved only by the calls that await this future.
     let rights = server.rights(caller.clone(), Consistency::Stale);
     match call {
         ServerCall::Execute(..)
         | ServerCall::ExecuteForWatch(..)
         | ServerCall::ExecuteForProxy(_)
-        | ServerCall::ExecuteForDns(..) => prepared_query::call(&home, call, &caller).await,
+        | ServerCall::ExecuteForDns(..) => prepared_query::call(&local, call, &caller).await,
         ServerCall::NameConflicts => Ok(CallOutcome::NameConflicts(settings.name_conflicts())),
         ServerCall::Report(prefix) => {
             let rights = rights.await.ok();
@@ -108,10 +112,10 @@ pub(super) async fn call(
         ServerCall::WhyDatacenter(name) => {
             rights.await?.require(Resource::Operator.read(""))?;
             Ok(CallOutcome::Links(
-                Box::pin(links::test_all(&home, &name, &caller)).await,
+                Box::pin(links::test_all(&local, &name, &caller)).await,
             ))
         }
-        ServerCall::TestLinks(name) => Ok(CallOutcome::Links(links::test_own(&home, &name).await)),
+        ServerCall::TestLinks(name) => Ok(CallOutcome::Links(links::test_own(&local, &name).await)),
         ServerCall::RemoveDatacenter(name) => {
             rights.await?.require(Resource::Operator.write(""))?;
             Box::pin(remove_datacenter(server, &name, caller)).await
@@ -126,10 +130,10 @@ pub(super) async fn call(
             None => Vec::new(),
         })),
         ServerCall::SendEvent { name, payload } => {
-            let of_consul = ConsulEvent::decode(&name, &payload).map(|event| event.name);
+            let consul_name = ConsulEvent::decode(&name, &payload).map(|event| event.name);
             rights
                 .await?
-                .require(Resource::Event.write(of_consul.unwrap_or(&name)))?;
+                .require(Resource::Event.write(consul_name.unwrap_or(&name)))?;
             send_event(settings, name, payload).await
         }
         ServerCall::Diagnose(audience) => diagnosis::answer(server, audience, rights.await?)
@@ -187,11 +191,11 @@ impl mesh::MeshHost for Server {
     }
 
     fn wan_datacenters(&self) -> WanDatacenters {
-        datacenters::in_wan_pool(&home(self))
+        datacenters::in_wan_pool(&local_server(self))
     }
 
-    fn site(&self) -> SiteNow {
-        SiteNow::of(self)
+    fn site(&self) -> CurrentSite {
+        CurrentSite::of(self)
     }
 
     fn is_own(&self, id: &tribune_state::copies::RowId) -> bool {
@@ -211,13 +215,13 @@ impl mesh::MeshHost for Server {
     }
 }
 
-fn home(server: &Server) -> Home<'_> {
+fn local_server(server: &Server) -> LocalServer<'_> {
     let settings = &server.profile.calls;
     let datacenter = server.profile.datacenter.as_str();
-    Home {
+    LocalServer {
         cluster: server,
         datacenter,
-        primary: copies::status::primary(&SiteNow::of(server)),
+        primary: copies::status::primary(&CurrentSite::of(server)),
         raft_id: server.profile.raft_id,
         view: server.view(),
         wan: settings.wan.as_ref(),
@@ -231,8 +235,8 @@ async fn remove_datacenter(
     name: &str,
     caller: Caller,
 ) -> Result<CallOutcome, ClusterError> {
-    if let Err(why) = datacenters::remove(&home(server), name).await {
-        return Ok(CallOutcome::Failed(why.to_string()));
+    if let Err(error) = datacenters::remove(&local_server(server), name).await {
+        return Ok(CallOutcome::Failed(error.to_string()));
     }
     mesh::ledger::forget(server, name, caller).await?;
     Ok(CallOutcome::Done)
@@ -243,13 +247,12 @@ async fn save_backup(server: &Server, id: u64) -> CallOutcome {
         return CallOutcome::Done;
     };
     let (reply, outcome) = oneshot::channel();
-    // While the task is busy, the request is dropped and the caller repeats it.
+    // While the backup task is busy, the request is dropped and the caller repeats it.
     let _ = backups.try_send((id, server.clone(), reply));
-    let outcome = tokio::time::timeout(BACKUP_WAIT, outcome).await;
-    outcome
-        .ok()
-        .and_then(Result::ok)
-        .unwrap_or(CallOutcome::Pending)
+    match tokio::time::timeout(BACKUP_WAIT, outcome).await {
+        Ok(Ok(outcome)) => outcome,
+        Ok(Err(_)) | Err(_) => CallOutcome::Pending,
+    }
 }
 
 async fn send_event(
@@ -270,7 +273,8 @@ async fn send_event(
     Ok(CallOutcome::Done)
 }
 
-/// Asks all agents to report their tokens. The restore names those that do not.
+/// Asks all agents to report which tokens they use, in preparation for a restore. The restore lists
+/// the agents that do not answer.
 pub(crate) async fn ask_for_tokens(server: &Server) {
     if let Some(pool) = &server.profile.calls.lan {
         pool.send_event(REPORT_EVENT.to_owned(), Vec::new()).await;
@@ -288,15 +292,22 @@ async fn change_keys(
         Access::Write
     };
     rights.require(Resource::Keyring.need(access, ""))?;
-    let wan = settings.wan_keys.iter().filter(|_| !request.is_local_only);
-    let pools = wan
-        .map(|keys| (true, keys))
-        .chain(settings.lan_keys.iter().map(|it| (false, it)));
-    Ok(CallOutcome::Keyring(
-        keys::carry_out(&Vec::from_iter(pools), request).await,
-    ))
+
+    // Each pool is paired with a flag that is true for the WAN pool.
+    let mut pools = Vec::new();
+    if !request.is_local_only
+        && let Some(wan_keys) = &settings.wan_keys
+    {
+        pools.push((true, wan_keys));
+    }
+    if let Some(lan_keys) = &settings.lan_keys {
+        pools.push((false, lan_keys));
+    }
+    Ok(CallOutcome::Keyring(keys::carry_out(&pools, request).await))
 }
 
+/// Signs a note that lets the agent with this certificate act as a keeper and query other keepers.
+/// Returns `None` if this server knows no leader, or cannot sign with the active root.
 fn keeper_note(server: &Server, certificate: [u8; 32], is_checked: bool) -> Option<CallOutcome> {
     let life_ms = if is_checked {
         CHECKED_NOTE_MS
@@ -309,25 +320,29 @@ fn keeper_note(server: &Server, certificate: [u8; 32], is_checked: bool) -> Opti
         is_checked,
     };
     let view = server.view();
+    let root = view.connect().active()?;
     // A server without a leader may not know that a token has lost its permissions.
-    let root = view
-        .connect()
-        .active()
-        .filter(|_| server.contact().known_leader)?;
+    if !server.contact().known_leader {
+        return None;
+    }
     let signature = signatures::sign(root, &note)?;
     let keys = ServerKeys::of(view.connect().roots().iter().map(|root| &**root));
     Some(CallOutcome::KeeperNote(note, signature, keys))
 }
 
+/// Replaces the active root of the built-in CA.
 async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
-    // Read first: the state of a new cluster has no level until it has a leader.
+    // Read the roots before checking the level. The read waits for a leader, and a new cluster has
+    // no level until it has one.
     let roots = <dyn Cluster>::read(server, query::ca_roots(), Read::of(&Caller::Server)).await?;
     if server.view().system().level >= LEVEL_MESH {
         return mesh::ca::rotate(server)
             .await
             .map(|()| CallOutcome::Done)
-            .or_else(|why| why.into_outcome());
+            .or_else(|error| error.into_outcome());
     }
+
+    // Some server runs a version without the mesh, so use the older command that it understands.
     let active = roots
         .iter()
         .find(|root| root.active)
@@ -337,25 +352,33 @@ async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
             "the CA has {ROOTS_MAX} roots: wait until one is removed"
         )));
     }
-    let cluster = built_in::cluster_of(&active.root_cert).unwrap_or_default();
-    let root = match built_in::new_root(cluster, server.profile.calls.lifetimes.root) {
+    let root = match next_root(&active.root_cert, server.profile.calls.lifetimes.root) {
         Ok(root) => Box::new(root),
-        Err(error) => return Ok(CallOutcome::Failed(error.to_string())),
+        Err(reason) => return Ok(CallOutcome::Failed(reason)),
     };
     let command = Command::Connect(ConnectCommand::Rotate {
         root,
         replaces: active.id.clone(),
     });
-    if let Outcome::Refused(why) = server.propose(command, Write::of_server()).await? {
+    if let Outcome::Refused(error) = server.propose(command, Write::of_server()).await? {
         return Ok(CallOutcome::Failed(format!(
-            "all servers need this version: {why}"
+            "all servers need this version: {error}"
         )));
     }
     tracing::info!(replaced = active.id, "the built-in CA has a new root");
     Ok(CallOutcome::Done)
 }
 
-/// The certificate of a client agent.
+/// Creates a root for the same trust domain as the certificate `active_pem`. The error is a message
+/// for the operator.
+fn next_root(active_pem: &str, valid_for: Duration) -> Result<CaRoot, String> {
+    let Some(cluster_id) = built_in::cluster_of(active_pem) else {
+        return Err("the certificate of the active root does not contain a cluster id".to_owned());
+    };
+    built_in::new_root(cluster_id, valid_for).map_err(|error| error.to_string())
+}
+
+/// Checks a client agent's certificate request, and returns the signed certificate in PEM form.
 pub(super) async fn sign(
     server: &Server,
     request: &CertificateRequest,
@@ -364,6 +387,8 @@ pub(super) async fn sign(
     issue(server, request).await
 }
 
+/// Checks that the agent belongs to this datacenter and has `node:write` for its node. If the
+/// agent's token is unknown and the request asks to add a new node, this creates the token first.
 async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<(), AgentRefusal> {
     let CertificateRequest {
         node,
@@ -372,12 +397,13 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
         new_node,
         ..
     } = request;
-    let own_datacenter = &server.profile.datacenter;
-    if !is_same_datacenter(datacenter, own_datacenter) {
-        let why =
-            format!("its datacenter is {datacenter:?}, but the server's is {own_datacenter:?}");
-        return Err(why.into());
+    let server_datacenter = &server.profile.datacenter;
+    if !is_same_datacenter(datacenter, server_datacenter) {
+        let reason =
+            format!("its datacenter is {datacenter:?}, but the server's is {server_datacenter:?}");
+        return Err(reason.into());
     }
+
     let caller = caller.clone().of_client_agent();
     let rights = || server.rights(caller.clone(), Consistency::Default);
     let rights = match (rights().await, new_node) {
@@ -388,14 +414,19 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
         (rights, _) => rights,
     };
     let allowed = rights.and_then(|rights| Ok(rights.require(Resource::Node.write(node))?));
-    allowed.map_err(|why| match (not_ready(server, &why), &why) {
-        (Some(refusal), _) => refusal,
-        (None, ClusterError::Denied(_)) => {
-            format!("{why}; acl.tokens.agent needs node:write for {node:?}").into()
+    if let Err(error) = allowed {
+        if let Some(refusal) = not_ready(server, &error) {
+            return Err(refusal);
         }
-        (None, _) => why.to_string().into(),
-    })?;
-    check_is_no_server(server, node)
+        let message = match error {
+            ClusterError::Denied(_) => {
+                format!("{error}; acl.tokens.agent needs node:write for {node:?}")
+            }
+            _ => error.to_string(),
+        };
+        return Err(message.into());
+    }
+    refuse_server_name(server, node)
 }
 
 async fn issue(server: &Server, request: &CertificateRequest) -> Result<String, AgentRefusal> {
@@ -405,15 +436,15 @@ async fn issue(server: &Server, request: &CertificateRequest) -> Result<String, 
         .connect()
         .active()
         .ok_or(AgentRefusal::NotReady("its built-in CA has no root"))?;
+    let certificate = built_in::sign(root, request, server.profile.calls.lifetimes.leaf)
+        .map_err(|error| error.to_string())?;
     // After a rotation, the chain lets clients that know only the old root reach the agent.
-    let signed = built_in::sign(root, request, server.profile.calls.lifetimes.leaf);
-    Ok(
-        signed.map_err(|why| why.to_string())?
-            + &Trust::of_own_roots(view.connect()).chain.concat(),
-    )
+    let chain = Trust::of_own_roots(view.connect()).chain.concat();
+    Ok(certificate + &chain)
 }
 
-/// [`sign`] as the outcome of a call, within the CA's rate limit. The certificate has its chain.
+/// Signs an agent's certificate like [`sign`], but within the CA's rate limit, and returns it as
+/// the outcome of a call. The certificate includes its chain. Only the server itself may call this.
 async fn sign_agent(
     server: &Server,
     request: &CertificateRequest,
@@ -428,7 +459,7 @@ async fn sign_agent(
     }
     let issued = match allowed {
         Ok(()) => issue(server, request).await,
-        Err(why) => Err(why),
+        Err(error) => Err(error),
     };
     match issued {
         Ok(pem) => {
@@ -440,11 +471,11 @@ async fn sign_agent(
             }))
         }
         Err(AgentRefusal::NotReady(_)) => Err(ClusterError::NoLeader),
-        Err(why) => Ok(CallOutcome::Failed(why.to_string())),
+        Err(error) => Ok(CallOutcome::Failed(error.to_string())),
     }
 }
 
-/// The refusal for an error that every new cluster has for a while.
+/// Returns a `NotReady` refusal if `error` is one that every new cluster reports for a while.
 fn not_ready(server: &Server, error: &ClusterError) -> Option<AgentRefusal> {
     Some(AgentRefusal::NotReady(match error {
         ClusterError::NoLeader => "it has no leader",
@@ -456,12 +487,12 @@ fn not_ready(server: &Server, error: &ClusterError) -> Option<AgentRefusal> {
     }))
 }
 
-/// Where the agent records the last hour.
+/// The store in which the agent records the trends of the last hour.
 pub fn trends_of(server: &Server) -> &Arc<Trends> {
     &server.profile.calls.trends
 }
 
-fn check_is_no_server(server: &Server, node: &str) -> Result<(), AgentRefusal> {
+fn refuse_server_name(server: &Server, node: &str) -> Result<(), AgentRefusal> {
     if server
         .view()
         .servers()
@@ -472,7 +503,8 @@ fn check_is_no_server(server: &Server, node: &str) -> Result<(), AgentRefusal> {
     Ok(())
 }
 
-/// Makes the secret of a request the token of its node, if the name is new.
+/// Creates a token for a new node, with the secret that its agent sent in the request. `token` must
+/// have the policy that allows adding nodes, and no other agent may have used the node's name.
 async fn add_node(
     server: &Server,
     CertificateRequest { node, caller, .. }: &CertificateRequest,
@@ -481,44 +513,47 @@ async fn add_node(
 ) -> Result<(), AgentRefusal> {
     let cluster: &dyn Cluster = server;
     let datacenter = server.profile.datacenter.clone();
-    let own = cluster
+    let token_rows = cluster
         .read(query::acl(AclQuery::OwnToken), Read::of(token))
         .await;
-    let own = own.map_err(|why| {
-        not_ready(server, &why).unwrap_or_else(|| format!("auto_encrypt.token: {why}").into())
+    let token_rows = token_rows.map_err(|error| {
+        not_ready(server, &error).unwrap_or_else(|| format!("auto_encrypt.token: {error}").into())
     })?;
-    let may_add = own.iter().flat_map(AclRow::grants).any(|grant| {
+    let may_add = token_rows.iter().flat_map(AclRow::grants).any(|grant| {
         matches!(grant, Grant::Link { kind: AclKind::Policy, name, .. } if is_new_node_policy(name))
     });
     if !may_add || !is_uuid(caller.expose()) {
         return Err(format!("auto_encrypt.token lacks the policy {NEW_NODE_POLICY}").into());
     }
-    check_is_no_server(server, node)?;
+    refuse_server_name(server, node)?;
+
     let found = cluster
         .read(
             query::node(NodeName::from(&**node)),
             Read::of(&Caller::Server),
         )
         .await;
-    // The leader registers an agent that joins the pool. Only the agent adds metadata.
-    let is_new = match &*found.map_err(|why| why.to_string())? {
+    // The leader registers every agent that joins the gossip pool, but only the agent itself adds
+    // metadata. So a node without metadata and services has not been claimed by an agent yet.
+    let is_new = match &*found.map_err(|error| error.to_string())? {
         None => return Err(AgentRefusal::NotRegistered),
         Some((row, services)) => row.id == node_id && row.meta.is_none() && services.is_empty(),
     };
-    let own_grant = Grant::Node {
+
+    let node_grant = Grant::Node {
         name: node.clone(),
         datacenter: datacenter.clone(),
     };
     let mut accessor = node_accessor(node, None);
-    // An earlier version has used the accessor of the primary datacenter in all of them.
-    let earlier = server.view().acl().get(AclKind::Token, &accessor).cloned();
-    if (server.view().has_acl_copies() || !copies::is_primary(server))
-        && !earlier.is_some_and(|row| row.grants().contains(&own_grant))
-    {
+    // Earlier versions used the primary datacenter's form of the accessor in every datacenter. A
+    // secondary keeps that form for a node that already has such a token.
+    let existing_token = server.view().acl().get(AclKind::Token, &accessor).cloned();
+    let is_secondary = server.view().has_acl_copies() || !copies::is_primary(server);
+    if is_secondary && !existing_token.is_some_and(|row| row.grants().contains(&node_grant)) {
         accessor = node_accessor(node, Some(&datacenter));
     }
     let grants = vec![
-        own_grant,
+        node_grant,
         Grant::Template {
             template: "builtin/dns".to_owned(),
             name: None,
@@ -535,18 +570,19 @@ async fn add_node(
         description,
         ..AclRow::new(&accessor, Details::Token(details))
     };
+
     if is_new && is_uuid(node_id) {
         let command = Command::Acl(AclCommand::BuiltIn(Box::new(row)));
         match cluster
             .propose(command, Write::of_server())
             .await
-            .map_err(|why| why.to_string())?
+            .map_err(|error| error.to_string())?
         {
             Outcome::Acl(_) => {
                 tracing::info!(node, accessor, "created a token for a new node");
                 return Ok(());
             }
-            Outcome::Refused(why) => return Err(why.to_string().into()),
+            Outcome::Refused(refusal) => return Err(refusal.to_string().into()),
             _ => {}
         }
     }
@@ -558,14 +594,47 @@ async fn add_node(
     .into())
 }
 
-/// The accessor of the token that a node gets when it is added. A secondary datacenter adds its
-/// name, since it has copies of the primary's tokens.
+/// Derives the accessor of the token that a node gets when it is added. A secondary datacenter
+/// passes its own name, so that the accessor cannot collide with a token copied from the primary.
 pub fn node_accessor(node: &str, secondary: Option<&str>) -> String {
-    let place = secondary.map(|name| format!("{name} ")).unwrap_or_default();
-    let name = format!("tribune {place}node {node}").to_lowercase();
+    let datacenter = secondary.map(|name| format!("{name} ")).unwrap_or_default();
+    let name = format!("tribune {datacenter}node {node}").to_lowercase();
     let hash = digest::digest(&digest::SHA256, name.as_bytes());
     let bytes = hash.as_ref().first_chunk().copied().unwrap_or_default();
     uuid::Builder::from_custom_bytes(bytes)
         .into_uuid()
         .to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    const ROOT_LIFETIME: Duration = Duration::from_secs(3600);
+
+    #[test]
+    fn the_next_root_keeps_the_cluster_id_of_the_active_root() {
+        let cluster_id = Uuid::from_u128(7);
+        let active = built_in::new_root(cluster_id, ROOT_LIFETIME).expect("a root");
+
+        let next = next_root(&active.root_cert, ROOT_LIFETIME).expect("the next root");
+
+        assert_eq!(built_in::cluster_of(&next.root_cert), Some(cluster_id));
+    }
+
+    #[test]
+    fn a_root_without_a_cluster_id_is_not_replaced() {
+        let mut spec = built_in::root_spec(Uuid::from_u128(7), ROOT_LIFETIME);
+        spec.uri = None;
+        let active = spec.create(None).expect("a root");
+
+        let error = next_root(&active.certificate, ROOT_LIFETIME).expect_err("no cluster id");
+
+        assert_eq!(
+            error,
+            "the certificate of the active root does not contain a cluster id"
+        );
+    }
 }

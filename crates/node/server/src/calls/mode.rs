@@ -29,13 +29,13 @@ use crate::{Server, access};
 /// Both Consul's and Tribune's agents retry their failed writes when they get this event.
 pub const NEW_LEADER_EVENT: &str = "consul:new-leader";
 
-/// A stopped server refuses a connection at once. One whose machine is off costs this time, in
-/// which no cluster serves.
+/// The time limit for probing a Consul server. A stopped server refuses the connection at once. A
+/// machine that is switched off costs this whole time, during which neither cluster serves.
 const PROBE_TIME_MAX: Duration = Duration::from_millis(250);
-/// How long a change waits until the tags of all servers show it.
+/// How long a change of the mode waits for the gossip tags of all servers to reflect it.
 const TAGS_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Why the mode stays as it is.
+/// Why a change of the mode is refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum ModeRefusal {
     #[error(
@@ -87,6 +87,7 @@ pub(super) async fn force(
     answer(server, Some(change), NeedsData::No, caller).await
 }
 
+/// Applies `change`, if there is one, and then reports the mode of the cluster.
 fn answer(
     server: &Server,
     change: Option<ModeChange>,
@@ -98,8 +99,8 @@ fn answer(
         match change {
             Some(change) => {
                 rights.require(Resource::Operator.write(""))?;
-                if let Err(why) = carry_out(server, &change, needs_data, caller).await? {
-                    return Ok(CallOutcome::Failed(why.to_string()));
+                if let Err(error) = carry_out(server, &change, needs_data, caller).await? {
+                    return Ok(CallOutcome::Failed(error.to_string()));
                 }
             }
             None => {
@@ -116,7 +117,7 @@ fn answer(
 /// Returns once the state of this server has everything that was committed before the call.
 async fn catch_up(server: &Server) -> Result<(), ClusterError> {
     let info = <dyn Cluster>::read(server, query::system(), Read::of(&Caller::Server)).await?;
-    // The leader answers for a server that is far behind.
+    // If this server is far behind, the leader has answered the read in its place.
     if server.view().at() < info.shared().answer().at {
         Err(ClusterError::NoLeader)
     } else {
@@ -147,31 +148,32 @@ async fn carry_out(
     {
         return Ok(Err(ModeRefusal::NoData));
     }
+
     let pool = server.profile.calls.lan.as_ref();
     if let Some(pool) = pool
-        && let Err(why) = clear_pool(pool, &server.profile.datacenter, change).await
+        && let Err(error) = prepare_pool(pool, &server.profile.datacenter, change).await
     {
-        return Ok(Err(why));
+        return Ok(Err(error));
     }
+
     let mode = match change.mode {
         api::Mode::Serving => Mode::Serving,
         api::Mode::Standby => Mode::Standby,
         api::Mode::Withdrawn => Mode::Withdrawn,
     };
     let command = Command::System(SystemCommand::Mode(mode));
-    let outcome = server
-        .propose(
-            command,
-            Write {
-                caller,
-                ..Write::default()
-            },
-        )
-        .await?;
+    let write = Write {
+        caller,
+        ..Write::default()
+    };
+    let outcome = server.propose(command, write).await?;
     if let Outcome::Refused(_) = outcome {
         return Ok(Err(ModeRefusal::EarlierVersion));
     }
-    if let Some(pool) = pool.filter(|_| mode != Mode::Standby) {
+
+    if mode != Mode::Standby
+        && let Some(pool) = pool
+    {
         await_tags(pool, mode == Mode::Serving).await;
         if mode == Mode::Serving && outcome == Outcome::Flag(true) {
             pool.send_event(NEW_LEADER_EVENT.to_owned(), pool.name().as_bytes().to_vec())
@@ -181,19 +183,20 @@ async fn carry_out(
     Ok(Ok(()))
 }
 
-/// Checks that the pool allows the change, and tells it which of Consul's servers have stopped.
-async fn clear_pool(
+/// Checks that the members of the gossip pool allow the change, and announces to the pool which of
+/// Consul's servers have stopped.
+async fn prepare_pool(
     pool: &PoolHandle,
     datacenter: &str,
     change: &ModeChange,
 ) -> Result<(), ModeRefusal> {
     let members = pool.watch().borrow().clone();
     let census = Census::of(&members, datacenter);
-    let own_servers = servers(&members);
-    let stopped = stopped_servers(change, &census, &own_servers)?;
+    let tribune_servers = servers(&members);
+    let stopped = stopped_servers(change, &census, &tribune_servers)?;
     let probes = stopped
         .iter()
-        .map(|server| probe(server, change, &own_servers));
+        .map(|server| probe(server, change, &tribune_servers));
     join_all(probes)
         .await
         .into_iter()
@@ -208,11 +211,12 @@ async fn clear_pool(
     Ok(())
 }
 
-/// The Consul servers that agents must drop: the named ones and, in order to serve, all.
+/// Returns the Consul servers that agents must stop using: all of them if the cluster is to start
+/// serving, and otherwise those that the operator has listed as stopped.
 fn stopped_servers<'a>(
     change: &ModeChange,
     census: &'a Census,
-    own_servers: &[ModeServer],
+    tribune_servers: &[ModeServer],
 ) -> Result<Vec<&'a ConsulServer>, ModeRefusal> {
     let all = census.consul_servers.iter();
     if change.mode != api::Mode::Serving {
@@ -223,13 +227,15 @@ fn stopped_servers<'a>(
     if let Some(name) = census.living_servers().find(|name| !is_named(change, name)) {
         return Err(ModeRefusal::NotNamed(name.to_owned()));
     }
-    let unfit = own_servers
+    let not_serving = tribune_servers
         .iter()
         .find(|server| server.alive && !server.serves_consul_agents);
-    match unfit.filter(|_| !census.consul_clients.is_empty()) {
-        Some(server) => Err(ModeRefusal::NotServing(server.name.clone())),
-        None => Ok(all.collect()),
+    if let Some(server) = not_serving
+        && !census.consul_clients.is_empty()
+    {
+        return Err(ModeRefusal::NotServing(server.name.clone()));
     }
+    Ok(all.collect())
 }
 
 fn is_named(change: &ModeChange, name: &str) -> bool {
@@ -239,16 +245,17 @@ fn is_named(change: &ModeChange, name: &str) -> bool {
         .any(|named| named.eq_ignore_ascii_case(name))
 }
 
-/// Fails if the server may still run. It does not if one of Tribune's has taken over its address.
+/// Fails if a Consul server may still be running. It counts as stopped if a Tribune server has
+/// taken over its address.
 async fn probe(
     server: &ConsulServer,
     change: &ModeChange,
-    own_servers: &[ModeServer],
+    tribune_servers: &[ModeServer],
 ) -> Result<(), ModeRefusal> {
     let is_taken = |address: SocketAddr| {
-        own_servers
+        tribune_servers
             .iter()
-            .any(|own| own.alive && own.address == address.to_string())
+            .any(|tribune| tribune.alive && tribune.address == address.to_string())
     };
     let error = match server.address {
         None => ErrorKind::AddrNotAvailable,
@@ -270,8 +277,9 @@ async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     timeout(PROBE_TIME_MAX, TcpStream::connect(address)).await?
 }
 
-/// Only a refused connection shows that a server has stopped. Any other error may be a partition,
-/// with a cluster behind it that accepts writes, so the operator must vouch for the server.
+/// Only a refused connection proves that a server has stopped. Any other error may be a network
+/// partition that hides a cluster that still accepts writes, so the operator must list the server
+/// as stopped.
 fn require_stopped(name: &str, error: ErrorKind, change: &ModeChange) -> Result<(), ModeRefusal> {
     if error == ErrorKind::ConnectionRefused || is_named(change, name) {
         Ok(())
@@ -280,23 +288,27 @@ fn require_stopped(name: &str, error: ErrorKind, change: &ModeChange) -> Result<
     }
 }
 
-/// The report names the servers that have not followed in time.
+/// Waits until the gossip tags of all living servers show the new mode. A timeout is not an error,
+/// because the mode report lists the servers that have not switched yet.
 async fn await_tags(pool: &PoolHandle, serves: bool) {
-    let has_followed = |server: &ModeServer| {
-        if serves {
-            server.offered || !server.serves_consul_agents
-        } else {
-            !server.offered
-        }
-    };
-    let have_all = |members: &Members| {
+    let have_all_switched = |members: &Members| {
         servers(members)
             .iter()
             .filter(|server| server.alive)
-            .all(has_followed)
+            .all(|server| has_switched(server, serves))
     };
     let mut members = pool.watch();
-    drop(timeout(TAGS_WAIT_MAX, members.wait_for(have_all)).await);
+    drop(timeout(TAGS_WAIT_MAX, members.wait_for(have_all_switched)).await);
+}
+
+/// True if a server's tags match the mode. It must offer itself to Consul's agents if the cluster
+/// `serves` and the server is configured to answer them, and must not if the cluster is withdrawn.
+fn has_switched(server: &ModeServer, serves: bool) -> bool {
+    if serves {
+        server.offered || !server.serves_consul_agents
+    } else {
+        !server.offered
+    }
 }
 
 fn report(server: &Server) -> ModeReport {
@@ -306,21 +318,11 @@ fn report(server: &Server) -> ModeReport {
         mode: row.map(|row| row.mode),
         rivals: census.rivals,
     };
-    let consul_server = |server: &ConsulServer| api::ConsulServer {
-        name: server.name.clone(),
-        address: server
-            .address
-            .map(|address| address.to_string())
-            .unwrap_or_default(),
-        alive: server.is_alive,
-    };
     let view = server.view();
     let current: Vec<_> = view
         .current_servers()
         .map(|row| row.name.as_str())
         .collect();
-    let listed =
-        |pool: &PoolHandle| reported_servers(&pool.watch().borrow(), pool.name(), &current);
     ModeReport {
         mode: match duty.mode {
             None | Some(Mode::Serving) => api::Mode::Serving,
@@ -331,63 +333,93 @@ fn report(server: &Server) -> ModeReport {
         accepts_writes: duty.accepts_writes(),
         has_leader: server.contact().known_leader,
         restored_backup_index: row.and_then(|row| row.restored_backup).map(|index| index.0),
-        servers: server
-            .profile
-            .calls
-            .lan
-            .as_ref()
-            .map(listed)
-            .unwrap_or_default(),
-        consul_servers: census.consul_servers.iter().map(consul_server).collect(),
+        servers: match &server.profile.calls.lan {
+            Some(pool) => reported_servers(&pool.watch().borrow(), pool.name(), &current),
+            None => Vec::new(),
+        },
+        consul_servers: census
+            .consul_servers
+            .iter()
+            .map(reported_consul_server)
+            .collect(),
         consul_clients: census.consul_clients.len() as u64,
         tribune_agents: census.tribune_agents,
     }
 }
 
+fn reported_consul_server(server: &ConsulServer) -> api::ConsulServer {
+    api::ConsulServer {
+        name: server.name.clone(),
+        address: server
+            .address
+            .map(|address| address.to_string())
+            .unwrap_or_default(),
+        alive: server.is_alive,
+    }
+}
+
 fn census(server: &Server) -> Census {
-    let count = |pool: &PoolHandle| Census::of(&pool.watch().borrow(), &server.profile.datacenter);
-    server
-        .profile
-        .calls
-        .lan
-        .as_ref()
-        .map(count)
-        .unwrap_or_default()
+    match &server.profile.calls.lan {
+        Some(pool) => Census::of(&pool.watch().borrow(), &server.profile.datacenter),
+        None => Census::default(),
+    }
 }
 
-/// Leaves out the failed servers that this cluster has removed, or that never had a cluster.
-/// Neither has a claim against it, and `migrate` takes each listed server outside Raft for a rival.
+/// Lists Tribune's servers for the mode report. `current` contains the names of the Raft members.
+///
+/// A failed server is left out if this cluster has removed it, or if it never had a cluster. Such a
+/// server cannot compete with this cluster, but `migrate` would treat any listed server that is not
+/// a Raft member as a competitor.
 fn reported_servers(members: &Members, own_name: &str, current: &[&str]) -> Vec<ModeServer> {
-    let tag = |name: &str| members.get(name).map(ClusterTag::of).unwrap_or_default();
-    let cluster = |name: &str| tag(name).cluster().map(|cluster| cluster.id);
-    let is_harmless = |name: &str| {
-        tag(name) == ClusterTag::Empty
-            || cluster(name).is_some_and(|id| cluster(own_name) == Some(id))
-    };
-    let is_current = |name: &str| current.iter().any(|own| own.eq_ignore_ascii_case(name));
-    let mut found = servers(members);
-    found.retain(|server| server.alive || is_current(&server.name) || !is_harmless(&server.name));
-    found
+    let mut reported = servers(members);
+    reported.retain(|server| {
+        server.alive
+            || current
+                .iter()
+                .any(|name| name.eq_ignore_ascii_case(&server.name))
+            || may_be_in_other_cluster(members, &server.name, own_name)
+    });
+    reported
 }
 
-/// Tribune's servers that have not left.
+/// False if the gossip tag of the member `name` shows that it has no cluster, or that it is in the
+/// same cluster as the member `own_name`.
+fn may_be_in_other_cluster(members: &Members, name: &str, own_name: &str) -> bool {
+    let tag = cluster_tag(members, name);
+    if tag == ClusterTag::Empty {
+        return false;
+    }
+    match (tag.cluster(), cluster_tag(members, own_name).cluster()) {
+        (Some(cluster), Some(own_cluster)) => cluster.id != own_cluster.id,
+        _ => true,
+    }
+}
+
+fn cluster_tag(members: &Members, name: &str) -> ClusterTag {
+    members.get(name).map(ClusterTag::of).unwrap_or_default()
+}
+
+/// Lists Tribune's servers in the gossip pool, except those that have left.
 pub(super) fn servers(members: &Members) -> Vec<ModeServer> {
-    let server = |member: &Member| {
-        let tag = |name| member.tags.get(name);
-        Some(ModeServer {
-            address: server_address(member)?.to_string(),
-            name: member.name.to_string(),
-            alive: member.status != MemberStatus::Failed,
-            // Consul's agents cannot join a pool with a label, whose servers lack the second tag.
-            offered: tag(ROLE) == Some(ROLE_SERVER) && tag(TRIBUNE_ROLE).is_some(),
-            serves_consul_agents: tag(SERVES_CONSUL).is_some(),
-        })
-    };
     members
         .values()
         .filter(|member| member.status != MemberStatus::Left)
-        .filter_map(server)
+        .filter_map(mode_server)
         .collect()
+}
+
+/// Describes a member of the gossip pool. Returns `None` unless it is one of Tribune's servers.
+fn mode_server(member: &Member) -> Option<ModeServer> {
+    let tags = &member.tags;
+    Some(ModeServer {
+        address: server_address(member)?.to_string(),
+        name: member.name.to_string(),
+        alive: member.status != MemberStatus::Failed,
+        // Servers in a pool with a gossip label lack the `TRIBUNE_ROLE` tag. They do not count as
+        // offered, because Consul's agents cannot join such a pool.
+        offered: tags.get(ROLE) == Some(ROLE_SERVER) && tags.get(TRIBUNE_ROLE).is_some(),
+        serves_consul_agents: tags.get(SERVES_CONSUL).is_some(),
+    })
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Runs a prepared query. A server does that, so that a stored token never reaches a client agent.
+//! Runs prepared queries. They run on a server, so that a token that is stored in a query never
+//! reaches a client agent.
 //!
 //! Invariant: a datacenter that does not answer delays a failover by [`NEXT_AFTER`] at most.
 
@@ -22,27 +23,27 @@ use tribune_state::prepared_query::execute::{
 use tribune_state::prepared_query::{PreparedError, PreparedRead, PreparedRow};
 use tribune_state::{Body, Caller, Index, NodeName, Source, query};
 
-use crate::datacenters::Home;
+use crate::datacenters::LocalServer;
 
-/// After this time without an answer, the next datacenter is asked too. It is more than a round
-/// trip between any two continents.
+/// Fails if a datacenter has not answered after this time, a failover also asks the next one. This
+/// is longer than a round trip between any two continents.
 const NEXT_AFTER: Duration = Duration::from_millis(800);
-/// The time for all other datacenters: DNS resolvers give up after five seconds.
+/// The time limit for a whole failover. DNS resolvers give up after five seconds.
 const FAILOVER_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// What a query is run for.
+/// Why a prepared query is run, which determines the order of its instances and when it fails over.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// Instances that are equally near come in a random order.
+    /// A single lookup. Instances that are equally near are returned in random order.
     Lookup,
-    /// Instances keep the order of the catalog, so that a watch sees only real changes.
+    /// A watch. Instances keep the order of the catalog, so that the watch sees only real changes.
     Watch,
-    /// Instances keep the order of the catalog, and the failover follows the health of the service
-    /// behind the proxies.
+    /// The upstream of a proxy. Instances keep the order of the catalog, and the failover depends
+    /// on the health of the service behind the proxies.
     Upstream,
 }
 
-/// What a query selects in one place.
+/// The instances that a prepared query selects for one target: a service in a datacenter.
 struct Candidate {
     found: Execution,
     index: Index,
@@ -54,7 +55,8 @@ impl Candidate {
         !self.found.instances.is_empty() && self.rank == FailoverRank::Normal
     }
 
-    /// Among places of the same rank the first one wins, and among empty places the last one.
+    /// True if this result is better than `earlier`. Among targets of equal rank the first one
+    /// wins, and among targets without instances the last one wins.
     fn replaces(&self, earlier: &Candidate) -> bool {
         if earlier.found.instances.is_empty() {
             return true;
@@ -63,9 +65,9 @@ impl Candidate {
     }
 }
 
-/// Carries out one of the calls that run a query.
+/// Carries out one of the `ServerCall::Execute*` calls.
 pub(super) async fn call(
-    server: &Home<'_>,
+    server: &LocalServer<'_>,
     call: ServerCall,
     caller: &Caller,
 ) -> Result<CallOutcome, ClusterError> {
@@ -80,7 +82,7 @@ pub(super) async fn call(
         ServerCall::ExecuteForProxy(request) => (request, Consistency::Stale, Purpose::Upstream),
         _ => return Err(ClusterError::UnknownRequest),
     };
-    let found = execute(server, request, (caller, consistency), purpose).await?;
+    let found = execute(server, request, caller, consistency, purpose).await?;
     Ok(match call {
         ServerCall::Execute(..) => CallOutcome::Executed(found.map(|(found, _)| found)),
         _ => CallOutcome::ExecutedForWatch(found),
@@ -88,14 +90,15 @@ pub(super) async fn call(
 }
 
 async fn execute(
-    server: &Home<'_>,
+    server: &LocalServer<'_>,
     request: &Execute,
-    (caller, consistency): (&Caller, Consistency),
+    caller: &Caller,
+    consistency: Consistency,
     purpose: Purpose,
 ) -> Result<Result<(Execution, Dependencies), PreparedError>, ClusterError> {
     let home = server.cluster;
     let datacenter = server.datacenter.to_owned();
-    let own = Read {
+    let definition_read = Read {
         consistency,
         source: Source::Agent,
         ..Read::of(&Caller::Server)
@@ -103,19 +106,21 @@ async fn execute(
     let rows = home
         .read(
             query::prepared(PreparedRead::Resolve(request.name.clone())),
-            own,
+            definition_read,
         )
         .await?;
     let mut query = match &*rows {
         Ok(rows) => rows.first().map(PreparedRow::query).unwrap_or_default(),
-        Err(why) => return Ok(Err(why.clone())),
+        Err(error) => return Ok(Err(error.clone())),
     };
-    // Only a snapshot of Consul brings such a query. The local service would be a wrong answer.
+    // A query with a peer can only come from a Consul snapshot. RequestHandler with the local
+    // service instead would be wrong.
     if !query.service.peer.is_empty() {
-        let why = "Tribune has no cluster peering: remove Peer from the query";
-        return Ok(Err(PreparedError::Invalid(why.to_owned())));
+        let message = "Tribune has no cluster peering: remove Peer from the query";
+        return Ok(Err(PreparedError::Invalid(message.to_owned())));
     }
     query.service.connect |= request.connect;
+
     let caller = Caller::from(query.token.expose()).or(caller);
     let service = &query.service;
     let read = Read {
@@ -138,10 +143,12 @@ async fn execute(
     } else {
         fail_over(server, service, &read, purpose, at_home, &mut dependencies).await
     };
+
     let mut random = random_u64();
     if purpose == Purpose::Lookup {
         found.instances.order_by_cached_key(|_| {
-            // A step of Knuth's generator: a system call for each instance would be slow.
+            // Shuffle with Knuth's linear congruential generator, because a system call for each
+            // instance would be slow.
             random = random
                 .wrapping_mul(6_364_136_223_846_793_005)
                 .wrapping_add(1);
@@ -161,6 +168,7 @@ async fn execute(
     {
         found.instances.iter_mut().for_each(translate_instance);
     }
+
     let contact = home.contact();
     let last_contact_ms = contact.known_leader.then_some(contact.last_contact_ms);
     Ok(Ok((
@@ -173,7 +181,7 @@ async fn execute(
     )))
 }
 
-/// Runs a query in one place.
+/// Selects the instances of one target from the catalog of its datacenter.
 async fn candidate(
     cluster: &dyn Cluster,
     target: &QueryTarget,
@@ -181,13 +189,13 @@ async fn candidate(
     read: Read,
     purpose: Purpose,
 ) -> Result<Candidate, ClusterError> {
-    let of_service = ServiceRead {
+    let service_read = ServiceRead {
         service: target.service.as_str().into(),
         ..ServiceRead::default()
     };
     let wanted = query::instances(ServiceRead {
         connect: query.connect,
-        ..of_service.clone()
+        ..service_read.clone()
     });
     let shared = cluster.ask(wanted.query.into(), read.clone()).await?;
     let Body::Catalog(CatalogBody::Instances(all)) = &shared.answer().body else {
@@ -202,7 +210,7 @@ async fn candidate(
     if purpose == Purpose::Upstream {
         let mut behind_proxies = None;
         if has_proxies(&instances) {
-            let service = cluster.read(query::instances(of_service), read).await?;
+            let service = cluster.read(query::instances(service_read), read).await?;
             let is_filtered = service.shared().answer().is_filtered;
             behind_proxies = ServiceBehindProxies::new(&service, is_filtered, None);
         }
@@ -222,9 +230,9 @@ async fn candidate(
     })
 }
 
-/// The node from which distances count.
+/// Resolves the `near` option to the node from which distances are measured, if there is one.
 async fn near(
-    server: &Home<'_>,
+    server: &LocalServer<'_>,
     request: &Execute,
     query: &ServiceQuery,
     read: &Read,
@@ -237,7 +245,8 @@ async fn near(
     let is_here = is_same_datacenter(&request.agent_datacenter, server.datacenter);
     Ok(match (near.as_str(), request.client) {
         ("", _) | ("_ip", None) => None,
-        ("_agent", _) => is_here.then(|| request.agent.clone()),
+        ("_agent", _) if is_here => Some(request.agent.clone()),
+        ("_agent", _) => None,
         ("_ip", Some(address)) => {
             let found = server
                 .cluster
@@ -249,10 +258,10 @@ async fn near(
     })
 }
 
-/// Asks other places in turn, until one has instances that can take calls. Otherwise the result is
-/// that of the best place, or names the last one that answered.
+/// Asks the failover targets in order, until one has instances that can serve requests. If none
+/// has, returns the result of the best target or, if all are empty, of the last one that answered.
 async fn fail_over(
-    server: &Home<'_>,
+    server: &LocalServer<'_>,
     query: &ServiceQuery,
     read: &Read,
     purpose: Purpose,
@@ -267,35 +276,31 @@ async fn fail_over(
     let order = failover_order(query, federation.home(), &others);
     let ask = |target: QueryTarget| async move {
         let cluster = federation.cluster(&target.datacenter).await?;
-        let ask = |caller| {
-            candidate(
-                &*cluster,
-                &target,
-                query,
-                Read {
-                    caller,
-                    ..read.clone()
-                },
-                purpose,
-            )
-        };
-        or_anonymous(&read.caller, ask).await
+        or_anonymous(&read.caller, |caller| {
+            let read = Read {
+                caller,
+                ..read.clone()
+            };
+            candidate(&*cluster, &target, query, read, purpose)
+        })
+        .await
     };
-    let mut waiting = order.into_iter();
-    let mut asked = FuturesUnordered::new();
+
+    let mut remaining = order.into_iter();
+    let mut in_flight = FuturesUnordered::new();
     let until = Instant::now() + FAILOVER_TIME_MAX;
     let targets = &mut dependencies.targets;
     while !best.ends_failover() && Instant::now() < until {
-        if let Some(target) = waiting.next() {
+        if let Some(target) = remaining.next() {
             targets.push((target.clone(), None));
-            asked.push(ask(target));
+            in_flight.push(ask(target));
         }
-        let next_at = if waiting.len() == 0 {
+        let next_at = if remaining.len() == 0 {
             until
         } else {
             Instant::now() + NEXT_AFTER
         };
-        match timeout_at(next_at.min(until), asked.next()).await {
+        match timeout_at(next_at.min(until), in_flight.next()).await {
             Ok(Some(Ok(answer))) => {
                 let Execution {
                     datacenter,

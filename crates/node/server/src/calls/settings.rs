@@ -1,4 +1,4 @@
-//! What a server is given for calls when it starts.
+//! The handles and shared state that a server receives at startup in order to carry out calls.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -22,9 +22,10 @@ pub struct CallSettings {
     pub lan_keys: Option<PoolKeys>,
     pub wan_keys: Option<PoolKeys>,
     pub lan: Option<PoolHandle>,
-    /// The pool of all servers, and the way to their ports.
+    /// The WAN gossip pool, and the credentials for connecting to the ports of its servers.
     pub wan: Option<(PoolHandle, Arc<PortAccess>)>,
-    /// The way to other datacenters. It is made after the server, and holds it.
+    /// The connections to other datacenters. The `Federation` is created after the server and holds
+    /// a reference to it, so this reference is set later and is weak.
     pub federation: OnceLock<Weak<Federation>>,
     pub lifetimes: Lifetimes,
     pub copies: Arc<CopiesState>,
@@ -32,17 +33,17 @@ pub struct CallSettings {
     pub mesh: Arc<MeshState>,
     pub diagnosis: Arc<DiagnosisState>,
     pub trends: Arc<Trends>,
-    /// None if the server stores nothing.
+    /// Sends requests to the task that saves backups, or `None` if the server has no storage.
     pub backups: Option<mpsc::Sender<BackupRequest>>,
 }
 
 impl CallSettings {
-    /// None until the agent has started, and once it stops.
+    /// Returns the connections to other datacenters, or `None` while the agent starts or stops.
     pub(crate) fn federation(&self) -> Option<Arc<Federation>> {
         self.federation.get()?.upgrade()
     }
 
-    /// The names of datacenters that several clusters in the WAN pool use.
+    /// The datacenter names that more than one cluster in the WAN pool uses.
     pub(crate) fn name_conflicts(&self) -> Vec<NameConflict> {
         self.wan
             .as_ref()

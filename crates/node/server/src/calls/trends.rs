@@ -1,4 +1,5 @@
-//! Answers the calls for the last hour from this server's memory. They need no leader.
+//! Answers the calls for the trends of the last hour. The answers come from this server's memory,
+//! so they need no leader.
 
 use tribune_api::operator::trends::{ClusterTrend, ServiceTrend};
 use tribune_base::clock::wall_ms;
@@ -27,7 +28,8 @@ pub(super) fn service(
     rights: &Rights,
 ) -> Result<CallOutcome, ClusterError> {
     rights.require(Resource::Service.read(name))?;
-    // The history does not say on which nodes the instances were.
+    // Trends do not record which nodes the instances ran on, so they cannot be filtered by node. A
+    // caller who may not read every node gets no points.
     let is_filtered = !rights.allows(Resource::Node.read("").and_below());
     let now = wall_ms() / 1000;
     let points = if is_filtered {

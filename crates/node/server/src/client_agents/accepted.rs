@@ -1,5 +1,5 @@
-//! Accepts client agents, up to a number for each address and in all. An agent that is refused
-//! learns the reason, and tries another server.
+//! Accepts client agents, up to a limit per IP address and a limit in total. A refused agent is
+//! told the reason, and tries another server.
 
 use std::collections::HashMap;
 use std::io;
@@ -21,10 +21,11 @@ use crate::calls::AgentRefusal;
 use crate::connections::{ClientConnection, FirstMessage};
 use crate::{Server, calls, datacenter_tunnel};
 
-/// The most agents of other datacenters at one server. The rest of its places stay for its own.
+/// The maximum number of agents from other datacenters that one server serves. The rest of its
+/// capacity is reserved for the agents of its own datacenter.
 const REMOTE_AGENTS_MAX: usize = 4096;
 
-/// The connections of client agents that were accepted.
+/// The queue of client agent connections that the server port has accepted.
 #[derive(Debug)]
 pub struct ClientConnections(pub(crate) mpsc::Receiver<ClientConnection>);
 
@@ -36,7 +37,7 @@ impl ClientConnections {
 
     async fn accept(mut self, server: Server, shutdown: CancellationToken) {
         let memory = AgentsMemory::new();
-        let open = ConnectionCounts::default();
+        let counts = ConnectionCounts::default();
         let mut agents = JoinSet::new();
         let reports = Reports::default();
         while let Some(Some(connection)) = shutdown.run_until_cancelled(self.0.recv()).await {
@@ -44,48 +45,49 @@ impl ClientConnections {
             let Ok(address) = connection.stream.peer_ip() else {
                 continue;
             };
-            let place = CountedConnection::of(&open, &connection.first, address, &server);
-            let place = place.and_then(|place| {
-                if agents.len() < AGENTS_MAX {
-                    Ok(place)
-                } else {
-                    Err(AgentRefusal::TooManyAgents(AGENTS_MAX))
-                }
-            });
-            let server = server.clone();
-            let memory = memory.clone();
-            let reports = reports.clone();
-            let visit = Visit {
-                server,
-                memory,
-                reports,
+            let counted = match CountedConnection::of(&counts, &connection.first, address, &server)
+            {
+                Ok(_) if agents.len() >= AGENTS_MAX => Err(AgentRefusal::TooManyAgents(AGENTS_MAX)),
+                counted => counted,
+            };
+            let agent = NewAgent {
+                server: server.clone(),
+                memory: memory.clone(),
+                reports: reports.clone(),
                 address,
             };
-            match place {
-                Ok(place) => drop(agents.spawn(boxed(async move {
-                    if let Err(error) = visit.serve(connection).await {
-                        tracing::debug!(%address, %error, "lost the connection to a client agent");
-                    }
-                    drop(place);
-                }))),
-                // A new connection takes these few bytes at once.
-                Err(why) => drop(visit.refuse(connection, why).now_or_never()),
+            match counted {
+                Ok(counted) => {
+                    agents.spawn(boxed(async move {
+                        if let Err(error) = agent.serve(connection).await {
+                            tracing::debug!(
+                                %address,
+                                %error,
+                                "lost the connection to a client agent"
+                            );
+                        }
+                        drop(counted);
+                    }));
+                }
+                // The refusal is short enough for a new connection to accept it without waiting.
+                Err(refusal) => drop(agent.refuse(connection, refusal).now_or_never()),
             }
         }
     }
 }
 
+/// Remembers which refusals were logged for which address, so that retries do not flood the log.
 type Reports = Arc<Mutex<ReportedAddresses>>;
 
-/// The connection of one agent, until it is welcomed or has its answer.
-struct Visit {
+/// Handles the first message of a newly connected agent: a greeting or a certificate request.
+struct NewAgent {
     server: Server,
     memory: AgentsMemory,
     reports: Reports,
     address: IpAddr,
 }
 
-impl Visit {
+impl NewAgent {
     async fn serve(self, mut connection: ClientConnection) -> io::Result<()> {
         connection.stream.move_here()?;
         let (greeting, hop) = match &connection.first {
@@ -93,7 +95,7 @@ impl Visit {
             FirstMessage::CertificateRequest(request) => {
                 let certificate = match calls::sign(&self.server, request).await {
                     Ok(certificate) => certificate,
-                    Err(why) => return self.refuse(connection, why).await,
+                    Err(refusal) => return self.refuse(connection, refusal).await,
                 };
                 let node = &request.node;
                 let address = self.address;
@@ -102,17 +104,16 @@ impl Visit {
                 return frame::write_frame(&mut connection.stream, &answer).await;
             }
         };
-        if let Some(why) = self.refusal(&greeting, hop, &connection.session) {
-            return self.refuse(connection, why.into()).await;
+        if let Some(reason) = self.refusal(&greeting, hop, &connection.session) {
+            return self.refuse(connection, reason.into()).await;
         }
-        let (
-            process,
-            ClientConnection {
-                mut stream,
-                session,
-                ..
-            },
-        ) = (greeting.process, connection);
+
+        let process = greeting.process;
+        let ClientConnection {
+            mut stream,
+            session,
+            ..
+        } = connection;
         let serve = async {
             if let Some(Hop::To(address)) = hop {
                 let settings = &self.server.profile.calls;
@@ -128,6 +129,7 @@ impl Visit {
         session.while_allowed(Box::pin(serve)).await
     }
 
+    /// Returns the reason to refuse a greeting, if there is one.
     fn refusal(
         &self,
         Greeting {
@@ -136,17 +138,19 @@ impl Visit {
         hop: Option<Hop>,
         session: &Session,
     ) -> Option<String> {
-        let own_datacenter = &self.server.profile.datacenter;
+        let server_datacenter = &self.server.profile.datacenter;
         let is_passed_on = matches!(hop, Some(Hop::To(_)));
-        match &session.admitted {
-            _ if !is_passed_on && !is_same_datacenter(datacenter, own_datacenter) => Some(format!(
-                "its datacenter is {datacenter:?}, but the server's is {own_datacenter:?}"
-            )),
-            Some((_, PeerRole::Node(certificate))) if !built_in::is_of_node(certificate, node) => {
-                Some(format!("its certificate is not for the node {node:?}"))
-            }
-            _ => None,
+        if !is_passed_on && !is_same_datacenter(datacenter, server_datacenter) {
+            return Some(format!(
+                "its datacenter is {datacenter:?}, but the server's is {server_datacenter:?}"
+            ));
         }
+        if let Some((_, PeerRole::Node(certificate))) = &session.admitted
+            && !built_in::is_of_node(certificate, node)
+        {
+            return Some(format!("its certificate is not for the node {node:?}"));
+        }
+        None
     }
 
     async fn refuse(
@@ -154,71 +158,83 @@ impl Visit {
         mut connection: ClientConnection,
         refusal: AgentRefusal,
     ) -> io::Result<()> {
-        let why = refusal.to_string();
+        let reason = refusal.to_string();
         let (node, answer) = match &connection.first {
             FirstMessage::Greeting(greeting, _) => (
                 &greeting.node,
                 agent_message::encode(&Welcome {
-                    refusal: Some(why.clone()),
+                    refusal: Some(reason.clone()),
                 }),
             ),
             FirstMessage::CertificateRequest(request) => (
                 &request.node,
-                agent_message::encode(&Err::<String, _>(&why)),
+                agent_message::encode(&Err::<String, _>(&reason)),
             ),
         };
-        let address = self.address;
-        let reports = || self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-        match refusal {
-            AgentRefusal::NotRegistered => {}
-            _ if !reports().claim_report(address, &why) => {}
-            AgentRefusal::NotReady(_) => {
-                tracing::info!(node, %address, "a client agent waits: {why}")
-            }
-            _ => tracing::warn!(node, %address, "refused a client agent: {why}"),
-        }
+        self.log_refusal(node, &refusal, &reason);
         frame::write_frame(&mut connection.stream, &answer).await
+    }
+
+    fn log_refusal(&self, node: &str, refusal: &AgentRefusal, message: &str) {
+        // An unregistered node is normal for a moment after its agent has joined.
+        if *refusal == AgentRefusal::NotRegistered {
+            return;
+        }
+        let address = self.address;
+        let should_log = self
+            .reports
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .claim_report(address, message);
+        if !should_log {
+            return;
+        }
+        if matches!(refusal, AgentRefusal::NotReady(_)) {
+            tracing::info!(node, %address, "a client agent waits: {message}");
+        } else {
+            tracing::warn!(node, %address, "refused a client agent: {message}");
+        }
     }
 }
 
-/// The number of connections of each address.
+/// The number of open connections from each IP address.
 type ConnectionCounts = Arc<Mutex<HashMap<IpAddr, usize>>>;
 
-/// Counts as a connection of an address until it is dropped.
+/// A guard that counts one connection against the limit of its IP address until it is dropped.
 struct CountedConnection {
-    open: ConnectionCounts,
+    counts: ConnectionCounts,
     address: IpAddr,
 }
 
 impl CountedConnection {
-    /// All agents of another datacenter come from the addresses of its servers, so they have one
-    /// limit together.
+    /// Counts a new connection, or refuses it at the limit. Agents of other datacenters all arrive
+    /// from the addresses of their servers, so they share one limit instead of one per address.
     fn of(
-        open: &ConnectionCounts,
+        counts: &ConnectionCounts,
         first: &FirstMessage,
         address: IpAddr,
         server: &Server,
     ) -> Result<CountedConnection, AgentRefusal> {
         if matches!(first, FirstMessage::Greeting(_, Some(Hop::FromServer))) {
-            let all = Ipv4Addr::UNSPECIFIED.into();
+            let all_remote = Ipv4Addr::UNSPECIFIED.into();
             let limit = REMOTE_AGENTS_MAX;
-            return CountedConnection::new(open, all, limit)
+            return CountedConnection::new(counts, all_remote, limit)
                 .ok_or(AgentRefusal::TooManyRemoteAgents(limit));
         }
         let limit = server.agents_per_address_max();
-        CountedConnection::new(open, address, limit).ok_or(AgentRefusal::TooManyOfAddress(limit))
+        CountedConnection::new(counts, address, limit).ok_or(AgentRefusal::TooManyOfAddress(limit))
     }
 
-    /// None if the address has this number of connections.
-    fn new(open: &ConnectionCounts, address: IpAddr, max: usize) -> Option<CountedConnection> {
-        let mut counts = open.lock().unwrap_or_else(PoisonError::into_inner);
-        let count = counts.entry(address).or_default();
+    /// Returns `None` if the address already has `max` connections.
+    fn new(counts: &ConnectionCounts, address: IpAddr, max: usize) -> Option<CountedConnection> {
+        let mut by_address = counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let count = by_address.entry(address).or_default();
         if *count >= max {
             return None;
         }
         *count += 1;
         Some(CountedConnection {
-            open: open.clone(),
+            counts: counts.clone(),
             address,
         })
     }
@@ -226,14 +242,14 @@ impl CountedConnection {
 
 impl Drop for CountedConnection {
     fn drop(&mut self) {
-        let mut counts = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let left = counts
+        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let remaining = counts
             .get(&self.address)
             .map_or(0, |count| count.saturating_sub(1));
-        if left == 0 {
-            counts.remove(&self.address)
+        if remaining == 0 {
+            counts.remove(&self.address);
         } else {
-            counts.insert(self.address, left)
-        };
+            counts.insert(self.address, remaining);
+        }
     }
 }

@@ -1,7 +1,8 @@
-//! The frames for one client agent. They wait in a short queue for the task of the connection. If
-//! none waits, a sender may write its frame itself.
+//! Writes frames to one client agent. Frames wait in a short queue for the connection's task. If
+//! the queue is empty, a sender may write its frame directly.
 //!
-//! Invariant: frames leave whole, and in the order in which they were accepted.
+//! Invariant: frames are never interleaved, and are written in the order in which they were
+//! accepted.
 
 use std::io;
 use std::pin::Pin;
@@ -18,45 +19,43 @@ use tribune_rpc::frame;
 /// The maximum number of frames that wait for a connection.
 const FRAMES_MAX: usize = 16;
 
-/// An agent must accept the frames that are written together in this time.
+/// The time within which an agent must accept one batch of frames.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Frames<W> {
     queue: mpsc::Sender<Vec<u8>>,
-    /// The frames that were queued, and are not written yet.
+    /// The number of frames that were queued but are not written yet.
     unwritten: AtomicUsize,
-    /// With the end of a frame that [`Frames::send_now`] has begun.
+    /// The stream, and the unwritten remainder of a frame that [`Frames::send_now`] has started.
     writer: Mutex<(W, Vec<u8>)>,
+    /// Wakes the connection's task to finish or flush a frame that `send_now` has started.
     has_rest: Notify,
 }
 
 impl<W: AsyncWrite + Unpin> Frames<W> {
-    /// Returns the queue for [`Frames::write`] too.
+    /// Also returns the receiving end of the queue, which must be passed to [`Frames::write`].
     pub fn new(writer: W) -> (Self, mpsc::Receiver<Vec<u8>>) {
         let (queue, outgoing) = mpsc::channel(FRAMES_MAX);
-        let writer = Mutex::new((writer, Vec::new()));
-        let unwritten = AtomicUsize::new(0);
-        let has_rest = Notify::new();
-        (
-            Frames {
-                queue,
-                unwritten,
-                writer,
-                has_rest,
-            },
-            outgoing,
-        )
+        let frames = Frames {
+            queue,
+            unwritten: AtomicUsize::new(0),
+            writer: Mutex::new((writer, Vec::new())),
+            has_rest: Notify::new(),
+        };
+        (frames, outgoing)
     }
 
-    /// Waits for a place in the queue. Does nothing if the connection has ended.
+    /// Queues a frame, and waits while the queue is full. Does nothing if the connection has
+    /// closed.
     pub async fn send(&self, frame: Vec<u8>) {
-        if let Ok(place) = self.queue.reserve().await {
+        if let Ok(slot) = self.queue.reserve().await {
             self.unwritten.fetch_add(1, Ordering::SeqCst);
-            place.send(frame);
+            slot.send(frame);
         }
     }
 
-    /// Sends a frame without a wait. False if others are before it; then it has sent nothing.
+    /// Sends a frame without waiting. Returns false, having sent nothing, if other frames are ahead
+    /// of it or the stream accepts no data.
     pub fn send_now(&self, frame: &[u8]) -> bool {
         let Ok(mut writer) = self.writer.try_lock() else {
             return false;
@@ -66,7 +65,7 @@ impl<W: AsyncWrite + Unpin> Frames<W> {
             return false;
         }
         let context = &mut Context::from_waker(Waker::noop());
-        // After an error, the task gets one too.
+        // A write error is ignored here, because the connection's task will run into it too.
         let written = match Pin::new(&mut *stream).poll_write(context, frame) {
             Poll::Ready(Ok(written)) => written,
             Poll::Ready(Err(_)) | Poll::Pending => return false,
@@ -79,7 +78,7 @@ impl<W: AsyncWrite + Unpin> Frames<W> {
         true
     }
 
-    /// Writes the queue until the connection fails.
+    /// Writes the queued frames until the connection fails.
     pub async fn write(&self, mut outgoing: mpsc::Receiver<Vec<u8>>) -> io::Result<()> {
         loop {
             let (first, mut count) = tokio::select! {
@@ -93,7 +92,7 @@ impl<W: AsyncWrite + Unpin> Frames<W> {
             } else {
                 [std::mem::take(rest), first].concat()
             };
-            // One write for many short answers.
+            // Combine many short answers into one write.
             while bytes.len() < PART_BYTES
                 && let Ok(more) = outgoing.try_recv()
             {
@@ -115,7 +114,7 @@ mod tests {
 
     #[tokio::test]
     async fn frames_keep_their_order_on_a_slow_connection() {
-        // A buffer stands for TLS, which may hold bytes back.
+        // A buffered writer stands in for TLS, which may hold bytes back until a flush.
         for buffer_bytes in [0, 40] {
             let (near, mut far) = duplex(25);
             let (frames, outgoing) = Frames::new(BufWriter::with_capacity(buffer_bytes, near));

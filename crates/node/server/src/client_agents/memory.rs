@@ -1,4 +1,4 @@
-//! The memory that all client agents of a server share.
+//! The memory budgets that all client agents of a server share.
 
 use std::io;
 use std::sync::Arc;
@@ -9,31 +9,31 @@ use tribune_rpc::frame;
 
 use super::AGENTS_MAX;
 
-/// The maximum bytes of the requests of all agents that have no answer, without waiting queries,
-/// which the server limits itself.
+/// The maximum total size of the unanswered requests of all agents. Blocking queries do not count,
+/// because the server limits them separately.
 const REQUESTS_BYTES_MAX: usize = 256 << 20;
 
-/// Memory for a request that arrives is reserved in steps of this size.
+/// The memory for an incoming request is reserved in steps of this size, as its bytes arrive.
 const ARRIVAL_STEP_BYTES: usize = 16 << 10;
 
-/// The memory for requests that arrive: a step for each agent. So none can keep all others waiting
-/// by a long request that it does not send.
+/// The memory for requests that are still arriving. It allows one step per agent, so that no agent
+/// can block the others by announcing a long request and then not sending it.
 const ARRIVAL_BYTES_MAX: usize = AGENTS_MAX * ARRIVAL_STEP_BYTES;
 
-/// The maximum bytes of long answers, each counted once for all agents.
+/// The maximum total size of long answers. An answer that several agents share counts once.
 const ANSWERS_BYTES_MAX: usize = 256 << 20;
 
-/// The maximum bytes of the streams of all agents.
+/// The maximum memory for the streams of all agents together.
 const STREAMS_BYTES_MAX: usize = 512 << 20;
 
-/// The memory for all agents, in bytes.
+/// The memory budgets that all agents share. Each semaphore has one permit per byte.
 #[derive(Clone)]
 pub(crate) struct AgentsMemory {
-    /// For requests that arrive.
+    /// The budget for requests whose bytes are still arriving.
     arriving: Arc<Semaphore>,
-    /// For requests without an answer.
+    /// The budget for requests that have not been answered yet.
     pub requests: Arc<Semaphore>,
-    /// For long answers.
+    /// The budget for long answers.
     pub answers: Arc<Semaphore>,
     pub streams: Arc<Semaphore>,
 }
@@ -48,7 +48,7 @@ impl AgentsMemory {
         }
     }
 
-    /// Reads the content of a frame.
+    /// Reads the content of a frame, and reserves memory for a long one step by step.
     pub(super) async fn read(
         &self,
         reader: &mut (impl AsyncRead + Unpin),

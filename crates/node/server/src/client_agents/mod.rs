@@ -1,9 +1,10 @@
-//! Serves the client agents: their requests are handled like requests from this server's clients.
+//! Serves client agents. Their requests are handled like those of this server's own clients.
 //!
-//! One connection carries many requests at a time. A long answer is sent in parts, so that others
-//! pass in between.
-//! Invariant: too many requests are refused, never left unread. So an agent always learns the
-//! status, whatever it and the others do.
+//! One connection carries many requests at a time. A long answer is sent in parts, so that other
+//! answers can be sent in between.
+//!
+//! Invariant: excess requests are refused, never left unread. So an agent can always get the status
+//! of the server, however many requests it and other agents have sent.
 
 pub(super) mod accepted;
 mod frames;
@@ -43,80 +44,87 @@ use super::access::known_rights;
 use super::copies::writes::WriteSender;
 use crate::backup_export::AgentExports;
 
-/// The maximum number of client agents of one server. Others must use another one.
+/// The maximum number of client agents that one server serves. Further agents must use another
+/// server.
 pub(super) const AGENTS_MAX: usize = 8192;
 
-/// The maximum bytes of the requests of an agent that have no answer. Low-priority requests are
-/// refused earlier.
+/// The maximum total size of one agent's unanswered requests. Low-priority requests are refused
+/// before this limit is reached.
 const AGENT_BYTES_MAX: usize = 16 << 20;
 
-/// The memory of a request besides its bytes. It bounds the number of short ones.
+/// The bytes charged for each request on top of its encoded size. This limits the number of small
+/// requests.
 const REQUEST_FIXED_BYTES: usize = 1 << 10;
 
-/// The same for a waiting query. An agent shares identical ones.
+/// The bytes charged for each blocking query on top of its encoded size. An agent sends identical
+/// blocking queries only once.
 const WAIT_FIXED_BYTES: usize = 4 << 10;
 
-/// A request must arrive in this time after its first byte.
+/// The time within which a request must arrive completely, once its length has been read.
 const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Less than half of the interval at which an agent would ask for the status.
+/// How often the status is sent along with the rows of a stream. This is less than half of the
+/// interval at which an agent would otherwise ask for the status.
 const REPORT_INTERVAL_S: u64 = 2;
 
-/// An agent, for its requests.
+/// The state of one connected client agent, which the tasks of all its requests share.
 struct Agent {
     server: Server,
+    /// Identifies the agent's process. With a request's number, it forms the origin of a write.
     process: u64,
     address: IpAddr,
     memory: AgentsMemory,
-    /// The memory for its requests without an answer, in bytes.
+    /// The memory budget for this agent's unanswered requests, with one permit per byte.
     requests: Arc<Semaphore>,
-    /// The same for its streams.
+    /// The memory budget for this agent's streams, with one permit per byte.
     streams: Arc<Semaphore>,
-    /// It gets one long answer after the other, since it may read slowly.
+    /// Lets the agent receive only one long answer at a time, since it may read slowly.
     long_answer: Semaphore,
     exports: AgentExports,
-    /// False for an agent of a version without access control.
+    /// False for an agent that runs a version from before access control.
     knows_tokens: AtomicBool,
-    /// Notified when it asks for the status.
+    /// Notified when the agent asks for the server's status.
     asked_status: Notify,
-    /// When a message last carried the status, in seconds since the server started.
+    /// When the status was last sent along with rows, in seconds since the server started.
     reported_s: AtomicU64,
     frames: Frames<WriteHalf<Stream>>,
-    /// Cancelled when this server cannot carry out requests any more. Another one can.
+    /// Cancelled when this server can no longer carry out requests. That closes the connection, so
+    /// that the agent switches to another server.
     stopping: CancellationToken,
 }
 
-/// The memory of a request: a part of that of its agent, and of that of all agents.
+/// The memory reserved for a request: a permit from its agent's budget and, unless it is a blocking
+/// query, one from the budget that all agents share.
 type RequestMemory = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 impl Agent {
-    /// Reserves memory for a request; none if there is too little.
+    /// Reserves memory for a request. Returns `None` if a budget is exhausted.
     fn reserve(&self, work: &AgentWork, bytes: usize) -> Option<RequestMemory> {
-        let waits =
+        let is_blocking =
             matches!(work, AgentWork::Read(read) | AgentWork::OwnRead(read) if read.after > 0);
-        let fixed = if waits {
+        let fixed = if is_blocking {
             WAIT_FIXED_BYTES
         } else {
             REQUEST_FIXED_BYTES
         };
         let bytes = u32::try_from(bytes + fixed).ok()?;
-        let own_permit = self.requests.clone().try_acquire_many_owned(bytes).ok()?;
-        if waits {
-            return Some((own_permit, None));
+        let agent_permit = self.requests.clone().try_acquire_many_owned(bytes).ok()?;
+        if is_blocking {
+            return Some((agent_permit, None));
         }
-        let of_all = self
+        let shared_permit = self
             .memory
             .requests
             .clone()
             .try_acquire_many_owned(bytes)
             .ok()?;
-        Some((own_permit, Some(of_all)))
+        Some((agent_permit, Some(shared_permit)))
     }
 
+    /// Refuses a request if the agent's budget is too full for its priority.
     fn admit(&self, priority: Priority) -> Result<(), ClusterError> {
         let used = AGENT_BYTES_MAX - self.requests.available_permits();
-        let has_room = priority.has_room(used, AGENT_BYTES_MAX);
-        if has_room {
+        if priority.has_room(used, AGENT_BYTES_MAX) {
             Ok(())
         } else {
             Err(ClusterError::Overloaded)
@@ -124,15 +132,17 @@ impl Agent {
     }
 }
 
-/// One connection.
+/// The receiving side of a client agent's connection, with the requests that are in progress.
 struct AgentConnection {
     agent: Arc<Agent>,
-    /// The tasks of the requests, which return their numbers.
+    /// The tasks that carry out requests. Each task returns the number of its request.
     tasks: JoinSet<u64>,
+    /// The running tasks by request number, so that the agent can cancel a request.
     running: HashMap<u64, AbortHandle>,
 }
 
-/// Serves an agent that was welcomed until its connection ends. `process` is from its greeting.
+/// Serves an accepted client agent until its connection closes. `process` is the process id from
+/// the agent's greeting.
 pub(super) async fn serve_agent(
     server: Server,
     memory: AgentsMemory,
@@ -172,22 +182,23 @@ pub(super) async fn serve_agent(
     }
 }
 
-/// Sends the status whenever the leader changes, so that an idle agent names no dead one. It begins
-/// after the agent's first question: a connection for a single call expects only its answer.
+/// Sends the status whenever the leader changes, so that an idle agent never reports a dead leader.
+/// This starts only after the agent has asked for the status once, because a connection that was
+/// opened for a single call expects nothing but its answer.
 async fn report_news(agent: Arc<Agent>) {
     let mut news = agent.server.shared.agents.news.subscribe();
     agent.asked_status.notified().await;
-    let answering = Answering {
+    let handler = RequestHandler {
         agent,
         number: agent_message::UNSOLICITED,
     };
     while news.changed().await.is_ok() {
-        answering.reply_status().await;
+        handler.reply_status().await;
     }
 }
 
 impl AgentConnection {
-    /// Starts the requests until the connection ends.
+    /// Reads requests and starts them, until the connection closes.
     async fn receive(&mut self, reader: ReadHalf<Stream>) -> io::Result<()> {
         let mut reader = BufReader::new(reader);
         while let Some(length) = frame::read_length(&mut reader).await? {
@@ -195,13 +206,16 @@ impl AgentConnection {
             let content = timeout(ARRIVAL_TIME_MAX, content).await??;
             let request = agent_message::decode(&content).map_err(io::Error::other)?;
             while let Some(ended) = self.tasks.try_join_next() {
-                ended.ok().and_then(|number| self.running.remove(&number));
+                if let Ok(number) = ended {
+                    self.running.remove(&number);
+                }
             }
             self.start(request).await;
         }
         Ok(())
     }
 
+    /// Answers a control message at once, or spawns a task for any other request.
     async fn start(&mut self, request: AgentRequest) {
         let AgentRequest {
             number,
@@ -209,7 +223,7 @@ impl AgentConnection {
             remaining_ms,
             work,
         } = request;
-        let answering = Answering {
+        let handler = RequestHandler {
             agent: self.agent.clone(),
             number,
         };
@@ -220,27 +234,28 @@ impl AgentConnection {
             Ok(AgentWork::WriteIfOwner(..)) => WriteSender::Secondary,
             _ => WriteSender::Client,
         };
+
+        // Convert the short forms of signals, exports and writes to the forms that `run` handles.
         let work = match work {
-            Err(_) => return answering.fail(ClusterError::UnknownRequest).await,
+            Err(_) => return handler.fail(ClusterError::UnknownRequest).await,
             Ok(AgentWork::Cancel) => {
-                self.running
-                    .remove(&number)
-                    .into_iter()
-                    .for_each(|task| task.abort());
+                if let Some(task) = self.running.remove(&number) {
+                    task.abort();
+                }
                 return;
             }
             Ok(AgentWork::Status) => {
                 self.agent.asked_status.notify_one();
-                return answering.reply_status().await;
+                return handler.reply_status().await;
             }
             Ok(AgentWork::KnowsTokens) => {
-                return self.agent.knows_tokens.store(true, Ordering::Relaxed);
+                self.agent.knows_tokens.store(true, Ordering::Relaxed);
+                return;
             }
             Ok(AgentWork::Follow { query, wants_seals }) => {
-                let task = self
-                    .tasks
-                    .spawn(streams::run(answering, query, wants_seals));
-                return drop(self.running.insert(number, task));
+                let task = self.tasks.spawn(streams::run(handler, query, wants_seals));
+                self.running.insert(number, task);
+                return;
             }
             Ok(AgentWork::Signal(signal)) => AgentWork::SignalOf(Caller::Anonymous, signal),
             Ok(AgentWork::Export(id, step)) => AgentWork::ExportOf(Caller::Anonymous, id, step),
@@ -259,26 +274,27 @@ impl AgentConnection {
             }
             Ok(work) => work,
         };
+
         let Some(memory) = self.agent.reserve(&work, bytes) else {
-            return answering.fail(ClusterError::Overloaded).await;
+            return handler.fail(ClusterError::Overloaded).await;
         };
         let remaining = Duration::from_millis(remaining_ms);
         let task = self.tasks.spawn(async move {
-            answering.run(work, sender, remaining, memory).await;
+            handler.run(work, sender, remaining, memory).await;
             number
         });
         self.running.insert(number, task);
     }
 }
 
-/// A request that is carried out.
+/// Carries out one request of a client agent, and sends the answer under the request's number.
 #[derive(Clone)]
-struct Answering {
+struct RequestHandler {
     agent: Arc<Agent>,
     number: u64,
 }
 
-impl Answering {
+impl RequestHandler {
     async fn run(
         self,
         work: AgentWork,
@@ -287,6 +303,7 @@ impl Answering {
         memory: RequestMemory,
     ) {
         match work {
+            // `AgentConnection::start` has already handled or converted these kinds of work.
             AgentWork::Cancel
             | AgentWork::Status
             | AgentWork::KnowsTokens
@@ -354,7 +371,8 @@ impl Answering {
         };
         let after = Index(after);
         let caller = caller.of_client_agent();
-        let wait = (after.0 > 0).then_some(Wait {
+        let is_blocking = after.0 > 0;
+        let wait = is_blocking.then_some(Wait {
             index: after,
             max: remaining,
         });
@@ -366,10 +384,19 @@ impl Answering {
             client,
             ..Read::of(&caller)
         };
-        // Other permissions give another answer at the same index.
-        let rights = || wait.and_then(|_| known_rights(&self.agent.server, &caller));
-        let before = rights();
-        let limit = if after.0 > 0 {
+
+        // If the caller's permissions change during a blocking query, the answer may differ
+        // although its index is the same.
+        let rights = || {
+            if is_blocking {
+                known_rights(&self.agent.server, &caller)
+            } else {
+                None
+            }
+        };
+        let rights_before = rights();
+        // A blocking query has its own deadline in `wait`, and still answers when that passes.
+        let limit = if is_blocking {
             Duration::MAX
         } else {
             remaining
@@ -377,7 +404,7 @@ impl Answering {
         match timeout(limit, self.ask(query, read, seen_at)).await {
             Err(_) => {}
             Ok(Err(error)) => self.fail(error).await,
-            Ok(Ok(answer)) if answer.answer().index <= after && rights() == before => {
+            Ok(Ok(answer)) if answer.answer().index <= after && rights() == rights_before => {
                 self.reply(&Reply::Unchanged).await;
             }
             Ok(Ok(answer)) => self.send_rows(answer).await,
@@ -412,7 +439,8 @@ impl Answering {
         let server = &self.agent.server;
         let is_behind = server.shared.view().at().0 < seen_at;
         if read.consistency == Consistency::Stale && is_behind && server.shared.role().leader != 0 {
-            // The agent has seen a newer state on another server. The leader has at least that.
+            // The agent has seen a newer state on another server. Read through the leader, whose
+            // state is at least that new.
             let newest = Read {
                 consistency: Consistency::Default,
                 ..read.clone()
@@ -432,8 +460,8 @@ impl Answering {
         if answer.is_short() {
             return self.send_encoded(answer.encoded_for_agents(None)).await;
         }
-        // The semaphore is never closed.
-        let _turn = self.agent.long_answer.acquire().await;
+        // Acquiring the permit cannot fail, because the semaphore is never closed.
+        let _permit = self.agent.long_answer.acquire().await;
         let memory = self.agent.memory.answers.clone();
         let rows = spawn_blocking(move || answer.encoded_for_agents(Some(&memory))).await;
         self.send_encoded(rows.unwrap_or(Err(ClusterError::AnswerTooLong)))
@@ -447,7 +475,8 @@ impl Answering {
         }
     }
 
-    /// Sends the result of a write or signal. The agent does not wait any more if the time is over.
+    /// Sends the result of a request. After a timeout nothing is sent, because the agent has
+    /// stopped waiting.
     async fn finish<T>(
         &self,
         result: Result<Result<T, ClusterError>, Elapsed>,
@@ -460,10 +489,11 @@ impl Answering {
         }
     }
 
+    /// Reports an error to the agent, in a form that agents of earlier versions can also decode.
     fn fail(&self, error: ClusterError) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if error == ClusterError::Stopping {
-                // The agent sends its requests to another server.
+                // Closing the connection makes the agent send its requests to another server.
                 return self.agent.stopping.cancel();
             }
             let error = match error {
@@ -480,7 +510,8 @@ impl Answering {
     }
 
     fn status_frame(&self) -> Vec<u8> {
-        // The head must not name a newer leader than the status: the agent would not ask again.
+        // Read the head before the status. If the head reported a newer leader than the status, the
+        // agent would keep the outdated status and not ask again.
         let head = self.head(Content::Reply);
         let reply = Reply::Status(Box::new(self.agent.server.status()));
         frame::of_parts(&head, &agent_message::encode(&reply))
@@ -498,7 +529,7 @@ impl Answering {
             .await;
     }
 
-    /// Sends an answer, a long one in parts.
+    /// Sends an answer, split into parts of `PART_BYTES` if it is long.
     async fn send(&self, content: Content, bytes: &[u8]) {
         let mut rest = bytes;
         while let Some((part, more)) = rest.split_at_checked(PART_BYTES)
@@ -513,8 +544,9 @@ impl Answering {
         self.agent.frames.send(self.frame(content, rest)).await;
     }
 
-    /// Sends rows if that needs no wait. From time to time, the packet also carries the status.
-    /// The agent then need not ask for it, which would cost two packets and a wake-up.
+    /// Sends rows if that is possible without waiting, and returns whether it did. From time to
+    /// time the status goes into the same packet, so that the agent need not ask for it, which
+    /// would cost two packets and a wake-up.
     fn send_now(&self, rows: &[u8]) -> bool {
         if rows.len() > PART_BYTES {
             return false;
@@ -523,13 +555,11 @@ impl Answering {
         let now_s = self.agent.server.shared.now().as_secs();
         if now_s >= self.agent.reported_s.load(Ordering::Relaxed) + REPORT_INTERVAL_S {
             self.agent.reported_s.store(now_s, Ordering::Relaxed);
-            frames.extend(
-                Answering {
-                    number: agent_message::UNSOLICITED,
-                    ..self.clone()
-                }
-                .status_frame(),
-            );
+            let unsolicited = RequestHandler {
+                number: agent_message::UNSOLICITED,
+                ..self.clone()
+            };
+            frames.extend(unsolicited.status_frame());
         }
         self.agent.frames.send_now(&frames)
     }
@@ -550,8 +580,8 @@ impl Answering {
     }
 }
 
-/// Waits for the replica. It works on a request even if the agent has gone, and the request needs
-/// its memory until then.
+/// Runs `work` to completion on its own task, and holds `memory` until then. The replica keeps
+/// working on a request even if the agent has disconnected, so its memory must stay reserved.
 async fn until_done<T: Send + 'static>(
     work: impl Future<Output = Result<T, ClusterError>> + Send + 'static,
     memory: RequestMemory,

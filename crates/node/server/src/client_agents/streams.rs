@@ -1,5 +1,5 @@
-//! The streams of the feed to a client agent. Each has a task, and goes on until the agent cancels
-//! it. An agent that reads slowly keeps its tasks waiting, and gets larger batches.
+//! Streams the feed to a client agent. Each stream has its own task, and runs until the agent
+//! cancels it. An agent that reads slowly keeps its tasks waiting, and then gets larger batches.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -17,45 +17,52 @@ use tribune_state::feed::{FeedTopic, Seal};
 use tribune_state::{Caller, Query, ServiceName, Source};
 
 use super::super::access::known_rights;
-use super::Answering;
+use super::RequestHandler;
+use crate::Server;
 
-/// The maximum bytes of the streams of one agent.
+/// The maximum memory for all streams of one agent.
 pub(super) const AGENT_STREAMS_BYTES_MAX: usize = 48 << 20;
 
-/// The memory of a stream besides its query.
+/// The bytes charged for each stream on top of its encoded query.
 const STREAM_FIXED_BYTES: usize = 2 << 10;
 
-/// A keeper gets a new seal this often, also without a change. It proves the age of the list.
+/// How often a keeper gets a new seal even if nothing has changed. The seal proves how recent the
+/// keeper's list of instances is.
 const SEAL_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Returns the number of the request.
-pub(super) async fn run(answering: Answering, query: Bytes, wants_seals: bool) -> u64 {
-    if let Err(error) = follow(&answering, query, wants_seals).await {
-        answering.fail(error).await;
+/// Serves one stream until it fails, and then returns the number of its request.
+pub(super) async fn run(handler: RequestHandler, query: Bytes, wants_seals: bool) -> u64 {
+    if let Err(error) = follow(&handler, query, wants_seals).await {
+        handler.fail(error).await;
     }
-    answering.number
+    handler.number
 }
 
 async fn follow(
-    answering: &Answering,
+    handler: &RequestHandler,
     query: Bytes,
     wants_seals: bool,
 ) -> Result<(), ClusterError> {
-    let agent = &answering.agent;
+    let agent = &handler.agent;
     let bytes = u32::try_from(query.len() + STREAM_FIXED_BYTES).unwrap_or(u32::MAX);
-    let _memory = [&agent.streams, &agent.memory.streams]
-        .map(|memory| memory.try_acquire_many(bytes))
-        .into_iter()
-        .collect::<Result<Vec<_>, _>>()
+    let _agent_memory = agent
+        .streams
+        .try_acquire_many(bytes)
         .map_err(|_| ClusterError::Overloaded)?;
-    let (mut reader, sealed) = Box::pin(begin(answering, query)).await?;
-    let sealed = sealed.filter(|_| wants_seals);
+    let _shared_memory = agent
+        .memory
+        .streams
+        .try_acquire_many(bytes)
+        .map_err(|_| ClusterError::Overloaded)?;
+
+    let (mut reader, service) = Box::pin(begin(handler, query)).await?;
+    let sealed = if wants_seals { service } else { None };
     if sealed.is_none() {
-        let answering = answering.clone();
-        reader.send_directly(Arc::new(move |rows| answering.send_now(rows)));
+        let handler = handler.clone();
+        reader.send_directly(Arc::new(move |rows| handler.send_now(rows)));
     }
     loop {
-        let is_due = async {
+        let next_seal_due = async {
             if sealed.is_some() {
                 Box::pin(sleep(SEAL_INTERVAL)).await
             } else {
@@ -63,31 +70,32 @@ async fn follow(
             }
         };
         if let Some((service, caller)) = &sealed {
-            Box::pin(send_seal(answering, service, caller)).await;
+            Box::pin(send_seal(handler, service, caller)).await;
         }
         tokio::select! {
-            batch = reader.next() => Box::pin(answering.send_rows(batch?.shared().clone())).await,
-            () = is_due => {}
+            batch = reader.next() => Box::pin(handler.send_rows(batch?.shared().clone())).await,
+            () = next_seal_due => {}
         }
     }
 }
 
-/// Sends the first batch. Returns the service too, if that is the topic.
+/// Sends the first batch, and returns a reader for the following ones. If the stream follows
+/// exactly one service, also returns that service and the caller, which are needed to make seals.
 async fn begin(
-    answering: &Answering,
+    handler: &RequestHandler,
     query: Bytes,
 ) -> Result<(FeedReader, Option<(ServiceName, Caller)>), ClusterError> {
     let Ok((Query::Feed(query), caller)) = decode_query(&query) else {
         return Err(ClusterError::UnknownRequest);
     };
-    let server = &answering.agent.server;
+    let server = &handler.agent.server;
     let caller = caller.of_client_agent();
     let read = Read {
         source: Source::Agent,
         ..Read::stale(&caller)
     };
     let first = feed::read(server, (*query).clone(), read).await?;
-    answering.send_rows(first.shared().clone()).await;
+    handler.send_rows(first.shared().clone()).await;
     let service = match query.topics.as_slice() {
         [FeedTopic::Service(service)] => Some((service.clone(), caller.clone())),
         _ => None,
@@ -99,23 +107,30 @@ async fn begin(
     ))
 }
 
-async fn send_seal(answering: &Answering, service: &ServiceName, caller: &Caller) {
-    let server = &answering.agent.server;
-    let sign = || {
-        let contact = server.contact();
-        let role = server.shared.role();
-        let view = server.shared.view();
-        // Otherwise this server does not know how old its state is.
-        let is_current = contact.known_leader && role.caught_up && !role.is_stuck();
-        known_rights(server, caller).filter(|rights| is_current && rights.reads_catalog())?;
-        let at_ms = server
-            .shared
-            .wall_ms()
-            .saturating_sub(contact.last_contact_ms);
-        let seal = Seal::of(&view, service, at_ms)?;
-        Some((signatures::sign(view.connect().active()?, &seal)?, seal))
-    };
-    if let Some((signature, seal)) = sign() {
-        answering.reply(&Reply::Seal(seal, signature)).await;
+async fn send_seal(handler: &RequestHandler, service: &ServiceName, caller: &Caller) {
+    if let Some((signature, seal)) = signed_seal(&handler.agent.server, service, caller) {
+        handler.reply(&Reply::Seal(seal, signature)).await;
     }
+}
+
+/// Seals the current instances of a service with the active root. Returns `None` if this server may
+/// be behind, or if the caller may not read the whole catalog.
+fn signed_seal(server: &Server, service: &ServiceName, caller: &Caller) -> Option<(Bytes, Seal)> {
+    let contact = server.contact();
+    let role = server.shared.role();
+    let view = server.shared.view();
+    let rights = known_rights(server, caller)?;
+    // A server that is not in step with a leader cannot tell how old its state is.
+    let is_current = contact.known_leader && role.caught_up && !role.is_stuck();
+    if !is_current || !rights.reads_catalog() {
+        return None;
+    }
+
+    let at_ms = server
+        .shared
+        .wall_ms()
+        .saturating_sub(contact.last_contact_ms);
+    let seal = Seal::of(&view, service, at_ms)?;
+    let signature = signatures::sign(view.connect().active()?, &seal)?;
+    Some((signature, seal))
 }

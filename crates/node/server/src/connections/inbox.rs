@@ -1,5 +1,6 @@
 //! Reads the messages of other servers, and passes them to the replica.
-//! Invariant: a message is read only once the replica has room for it.
+//!
+//! Invariant: a message is read only once the replica's queue has room for it.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -12,18 +13,19 @@ use tribune_rpc::frame::{read_content, read_length};
 
 use crate::job_queue::{JobSender, ReceivedMessage, ReplicaJob};
 
-/// The most bytes of received messages of a channel that wait for the replica. At this limit the
-/// server reads no further message, and its peers have to wait.
+/// The maximum total size, per channel, of the received messages that wait for the replica. At this
+/// limit the server stops reading, so its peers have to wait.
 const INBOX_BYTES_MAX: usize = 32 << 20;
-/// The memory of a received message besides its bytes. It bounds the number of short ones.
+/// The bytes charged for each received message on top of its encoded size. This limits the number
+/// of small messages.
 pub(super) const MESSAGE_FIXED_BYTES: usize = 1 << 10;
 
-/// The messages that a connection carries: its purpose.
+/// The kind of messages that a connection carries. The number is sent as the connection's purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Channel {
     Consensus = 1,
-    /// All other messages.
+    /// All messages other than Raft's own and offers of snapshots.
     Requests = 2,
 }
 
@@ -45,12 +47,12 @@ pub(super) struct Inbox {
 
 impl Inbox {
     pub fn new(replica: JobSender) -> Inbox {
-        let room = || Arc::new(Semaphore::new(INBOX_BYTES_MAX));
+        let budget = || Arc::new(Semaphore::new(INBOX_BYTES_MAX));
         Inbox {
             replica,
             delivered: Notify::new(),
-            consensus: room(),
-            requests: room(),
+            consensus: budget(),
+            requests: budget(),
         }
     }
 
@@ -65,19 +67,21 @@ impl Inbox {
         received.map_err(|error| io::Error::new(ErrorKind::InvalidData, error.to_string()))
     }
 
+    /// Waits until the channel has room for `length` bytes, and then reads one message. The inner
+    /// error means that the message cannot be decoded; the connection remains usable.
     pub async fn read(
         &self,
         channel: Channel,
         stream: &mut (impl AsyncRead + Unpin),
         length: usize,
     ) -> io::Result<Result<ReceivedMessage, MessageError>> {
-        let room = if channel == Channel::Consensus {
+        let budget = if channel == Channel::Consensus {
             &self.consensus
         } else {
             &self.requests
         };
         let bytes = u32::try_from(length + MESSAGE_FIXED_BYTES).unwrap_or(u32::MAX);
-        let permit = room
+        let permit = budget
             .clone()
             .acquire_many_owned(bytes)
             .await
@@ -97,7 +101,7 @@ impl Inbox {
         self.delivered.notify_one();
     }
 
-    /// Runs the replica once for all messages that have arrived together.
+    /// Runs the replica whenever messages were delivered, once for all that arrived together.
     pub async fn process(&self) {
         loop {
             self.delivered.notified().await;

@@ -1,4 +1,5 @@
-//! The connections that other servers dial, and on which this server receives.
+//! Accepts connections on the server port. This server receives messages on the connections that
+//! other servers dial, and hands the connections of client agents on.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
@@ -27,20 +28,24 @@ use super::inbox::Channel;
 use super::peers::Peers;
 use super::snapshot::{SNAPSHOTS, SnapshotCopies};
 
-/// The most connections at a time: server connections and new ones. A further one is closed.
+/// The maximum number of open connections, counting those of servers and those still in their
+/// handshake. Further connections are closed.
 const PORT_CONNECTIONS_MAX: usize = 4096;
-/// The most of them from one address.
+/// The maximum number of open connections from one IP address.
 pub(super) const ADDRESS_CONNECTIONS_MAX: usize = 1024;
-/// The most handshakes at a time. They share a thread with consensus, which must not wait long.
+/// The maximum number of concurrent handshakes. They share a thread with consensus, which must not
+/// be kept waiting.
 const HANDSHAKES_MAX: usize = 128;
-/// The most of them with one address, so that it cannot keep others waiting.
+/// Limits the concurrent handshakes from one IP address, so that a single peer cannot block the
+/// others.
 const ADDRESS_HANDSHAKES_MAX: usize = 16;
-/// A pause after a failure to accept, such as too many open files.
+/// The pause after `accept` has failed, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// The most bytes of the first message of a client agent: names, tokens and a public key.
+/// The maximum size of a client agent's first message, which contains names, tokens and a public
+/// key.
 const FIRST_MESSAGE_BYTES_MAX: usize = 32 << 10;
 
-/// A connection of a client agent, which waits for the answer to its first message.
+/// The connection of a client agent that is waiting for the answer to its first message.
 #[derive(Debug)]
 pub(crate) struct ClientConnection {
     pub stream: Stream,
@@ -50,9 +55,10 @@ pub(crate) struct ClientConnection {
 
 #[derive(Debug)]
 pub(crate) enum FirstMessage {
-    /// The answer is a [`agent_message::Welcome`].
+    /// The agent wants to send requests. The server answers with an [`agent_message::Welcome`].
     Greeting(Greeting, Option<Hop>),
-    /// The answer is a certificate in PEM form, or a reason. Then the connection ends.
+    /// The agent wants a certificate. The server answers with one in PEM form, or with the reason
+    /// for refusing it, and then closes the connection.
     CertificateRequest(Box<CertificateRequest>),
 }
 
@@ -60,6 +66,8 @@ pub(super) struct ServerPort {
     peers: Arc<Peers>,
     snapshots: Arc<SnapshotCopies>,
     agents: mpsc::Sender<ClientConnection>,
+    /// Counts accepted connections.
+    ///
     /// Source: Consul 2.1 documentation, "Agent telemetry reference".
     accepted: Counter,
     accepted_consensus: Counter,
@@ -83,12 +91,13 @@ impl ServerPort {
         }
     }
 
-    /// Accepts connections.
+    /// Accepts connections and spawns a task for each, until the future is dropped.
     pub async fn serve(self: &Arc<Self>, listener: &TcpListener) {
         let mut connections = JoinSet::new();
         let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
-        // Each connection holds the semaphore of its address.
-        let mut of_addresses = HashMap::<IpAddr, Arc<Semaphore>>::new();
+        // Each connection holds a clone of its address's semaphore, so the reference count of that
+        // semaphore also tells how many connections the address has.
+        let mut handshakes_by_address = HashMap::<IpAddr, Arc<Semaphore>>::new();
         loop {
             let (socket, address) = match listener.accept().await {
                 Ok((socket, from)) => (
@@ -102,38 +111,46 @@ impl ServerPort {
                     continue;
                 }
             };
+
             while connections.try_join_next().is_some() {}
-            of_addresses.retain(|_, turns| Arc::strong_count(turns) > 1);
-            let new = || Arc::new(Semaphore::new(ADDRESS_HANDSHAKES_MAX));
-            let of_address = of_addresses.entry(address.ip()).or_insert_with(new);
+            handshakes_by_address.retain(|_, semaphore| Arc::strong_count(semaphore) > 1);
+            let address_handshakes = handshakes_by_address
+                .entry(address.ip())
+                .or_insert_with(|| Arc::new(Semaphore::new(ADDRESS_HANDSHAKES_MAX)));
             if connections.len() >= PORT_CONNECTIONS_MAX
-                || Arc::strong_count(of_address) > ADDRESS_CONNECTIONS_MAX
+                || Arc::strong_count(address_handshakes) > ADDRESS_CONNECTIONS_MAX
             {
                 tracing::debug!(%address, "too many connections to the server port");
                 continue;
             }
+
             let port = self.clone();
-            let turns = [of_address.clone(), handshakes.clone()];
+            let limits = HandshakeLimits {
+                per_address: address_handshakes.clone(),
+                total: handshakes.clone(),
+            };
             connections.spawn(boxed(async move {
-                if let Err(error) = port.receive(socket, address, &turns).await {
+                if let Err(error) = port.receive(socket, address, &limits).await {
                     tracing::debug!(%address, %error, "closed a connection to the server port");
                 }
             }));
         }
     }
 
-    /// Serves a connection until it ends, or passes it on.
+    /// Performs the handshake, and then serves the connection until it closes. The connection of a
+    /// client agent is handed on instead.
     async fn receive(
         &self,
         socket: TcpStream,
         address: SocketAddr,
-        [of_address, of_all]: &[Arc<Semaphore>; 2],
+        limits: &HandshakeLimits,
     ) -> io::Result<()> {
         set_options(&socket)?;
         let handshake = async {
-            // A silent peer needs no turn.
+            // Wait for the first byte, so that a silent peer does not occupy a handshake permit.
             socket.peek(&mut [0]).await?;
-            let _turns = (of_address.acquire().await, of_all.acquire().await);
+            let _address_permit = limits.per_address.acquire().await;
+            let _total_permit = limits.total.acquire().await;
             let open = self.peers.access.accept(socket).await?;
             self.accepted.incr();
             let Some(mut open) = open else {
@@ -141,7 +158,7 @@ impl ServerPort {
             };
             self.greet(&mut open).await.map(|work| Some((open, work)))
         };
-        // The connection of a Consul agent is served elsewhere.
+        // The handshake yields `None` for a Consul agent, whose connection is served elsewhere.
         let Some((open, work)) = timeout(HANDSHAKE_TIME_MAX, handshake).await?? else {
             return Ok(());
         };
@@ -160,7 +177,7 @@ impl ServerPort {
                 let serve = self.snapshots.serve(&mut stream, is_proven);
                 session.while_allowed(Box::pin(serve)).await
             }
-            // The agent tries another server if this one has no time.
+            // If the queue is full, the connection is closed and the agent tries another server.
             Work::Agent(first) => {
                 let passed = self.agents.try_send(ClientConnection {
                     stream,
@@ -186,7 +203,8 @@ impl ServerPort {
         let mut is_reported = false;
         while let Some(length) = read_length(&mut stream).await? {
             match self.peers.inbox.read(channel, &mut stream, length).await? {
-                // An id belongs to one data directory: this one may have replaced another.
+                // A Raft id belongs to one data directory, so this message may be meant for a
+                // server that used this address before.
                 Ok(received) if received.message.to != self.peers.id => {
                     tracing::debug!(
                         to = received.message.to,
@@ -210,8 +228,8 @@ impl ServerPort {
         Ok(())
     }
 
-    /// Reads the first message of a connection, and answers that of a server. A connection for
-    /// snapshots has none.
+    /// Reads the first message of a connection to find out what it is for, and answers a server's
+    /// introduction. A connection for snapshots has no such message.
     async fn greet(&self, open: &mut OpenConnection) -> io::Result<Work> {
         let stream = &mut open.stream;
         let channel = match open.purpose {
@@ -221,13 +239,12 @@ impl ServerPort {
             CLIENT_AGENTS => {
                 let first = read_first(stream).await?;
                 let (greeting, rest) = agent_message::decode_begin(&first).map_err(invalid)?;
-                let hop = (!rest.is_empty())
-                    .then(|| agent_message::decode(rest))
-                    .transpose();
-                return Ok(Work::Agent(FirstMessage::Greeting(
-                    greeting,
-                    hop.map_err(invalid)?,
-                )));
+                let hop = if rest.is_empty() {
+                    None
+                } else {
+                    Some(agent_message::decode(rest).map_err(invalid)?)
+                };
+                return Ok(Work::Agent(FirstMessage::Greeting(greeting, hop)));
             }
             CERTIFICATES => {
                 let request = agent_message::decode(&read_first(stream).await?).map_err(invalid)?;
@@ -245,7 +262,13 @@ impl ServerPort {
     }
 }
 
-/// What a connection is for.
+/// The semaphores from which a connection needs a permit during its handshake.
+struct HandshakeLimits {
+    per_address: Arc<Semaphore>,
+    total: Arc<Semaphore>,
+}
+
+/// What an accepted connection is used for.
 enum Work {
     Messages(Channel),
     Snapshots,
@@ -260,6 +283,6 @@ async fn read_first(stream: &mut Stream) -> io::Result<Vec<u8>> {
     read_content(stream, length.ok_or(ErrorKind::InvalidData)?).await
 }
 
-fn invalid(why: impl ToString) -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, why.to_string())
+fn invalid(error: impl ToString) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, error.to_string())
 }

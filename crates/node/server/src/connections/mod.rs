@@ -2,10 +2,12 @@
 //! about the cluster is made in the core.
 //!
 //! A server sends on the connections that it dialled and receives on those that it accepted. Each
-//! pair has one for consensus and one for everything else, so that a large request does not delay a
-//! heartbeat. A connection begins with TLS or without, `PROTOCOL`, its channel, the proofs of
-//! both ends ([`PortAccess`]) and an introduction, which the acceptor answers with its own.
-//! Invariant: no call of [`Connections`] waits for another server.
+//! pair of servers has one channel for consensus and one for everything else, so that a large
+//! request does not delay a heartbeat. A connection starts with an optional TLS handshake,
+//! `PROTOCOL`, its channel, both ends' proofs that they know the gossip key ([`PortAccess`]), and
+//! an introduction, which the accepting server answers with its own.
+//!
+//! Invariant: no method of [`Connections`] waits for another server.
 
 mod inbox;
 mod listen;
@@ -38,42 +40,43 @@ use self::snapshot::SnapshotCopies;
 pub(crate) use self::snapshot::{FetchError, FetchedSnapshot, RemoteSnapshot};
 use crate::job_queue::JobSender;
 
-/// The maximum bytes of the queries of other servers that wait for their answers.
+/// The maximum total size of the unanswered queries from other servers.
 const QUERIES_BYTES_MAX: usize = 16 << 20;
 
-/// The maximum number of threads that answer the queries of other servers. The clients of this
-/// server need the others.
+/// The maximum number of threads that answer queries from other servers. The remaining threads are
+/// left for this server's own clients.
 const QUERY_THREADS_MAX: usize = 2;
 
-/// How long the end of the connections waits for blocking work, such as a look-up of a name.
+/// How long the shutdown of the connections waits for blocking work, such as a DNS lookup.
 const STOP_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The maximum number of client agents that wait until this server has time for them. Others must
-/// try another server.
+/// The maximum number of accepted client agents that wait to be served. Further agents must try
+/// another server.
 pub(crate) const AGENTS_WAITING_MAX: usize = 1024;
 
-/// How a server reaches others.
+/// The configuration of the connections between this server and the others.
 #[derive(Debug)]
 pub struct RpcConfig {
-    /// Listens for other servers. Their connections wait until this server has read its log.
+    /// The listener of the server port. Incoming connections wait until this server has read its
+    /// log.
     pub listener: TcpListener,
     /// The members of the gossip pool. This server connects to the servers among them.
     pub members: watch::Receiver<Members>,
-    /// True once these are all members.
+    /// Becomes true once `members` contains the whole gossip pool.
     pub knows_pool: watch::Receiver<bool>,
     /// The datacenter of this server.
     pub datacenter: String,
-    /// Decides who may use the port.
+    /// Decides who may use the server port.
     pub access: Arc<PortAccess>,
 }
 
-/// The connections of a server. They end when this is dropped.
+/// The connections of a server. Dropping this value closes them.
 pub(crate) struct Connections {
     peers: Arc<Peers>,
     snapshots: Arc<SnapshotCopies>,
-    /// Limits the bytes of the queries of other servers that wait for their answers.
+    /// Limits the total size of the unanswered queries from other servers.
     queries: Arc<Semaphore>,
-    /// Limits the threads that answer them.
+    /// Limits the number of threads that answer queries from other servers.
     query_threads: Arc<Semaphore>,
     stop: Option<DropGuard>,
     thread: Option<JoinHandle<()>>,
@@ -83,7 +86,7 @@ impl Connections {
     /// Serves the listener and connects to other servers, on a thread of its own.
     ///
     /// # Errors
-    /// If the thread cannot be started.
+    /// Fails if the thread cannot be started.
     pub fn start(
         id: u64,
         config: RpcConfig,
@@ -103,7 +106,7 @@ impl Connections {
             access,
         } = config;
         listener.set_nonblocking(true)?;
-        // After a restart, all client agents come at once.
+        // After a restart all client agents reconnect at once, which needs a long accept queue.
         tribune_os::net::tcp::lengthen_backlog(&listener)?;
         let listener = {
             let _context = runtime.enter();
@@ -144,14 +147,15 @@ impl Connections {
         })
     }
 
-    /// Sends messages to the servers with the Raft ids that they name. Those that cannot be sent at
-    /// once or queued are dropped.
+    /// Sends each message to the server whose Raft id it is addressed to. A message that can be
+    /// neither sent nor queued at once is dropped.
     pub fn send(&self, messages: &[ServerMessage]) {
         self.peers.send(messages);
     }
 
-    /// Answers the query of another server on a thread for blocking work. If too many wait, drops
-    /// it: the other server asks again. `bytes` is the size of the query.
+    /// Answers another server's query on a thread for blocking work. If too many queries are
+    /// waiting, the query is dropped, and the other server asks again. `bytes` is the size of the
+    /// query.
     pub fn answer_query(
         &self,
         bytes: usize,
@@ -164,19 +168,20 @@ impl Connections {
         let peers = self.peers.clone();
         let threads = self.query_threads.clone();
         self.peers.runtime.spawn(boxed(async move {
-            let _turn = threads.acquire().await;
+            let _permit = threads.acquire().await;
             let _ = spawn_blocking(move || peers.send(&[answer()])).await;
             drop(queued);
         }));
     }
 
-    /// Introduces this server with this message on every new connection.
+    /// Sets the message with which this server introduces itself on every new connection.
     pub fn introduce(&self, message: &ServerMessage) {
         self.peers.set_introduction(message);
     }
 
-    /// Copies a snapshot from another server, and passes it or an error to `done`, on a thread for
-    /// blocking work. Copies one at a time. `done` is not called if this server stops before.
+    /// Copies a snapshot from another server, and calls `done` with the result on a thread for
+    /// blocking work. Only one copy runs at a time. `done` is not called if this server stops
+    /// first.
     pub fn fetch_snapshot(
         &self,
         snapshot: RemoteSnapshot,
@@ -192,14 +197,15 @@ impl Connections {
         }));
     }
 
-    /// Keeps connections to these servers, and to those in the gossip pool. Ends all others.
+    /// Keeps connections to these servers, and to the servers in the gossip pool. Closes all
+    /// others.
     pub fn connect(&self, servers: &[(u64, String)]) {
         self.peers.keep_listed(servers);
     }
 }
 
 impl Drop for Connections {
-    /// Waits for the end of the thread, after which the port is free.
+    /// Stops the connections' thread and waits for it, so that the port is free afterwards.
     fn drop(&mut self) {
         self.stop.take();
         if let Some(thread) = self.thread.take() {

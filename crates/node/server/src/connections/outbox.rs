@@ -1,7 +1,8 @@
-//! The frames that wait for one connection. The thread that adds some also sends them, as far as
-//! the system takes them at once, which saves a switch between threads. One task sends the rest.
-//! Invariants: adding never waits for the other server. At most [`QUEUE_BYTES_MAX`] are queued.
-//! Without a connection nothing is queued, so that no old message delays a new one later.
+//! Queues the outgoing frames of one connection. The thread that adds frames also sends as much as
+//! the socket accepts at once, which saves a switch between threads. A task sends the rest.
+//!
+//! Invariants: adding a frame never waits for the other server. At most [`QUEUE_BYTES_MAX`] bytes
+//! are queued. Nothing is queued without a connection, so that stale messages never delay new ones.
 
 use std::io::{self, ErrorKind, IoSlice, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,61 +13,67 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 use tribune_rpc::frame::{HEAD_BYTES, WRITE_STALL_MAX, put_frame};
 
-/// The most bytes that wait for one connection. Raft sends much less before the follower answers;
-/// forwarded requests need more.
+/// The maximum number of bytes queued for one connection. Raft sends far less before it waits for
+/// the follower, but forwarded requests need more.
 pub(super) const QUEUE_BYTES_MAX: usize = 34 << 20;
 
-/// The most bytes of one write. Other threads may have to wait for it.
+/// The maximum size of one write. The queue is locked during a write, so other threads may be
+/// waiting.
 const WRITE_BYTES_MAX: usize = 256 << 10;
 
 /// The queue of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     queue: Mutex<Queue>,
-    /// Wakes the task that sends the rest.
+    /// Wakes the task that sends what the socket did not accept at once.
     rest: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Queue {
     connection: Option<Arc<TcpStream>>,
-    /// Encrypts, and holds the part that the system has not taken yet.
+    /// The TLS session, if any. It buffers encrypted data that the socket has not accepted yet.
     tls: Option<rustls::Connection>,
     frames: BytesMut,
 }
 
 impl Outbox {
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        // The queue is consistent even after a panic.
+        // A poisoned lock is ignored, because the queue stays consistent even after a panic.
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a frame. False if it is dropped: there is no connection, or too much waits.
+    /// Queues a frame. Returns false if the frame is dropped, because there is no connection or the
+    /// queue is full.
     pub fn push(&self, content: &[u8]) -> bool {
         let mut queue = self.queue();
         let bytes = queue.frames.len() + HEAD_BYTES + content.len();
-        queue.connection.is_some()
-            && bytes <= QUEUE_BYTES_MAX
-            && put_frame(&mut queue.frames, content)
+        if queue.connection.is_none() || bytes > QUEUE_BYTES_MAX {
+            return false;
+        }
+        put_frame(&mut queue.frames, content)
     }
 
-    /// Sends what the system takes at once, and leaves the rest to the task.
+    /// Sends what the socket accepts at once, and leaves the rest to the task that runs `send`.
     pub fn flush(&self) {
         let mut queue = self.queue();
-        // The task reports errors.
-        if queue.write().is_err() || !queue.is_empty() {
+        let written = queue.write();
+        // After an error, wake the task too: its own write then fails, and it reports the error.
+        if written.is_err() || !queue.is_empty() {
             drop(queue);
             self.rest.notify_one();
         }
     }
 
-    /// Accepts frames for a connection, and sends them until it fails. Returns the reason.
+    /// Attaches a connection, and sends queued frames on it until it fails. Returns the error.
     pub async fn send(
         &self,
         connection: &Arc<TcpStream>,
         mut tls: Option<rustls::Connection>,
     ) -> io::Error {
-        tls.iter_mut().for_each(|tls| tls.set_buffer_limit(None));
+        if let Some(tls) = &mut tls {
+            tls.set_buffer_limit(None);
+        }
         *self.queue() = Queue {
             connection: Some(connection.clone()),
             tls,
@@ -91,9 +98,12 @@ impl Queue {
         self.frames.is_empty() && !self.tls.as_ref().is_some_and(|tls| tls.wants_write())
     }
 
-    /// Sends one part, if the system takes it at once.
+    /// Makes one non-blocking write of at most `WRITE_BYTES_MAX` bytes.
     fn write(&mut self) -> io::Result<()> {
-        let Some(connection) = self.connection.as_ref().filter(|_| !self.is_empty()) else {
+        if self.is_empty() {
+            return Ok(());
+        }
+        let Some(connection) = &self.connection else {
             return Ok(());
         };
         let part = self.frames.get(..WRITE_BYTES_MAX).unwrap_or(&self.frames);
@@ -109,11 +119,13 @@ impl Queue {
                 tls.write_tls(&mut WithoutWait(connection)).map(drop)
             }
         };
-        written.or_else(|error| {
-            (error.kind() == ErrorKind::WouldBlock)
-                .then_some(())
-                .ok_or(error)
-        })?;
+        if let Err(error) = written
+            && error.kind() != ErrorKind::WouldBlock
+        {
+            return Err(error);
+        }
+
+        // Release a buffer that a burst of frames has enlarged.
         if self.frames.is_empty() && self.frames.capacity() > WRITE_BYTES_MAX {
             self.frames = BytesMut::new();
         }
@@ -121,7 +133,7 @@ impl Queue {
     }
 }
 
-/// Writes what the system takes at once.
+/// Adapts a socket to `Write` for rustls. A write that would have to wait fails with `WouldBlock`.
 struct WithoutWait<'a>(&'a TcpStream);
 
 impl Write for WithoutWait<'_> {
@@ -138,7 +150,7 @@ impl Write for WithoutWait<'_> {
     }
 }
 
-/// Drops all frames at the end of a connection.
+/// A guard that empties the outbox when its connection closes.
 struct ConnectedOutbox<'a>(&'a Outbox);
 
 impl Drop for ConnectedOutbox<'_> {
@@ -166,7 +178,7 @@ mod tests {
         assert!(!outbox.push(b"early"));
         let large = vec![0; 1 << 20];
         let add = async {
-            // The listener reads nothing: only the system's buffers take some.
+            // The listener reads nothing, so only the kernel's socket buffers accept any data.
             let added = (0..100).filter(|_| outbox.push(&large)).count();
             assert_eq!(added, 33);
             assert!(outbox.push(b"small"));

@@ -1,4 +1,4 @@
-//! The other servers: the connections that this server dials, and on which it sends.
+//! Tracks the other servers, and keeps the connections that this server dials and sends on.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -26,7 +26,7 @@ pub(super) struct Peers {
     pub access: Arc<PortAccess>,
     pub runtime: Handle,
     pub inbox: Inbox,
-    /// The introduction of this server; none until the core gives the first one.
+    /// The encoded introduction of this server, or `None` until the replica has supplied one.
     introduction: watch::Sender<Option<Vec<u8>>>,
     /// The servers to which messages can be sent, by their Raft ids.
     by_id: Mutex<HashMap<u64, Peer>>,
@@ -41,15 +41,14 @@ impl Peers {
         inbox: Inbox,
         registry: &Registry,
     ) -> Peers {
-        let (introduction, by_id) = Default::default();
         let dropped_messages = registry.counter("rpc.dropped_messages", Vec::new());
         Peers {
             id,
             access,
             runtime,
             inbox,
-            introduction,
-            by_id,
+            introduction: watch::Sender::default(),
+            by_id: Mutex::default(),
             dropped_messages,
         }
     }
@@ -65,11 +64,15 @@ impl Peers {
             if matches!(message.body, MessageBody::SnapshotOffer(_)) {
                 self.access.snapshot_readers().insert(message.to);
             }
-            if !outbox(message).is_some_and(|outbox| outbox.push(&message.encode())) {
+            let is_queued = match outbox(message) {
+                Some(outbox) => outbox.push(&message.encode()),
+                None => false,
+            };
+            if !is_queued {
                 self.dropped_messages.incr();
             }
         }
-        // One write sends all messages to a server.
+        // Flush only after queuing everything, so that one write carries all messages for a server.
         messages.iter().filter_map(outbox).for_each(Outbox::flush);
     }
 
@@ -81,9 +84,11 @@ impl Peers {
         self.introduction.send_replace(Some(message.encode()));
     }
 
-    /// The bytes that introduce this server, once the core has given them.
+    /// Returns the encoded introduction of this server, and waits until the replica has supplied
+    /// one.
     pub async fn introduction(&self) -> Vec<u8> {
         let mut introduction = self.introduction.subscribe();
+        // The wait cannot fail, because `self` holds the sender.
         let known = introduction.wait_for(Option::is_some).await;
         known
             .ok()
@@ -112,7 +117,8 @@ impl Peers {
         timeout(HANDSHAKE_TIME_MAX, exchange).await?
     }
 
-    /// Keeps connections to these servers, and to those in the gossip pool. Closes all others.
+    /// Keeps connections to the servers that the replica lists, and to those found in the gossip
+    /// pool. Closes all others.
     pub fn keep_listed(self: &Arc<Self>, servers: &[(u64, String)]) {
         let mut peers = self.by_id();
         let mut earlier = std::mem::take(&mut *peers);
@@ -130,7 +136,8 @@ impl Peers {
             .retain(|id| peers.contains_key(id));
         for (id, mut peer) in earlier.into_iter().filter(|(_, peer)| peer.is_found) {
             if peer.is_listed {
-                // The core has forgotten it. New connections introduce both servers again.
+                // The replica no longer lists this server and has forgotten it. Reconnect, so that
+                // the two servers introduce themselves again.
                 peer = Peer::dial(self, id, &peer.address);
                 peer.is_found = true;
             }
@@ -138,8 +145,8 @@ impl Peers {
         }
     }
 
-    /// Closes the connections to the servers that are at none of these addresses, unless the core
-    /// lists them.
+    /// Closes the connections to the servers that are no longer at one of these addresses from the
+    /// gossip pool, unless the replica lists them.
     pub fn keep_found(&self, addresses: &BTreeSet<SocketAddr>) {
         let mut peers = self.by_id();
         for peer in peers.values_mut().filter(|peer| peer.is_found) {
@@ -149,34 +156,36 @@ impl Peers {
         peers.retain(|_, peer| peer.is_listed || peer.is_found);
     }
 
-    /// Adds a server that has answered at an address. Another one that answered there before is
-    /// gone, unless the core still lists it.
+    /// Adds a server that has answered at an address. Any other server that answered there before
+    /// is removed, unless the replica still lists it.
     pub fn add_found(self: &Arc<Self>, id: u64, address: &str) {
         let mut peers = self.by_id();
-        for (_, peer) in peers.iter_mut().filter(|(known, _)| **known != id) {
-            peer.is_found &= peer.address != address;
+        for (known_id, peer) in peers.iter_mut() {
+            if *known_id != id && peer.address == address {
+                peer.is_found = false;
+            }
         }
         peers.retain(|_, peer| peer.is_listed || peer.is_found);
         if id != self.id {
-            peers
+            let peer = peers
                 .entry(id)
-                .or_insert_with(|| Peer::dial(self, id, address))
-                .is_found = true;
+                .or_insert_with(|| Peer::dial(self, id, address));
+            peer.is_found = true;
         }
     }
 
     fn by_id(&self) -> MutexGuard<'_, HashMap<u64, Peer>> {
-        // The map is consistent even after a panic.
+        // A poisoned lock is ignored, because the map stays consistent even after a panic.
         self.by_id.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Another server, with a connection for each channel. Dropping it ends them.
+/// Another server, with one connection for each channel. Dropping the `Peer` closes both.
 struct Peer {
     address: String,
-    /// True if the core lists it.
+    /// True if the replica has asked for connections to this server.
     is_listed: bool,
-    /// True if it answered at the address of a server in the gossip pool.
+    /// True if this server answered at the address of a server in the gossip pool.
     is_found: bool,
     consensus: Arc<Outbox>,
     requests: Arc<Outbox>,
@@ -184,33 +193,18 @@ struct Peer {
 }
 
 impl Peer {
-    /// Dials a server until it is dropped.
+    /// Starts the tasks that keep a server's connections open until the `Peer` is dropped.
     fn dial(peers: &Arc<Peers>, id: u64, address: &str) -> Peer {
         let consensus = Arc::<Outbox>::default();
         let requests = Arc::<Outbox>::default();
-        let dial = |channel, outbox: &Arc<Outbox>| {
-            let address = address.to_owned();
-            let outbox = outbox.clone();
-            let dialler = Dialler {
-                peers: peers.clone(),
-                id,
-                address,
-                channel,
-                outbox,
-            };
-            AbortOnDropHandle::new(peers.runtime.spawn(boxed(dialler.run())))
-        };
         let tasks = [
-            dial(Channel::Consensus, &consensus),
-            dial(Channel::Requests, &requests),
+            Dialler::spawn(peers, id, address, Channel::Consensus, &consensus),
+            Dialler::spawn(peers, id, address, Channel::Requests, &requests),
         ];
-        let address = address.to_owned();
-        let is_listed = false;
-        let is_found = false;
         Peer {
-            address,
-            is_listed,
-            is_found,
+            address: address.to_owned(),
+            is_listed: false,
+            is_found: false,
             consensus,
             requests,
             _tasks: tasks,
@@ -225,7 +219,7 @@ impl Peer {
     }
 }
 
-/// Keeps one connection.
+/// Keeps the connection for one channel of one server open, and redials it after a failure.
 struct Dialler {
     peers: Arc<Peers>,
     id: u64,
@@ -235,8 +229,26 @@ struct Dialler {
 }
 
 impl Dialler {
+    fn spawn(
+        peers: &Arc<Peers>,
+        id: u64,
+        address: &str,
+        channel: Channel,
+        outbox: &Arc<Outbox>,
+    ) -> AbortOnDropHandle<()> {
+        let dialler = Dialler {
+            peers: peers.clone(),
+            id,
+            address: address.to_owned(),
+            channel,
+            outbox: outbox.clone(),
+        };
+        AbortOnDropHandle::new(peers.runtime.spawn(boxed(dialler.run())))
+    }
+
     async fn run(self) {
         let address = self.address.as_str();
+        // Only one of the two channels is logged, so that each event appears once.
         let is_reported = self.channel == Channel::Consensus;
         let mut retry = Retry::new(RETRY_DELAY_MAX);
         loop {
@@ -266,20 +278,20 @@ impl Dialler {
         }
     }
 
-    /// Sends until the connection ends. Returns the reason.
+    /// Sends the outbox's frames until the connection fails, and returns the error.
     async fn send(&self, open: OpenConnection) -> io::Error {
         let (socket, tls) = open.stream.into_parts();
         let socket = Arc::new(socket);
         tokio::select! {
             error = self.outbox.send(&socket, tls) => error,
-            error = end(&socket) => error,
+            error = wait_for_close(&socket) => error,
             error = open.session.forbidden() => error,
         }
     }
 }
 
-/// Waits for the end of a connection on which the other server sends nothing.
-async fn end(stream: &TcpStream) -> io::Error {
+/// Waits until a dialled connection closes. The other server must not send anything on it.
+async fn wait_for_close(stream: &TcpStream) -> io::Error {
     loop {
         match stream
             .readable()

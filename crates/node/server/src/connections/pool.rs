@@ -1,5 +1,5 @@
-//! Follows the gossip pool: connects to the servers there, also before they are members of the
-//! cluster, and passes the agents to the replica.
+//! Follows the gossip pool: connects to the servers in it, even before they are members of the
+//! cluster, and passes the list of agents to the replica.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
@@ -21,7 +21,7 @@ use crate::job_queue::ReplicaJob;
 /// The shortest time between two updates. In a large pool, many members may change at a time.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs until this agent has left the pool.
+/// Reacts to each change of the gossip pool, until this agent has left the pool.
 pub(super) async fn follow_pool(
     peers: &Arc<Peers>,
     mut members: watch::Receiver<Members>,
@@ -30,7 +30,7 @@ pub(super) async fn follow_pool(
 ) {
     let mut introductions = HashMap::new();
     loop {
-        // The members are complete before this is true.
+        // Read the flag before the members, because it is set only after the members are complete.
         let is_complete = *knows_pool.borrow_and_update();
         let (servers, agents) = {
             let members = members.borrow_and_update();
@@ -43,27 +43,28 @@ pub(super) async fn follow_pool(
             agents,
             is_complete,
         }));
-        // A single server needs no certificate that other servers would accept.
+        // A server that is alone in the pool does not dial itself if TLS is required, so that it
+        // needs no certificate that other servers would accept.
         let is_single = servers.len() == 1 && peers.access.needs_tls();
         let servers = if is_single { BTreeSet::new() } else { servers };
         peers.keep_found(&servers);
         introductions.retain(|address, _| servers.contains(address));
         for address in servers {
-            let begin =
-                || AbortOnDropHandle::new(tokio::spawn(boxed(meet(peers.clone(), address))));
-            introductions.entry(address).or_insert_with(begin);
+            introductions.entry(address).or_insert_with(|| {
+                AbortOnDropHandle::new(tokio::spawn(boxed(meet(peers.clone(), address))))
+            });
         }
         sleep(UPDATE_INTERVAL).await;
         tokio::select! {
             changed = members.changed() => if changed.is_err() { return },
-            // An agent without gossip never knows others.
+            // Ignore a closed channel: an agent without gossip never learns of other members.
             Ok(()) = knows_pool.changed() => {}
         }
     }
 }
 
-/// Introduces this server at an address until a server there has answered. From then on this server
-/// keeps connections to it, like those that the core lists.
+/// Introduces this server at an address until a server there answers. From then on this server
+/// keeps connections to that server, as it does to the servers that the replica lists.
 async fn meet(peers: Arc<Peers>, address: SocketAddr) {
     let address = address.to_string();
     let mut retry = Retry::new(RETRY_DELAY_MAX);

@@ -1,10 +1,11 @@
 //! Copies a snapshot file from another server, part by part, on a connection of its own.
 //!
-//! The copy continues after a broken connection. A request is the index and the term of the
-//! snapshot, an offset, and the Raft id of the server that asks. The answer is the length of the
-//! file and the bytes from there, or nothing if the file no longer exists.
-//! Invariants: only a member to which this server has offered a snapshot gets one. The disk is only
-//! used on threads for blocking work, by one of them at a time.
+//! A copy resumes after a broken connection. A request contains the index and the term of the
+//! snapshot, an offset, and the Raft id of the requesting server. The answer contains the length of
+//! the file and the bytes from that offset, or is empty if the file no longer exists.
+//!
+//! Invariants: only a member to which this server has offered a snapshot can fetch one. The disk is
+//! used only on threads for blocking work, and by one of them at a time.
 
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,26 +22,28 @@ use tribune_storage::batch::SnapshotMeta;
 use tribune_storage::snapshot_file::read_part;
 use tribune_storage::{Disk, SnapshotDownload, SnapshotError, SnapshotPart, SnapshotReader};
 
-/// The purpose of a connection that copies snapshots, where others have their channel.
+/// The purpose byte of a connection that copies snapshots. Other connections between servers send
+/// the number of their `Channel` instead.
 pub(super) const SNAPSHOTS: u8 = 3;
-/// The most bytes of a file in one answer.
+/// The maximum number of bytes of the snapshot file in one answer.
 const PART_BYTES_MAX: usize = 1 << 20;
-/// The time in which a part must arrive.
+/// The time within which each part of the snapshot must arrive.
 const PART_TIME_MAX: Duration = Duration::from_secs(30);
-/// The copy fails after so many attempts in a row without a new part.
+/// A copy fails after this many consecutive attempts that bring no new part.
 const ATTEMPTS_MAX: u32 = 20;
-/// The length of a request: four numbers.
+/// The length of a request, which consists of four 64-bit numbers.
 const REQUEST_BYTES: usize = 32;
-/// That of a server of the first version, which does not say who it is.
+/// The length of a request in the first version of the protocol, which omits the requester's Raft
+/// id.
 const OLD_REQUEST_BYTES: usize = 24;
 
-/// The directory of the snapshots.
+/// The directory that holds the snapshot files.
 type SharedDisk = Arc<Mutex<Box<dyn Disk>>>;
 
 /// Why a snapshot could not be copied.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FetchError {
-    /// The other server does not answer, or this one keeps nothing on a disk.
+    /// The other server does not answer, or this server has no disk to store a snapshot on.
     #[error("cannot copy a snapshot from another server: {0}")]
     Connection(#[from] io::Error),
     /// The snapshot no longer exists, is damaged, or cannot be written.
@@ -48,13 +51,13 @@ pub(crate) enum FetchError {
     Snapshot(#[from] SnapshotError),
 }
 
-/// Runs blocking work with the disk.
+/// Runs `work` with exclusive access to the disk, on a thread for blocking work.
 async fn with_disk<T: Send + 'static>(
     disk: &SharedDisk,
     work: impl FnOnce(&mut dyn Disk) -> T + Send + 'static,
 ) -> io::Result<T> {
     let disk = disk.clone();
-    // A disk is consistent even after a panic.
+    // A poisoned lock is ignored, because the disk stays consistent even after a panic.
     let run = move || work(&mut **disk.lock().unwrap_or_else(PoisonError::into_inner));
     Ok(spawn_blocking(run).await?)
 }
@@ -62,11 +65,11 @@ async fn with_disk<T: Send + 'static>(
 /// A snapshot of another server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RemoteSnapshot {
-    /// The Raft id of the server.
+    /// The Raft id of the server that has the snapshot.
     pub from: u64,
-    /// The index of its last entry.
+    /// The index of the last entry that the snapshot includes.
     pub index: u64,
-    /// The term of that entry.
+    /// The term of the last entry that the snapshot includes.
     pub term: u64,
 }
 
@@ -83,7 +86,7 @@ pub(super) struct SnapshotCopies {
     /// The Raft id of this server.
     id: u64,
     access: Arc<PortAccess>,
-    /// None if the server keeps everything in memory.
+    /// The directory of the snapshots, or `None` if the server keeps everything in memory.
     disk: Option<SharedDisk>,
     /// Held while this server copies a snapshot.
     fetches: tokio::sync::Mutex<()>,
@@ -100,7 +103,8 @@ impl SnapshotCopies {
         }
     }
 
-    /// Answers requests until the connection ends.
+    /// Answers requests for parts of snapshots until the connection closes. `is_proven` is false if
+    /// the other server speaks the first version of the protocol.
     pub async fn serve(
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -109,13 +113,7 @@ impl SnapshotCopies {
         let disk = self.disk.as_ref();
         let disk = disk.ok_or_else(|| io::Error::other("this server has no snapshot files"))?;
         while let Some(length) = read_length(stream).await? {
-            if length
-                != if is_proven {
-                    REQUEST_BYTES
-                } else {
-                    OLD_REQUEST_BYTES
-                }
-            {
+            if length != request_bytes(is_proven) {
                 return Err(ErrorKind::InvalidData.into());
             }
             let request = read_content(stream, length).await?;
@@ -125,6 +123,7 @@ impl SnapshotCopies {
             let offset = request.try_get_u64_le()?;
             let may_copy = match request.try_get_u64_le() {
                 Ok(reader) => self.access.snapshot_readers().contains(&reader),
+                // The first version does not say who asks, so any offer of a snapshot must do.
                 Err(_) => !self.access.snapshot_readers().is_empty(),
             };
             let read = move |disk: &mut dyn Disk| {
@@ -148,7 +147,7 @@ impl SnapshotCopies {
         Ok(())
     }
 
-    /// Copies a file, verifies it and gives it its final name.
+    /// Copies a snapshot from another server, verifies the file and gives it its final name.
     pub async fn fetch(
         &self,
         snapshot: RemoteSnapshot,
@@ -157,10 +156,9 @@ impl SnapshotCopies {
         let disk = self
             .disk
             .as_ref()
-            .ok_or(ErrorKind::Unsupported)
-            .map_err(io::Error::from)?;
-        // The disk has room for one copy at a time.
-        let _turn = self.fetches.lock().await;
+            .ok_or_else(|| io::Error::from(ErrorKind::Unsupported))?;
+        // The disk can hold only one partial copy at a time.
+        let _guard = self.fetches.lock().await;
         let mut download = None;
         let mut connection = None;
         let mut attempts = 0;
@@ -174,11 +172,12 @@ impl SnapshotCopies {
                 Ok(part) => {
                     attempts = 0;
                     retry = Retry::new(RETRY_DELAY_MAX);
-                    let begun = download.take();
-                    match with_disk(disk, move |disk| add_part(disk, snapshot, begun, &part))
-                        .await??
-                    {
-                        Progress::Incomplete(begun) => download = Some(begun),
+                    let partial = download.take();
+                    let progress =
+                        with_disk(disk, move |disk| add_part(disk, snapshot, partial, &part))
+                            .await??;
+                    match progress {
+                        Progress::Incomplete(partial) => download = Some(partial),
                         Progress::Complete(fetched) => return Ok(fetched),
                     }
                 }
@@ -189,7 +188,7 @@ impl SnapshotCopies {
                 }
                 Err(error) => {
                     if let Some(download) = download {
-                        // The next copy removes the file if this call cannot.
+                        // If removing the partial file fails here, the next copy removes it.
                         let _ = with_disk(disk, move |disk| download.cancel(disk)).await?;
                     }
                     return Err(error);
@@ -198,7 +197,7 @@ impl SnapshotCopies {
         }
     }
 
-    /// Asks for the part at an offset. Connects if there is no connection.
+    /// Requests the part of the snapshot that starts at `offset`, and connects first if necessary.
     async fn request_part(
         &self,
         connection: &mut Option<OpenConnection>,
@@ -220,12 +219,8 @@ impl SnapshotCopies {
         for number in [index, term, offset, self.id] {
             request.put_u64_le(number);
         }
-        // A server of the first version does not ask who this one is.
-        request.truncate(if *is_proven {
-            REQUEST_BYTES
-        } else {
-            OLD_REQUEST_BYTES
-        });
+        // A server of the first version does not expect the Raft id at the end of the request.
+        request.truncate(request_bytes(*is_proven));
         let exchange = async {
             frame::write_frame(stream, &request).await?;
             frame::read_frame(stream).await
@@ -242,15 +237,24 @@ impl SnapshotCopies {
     }
 }
 
-/// Writes the next part.
+/// The length of a request. A connection without proofs uses the first version of the protocol.
+fn request_bytes(is_proven: bool) -> usize {
+    if is_proven {
+        REQUEST_BYTES
+    } else {
+        OLD_REQUEST_BYTES
+    }
+}
+
+/// Writes the next part of a snapshot to disk, and completes the file after the last part.
 fn add_part(
     disk: &mut dyn Disk,
     snapshot: RemoteSnapshot,
-    begun: Option<SnapshotDownload>,
+    partial: Option<SnapshotDownload>,
     part: &SnapshotPart,
 ) -> Result<Progress, SnapshotError> {
-    let mut download = match begun {
-        Some(begun) => begun,
+    let mut download = match partial {
+        Some(partial) => partial,
         None => SnapshotDownload::new(snapshot.index, snapshot.term, part.file_bytes)?,
     };
     if let Err(error) = download.put(disk, download.offset(), &part.bytes) {

@@ -1,4 +1,5 @@
-//! Runs the arranger, and one follower for each scope that this server copies.
+//! Runs the `Arranger`, which decides which datacenter is the primary and what this one copies, and
+//! one follower task for each scope of rows that this server copies.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -16,41 +17,44 @@ use tribune_replica::agents::{BAD_TOKEN, PROMOTION};
 use tribune_state::Caller;
 use tribune_state::copies::CopyScope;
 
-use super::{Announcement, POLL_INTERVAL, SiteNow, follow, link, lock, state, store};
+use super::{Announcement, CurrentSite, POLL_INTERVAL, follow, link, lock, state, store};
 use crate::Server;
 
 /// A server without other datacenters sleeps this long, unless its settings or the pool change.
 const ALONE_INTERVAL: Duration = Duration::from_secs(5);
-/// So often, a plan is made again after another write has come between.
+/// How many times a write is planned again when another write has invalidated the plan.
 pub(super) const ATTEMPTS_MAX: usize = 8;
 
 pub(super) async fn run(server: Server) {
     let mut followers = Followers::default();
-    let mut log = Log::default();
+    let mut logger = ChangeLogger::default();
     let mut living = HashSet::new();
     let mut pool = wan(&server).map(|pool| pool.watch());
     loop {
-        let now = SiteNow::of(&server);
-        followers.update(&server, now.site());
-        announce(&server, now.site());
+        let current = CurrentSite::of(&server);
+        followers.update(&server, current.site());
+        announce(&server, current.site());
         let others = other_members(&server);
         let alive = others
             .iter()
             .filter(|member| member.status == MemberStatus::Alive);
         let names: HashSet<NodeName> = alive.clone().map(|member| member.name.clone()).collect();
-        let is_pool_new = !names.is_subset(&living);
+        let has_new_members = !names.is_subset(&living);
         living = names;
         let announced = alive.filter_map(|member| {
             let (term, primary) = member.tags.get(PROMOTION)?.split_once('/')?;
             Some((term.parse().ok()?, primary))
         });
-        let step = lock(&state(&server).arranger).step(now.site(), announced.max(), is_pool_new);
-        log.report(&server, now.site());
-        let is_quiet = now.view.copies().has_begun() && is_alone(&server, now.site());
-        drop(now);
-        if carry_out(&server, step).await {
+        let step =
+            lock(&state(&server).arranger).step(current.site(), announced.max(), has_new_members);
+        logger.report(&server, current.site());
+        let is_quiet = current.view.copies().has_begun() && is_alone(&server, current.site());
+        drop(current);
+        let has_changed_state = carry_out(&server, step).await;
+        if has_changed_state {
             continue;
         }
+
         let pool_change = async {
             match &mut pool {
                 Some(pool) if is_quiet => pool.changed().await.is_ok(),
@@ -65,7 +69,7 @@ pub(super) async fn run(server: Server) {
     }
 }
 
-/// True if it has changed the state.
+/// Carries out the arranger's steps until it is idle or writes. Returns true if a write succeeded.
 async fn carry_out(server: &Server, mut step: ArrangeStep) -> bool {
     let arranger = &state(server).arranger;
     loop {
@@ -73,45 +77,47 @@ async fn carry_out(server: &Server, mut step: ArrangeStep) -> bool {
             ArrangeStep::Idle => return false,
             ArrangeStep::Write(command) => {
                 let stored = store(server, "", vec![command]).await;
-                if let Err(why) = &stored {
-                    tracing::debug!(%why, "cannot record what this datacenter copies");
+                if let Err(error) = &stored {
+                    tracing::debug!(why = %error, "cannot record what this datacenter copies");
                 }
                 return stored == Ok(true);
             }
             ArrangeStep::Survey => {
                 let peers = survey(server).await;
-                lock(arranger).surveyed(SiteNow::of(server).site(), &peers)
+                lock(arranger).surveyed(CurrentSite::of(server).site(), &peers)
             }
             ArrangeStep::CatchUp(names) => {
                 let mut is_complete = true;
-                let token = SiteNow::of(server).site().token();
+                let token = CurrentSite::of(server).site().token();
                 for name in &names {
                     is_complete &= catch_up(server, name, &token).await;
                 }
-                lock(arranger).caught_up(SiteNow::of(server).site(), is_complete)
+                lock(arranger).caught_up(CurrentSite::of(server).site(), is_complete)
             }
         };
     }
 }
 
-/// Stores what another datacenter has of the primary's rows. False if that fails.
+/// Fetches and stores the tokens and entries that `peer` has and this datacenter lacks, before this
+/// datacenter takes over as the primary. Returns false if that fails.
 pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> bool {
-    let scopes = SiteNow::of(server).site().owned_scopes();
-    let all = join_all(scopes.map(|scope| catch_up_scope(server, peer, scope, token))).await;
-    for why in all.iter().filter_map(|result| result.as_ref().err()) {
+    let scopes = CurrentSite::of(server).site().owned_scopes();
+    let results = join_all(scopes.map(|scope| catch_up_scope(server, peer, scope, token))).await;
+    for error in results.iter().filter_map(|result| result.as_ref().err()) {
         tracing::warn!(
             source = peer,
-            %why,
+            why = %error,
             "cannot fetch the last changes before taking over. If that stays so, the source keeps \
              them, and `tribune operator copies` lists them after the move"
         );
     }
-    // Without the roots, it would begin another trust domain.
-    let now = SiteNow::of(server);
-    let site = now.site();
+
+    // If this datacenter took over without the mesh's roots, it would start a new trust domain.
+    let current = CurrentSite::of(server);
+    let site = current.site();
     let has_roots =
         !site.settings.has_mesh || site.was_primary() || site.view.mesh_ca().primary.is_some();
-    has_roots && all.iter().all(Result::is_ok)
+    has_roots && results.iter().all(Result::is_ok)
 }
 
 async fn catch_up_scope(
@@ -121,13 +127,15 @@ async fn catch_up_scope(
     token: &Caller,
 ) -> Result<(), CatchUpError> {
     for _ in 0..ATTEMPTS_MAX {
-        let query = promotion::query(SiteNow::of(server).site(), &scope, peer);
+        let query = promotion::query(CurrentSite::of(server).site(), &scope, peer);
         let answer = follow::changes(server, peer, query.clone(), token, None).await;
         let answer = answer
             .map_err(super::source_error)?
             .ok_or(CatchUpError::EarlierVersion)?;
-        let commands = promotion::catch_up(SiteNow::of(server).site(), (peer, &query), &answer)?;
-        if store(server, peer, commands).await? {
+        let commands =
+            promotion::catch_up(CurrentSite::of(server).site(), (peer, &query), &answer)?;
+        let is_stored = store(server, peer, commands).await?;
+        if is_stored {
             return Ok(());
         }
     }
@@ -144,7 +152,7 @@ enum CatchUpError {
     Overtaken,
 }
 
-/// Asks all other datacenters for their standing.
+/// Asks every other datacenter which primary it follows and which writes it has seen.
 pub(super) async fn survey(server: &Server) -> Vec<Peer> {
     let ask = |name: String| async {
         Peer {
@@ -155,6 +163,7 @@ pub(super) async fn survey(server: &Server) -> Vec<Peer> {
     join_all(other_datacenters(server).into_iter().map(ask)).await
 }
 
+/// Asks one datacenter which primary it follows and which writes it has seen.
 pub(super) async fn standing(server: &Server, name: &str) -> Result<Standing, Silence> {
     let call = ServerCall::Copies(Box::new(CopyCall::Standing));
     let ask = async {
@@ -174,31 +183,31 @@ fn wan(server: &Server) -> Option<&tribune_gossip_driver::PoolHandle> {
     server.profile.calls.wan.as_ref().map(|(pool, _)| pool)
 }
 
+/// The servers of other datacenters in the WAN pool.
 pub(super) fn other_members(server: &Server) -> Vec<Member> {
     wan(server)
         .map(|pool| pool.members_outside(&server.profile.datacenter))
         .unwrap_or_default()
 }
 
-/// The other running servers of this datacenter that cannot copy with their own token.
+/// The other running servers of this datacenter whose replication token does not work.
 pub(super) fn servers_with_bad_token(server: &Server) -> Vec<String> {
     let Some(pool) = wan(server) else {
         return Vec::new();
     };
-    let has_it = |member: &&Member| {
-        member.status == MemberStatus::Alive
-            && member.name != *pool.name()
-            && member.tags.get(BAD_TOKEN).is_some()
-    };
     let members = pool.members_in(&server.profile.datacenter);
     members
         .iter()
-        .filter(has_it)
+        .filter(|member| {
+            member.status == MemberStatus::Alive
+                && member.name != *pool.name()
+                && member.tags.get(BAD_TOKEN).is_some()
+        })
         .map(|member| member.name.to_string())
         .collect()
 }
 
-/// The others, with those that have left and may come back.
+/// The names of all other datacenters, including those that have left the WAN pool and may return.
 pub(crate) fn known_datacenters(server: &Server) -> BTreeSet<String> {
     let mut names = wan(server)
         .map(|pool| pool.known_datacenters())
@@ -216,7 +225,8 @@ pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {
         .collect_set()
 }
 
-/// True for a primary that has nothing to do with any other datacenter.
+/// True if this datacenter is its own primary, has never followed another, copies nothing, and sees
+/// no other datacenter in the WAN pool.
 pub(super) fn is_alone(server: &Server, site: Site<'_>) -> bool {
     site.settings.primary == site.name()
         && site.view.copies().ownership().is_none()
@@ -224,15 +234,17 @@ pub(super) fn is_alone(server: &Server, site: Site<'_>) -> bool {
         && other_members(server).is_empty()
 }
 
+/// Updates what this server announces in its WAN gossip tags.
 fn announce(server: &Server, site: Site<'_>) {
     let statuses = lock(&state(server).statuses);
     let mut errors = statuses.values().filter_map(|status| status.error.as_ref());
     let has_bad_token = errors.any(CopyError::is_about_token);
     drop(statuses);
     let shares_entries = site.settings.has_mesh && site.view.copies().ownership().is_some();
+    let has_shared_rows = site.settings.has_acl || shares_entries;
     let announcement = Announcement {
         has_bad_token,
-        primary: (site.settings.has_acl || shares_entries).then(|| site.primary().to_owned()),
+        primary: has_shared_rows.then(|| site.primary().to_owned()),
         promotion: site
             .claim()
             .map(|claim| format!("{}/{}", claim.term, claim.primary)),
@@ -244,7 +256,7 @@ fn announce(server: &Server, site: Site<'_>) {
     });
 }
 
-/// The task of each scope, with its source.
+/// The follower task of each scope, with the name of the datacenter that it copies from.
 #[derive(Default)]
 struct Followers(HashMap<CopyScope, (String, AbortOnDropHandle<()>)>);
 
@@ -264,14 +276,14 @@ impl Followers {
     }
 }
 
-/// What the log has said of the primary.
+/// What was last logged about the primary, so that only changes are logged.
 #[derive(Default)]
-struct Log {
+struct ChangeLogger {
     primary: Option<String>,
     obstacle: Option<String>,
 }
 
-impl Log {
+impl ChangeLogger {
     fn report(&mut self, server: &Server, site: Site<'_>) {
         let primary = site.primary();
         let configured = &site.settings.primary;
@@ -297,8 +309,10 @@ impl Log {
         }
         let obstacle = lock(&state(server).arranger).obstacle().map(str::to_owned);
         let obstacle = obstacle.or_else(|| site.ignored_setting());
-        if let Some(why) = obstacle.as_ref().filter(|_| obstacle != self.obstacle) {
-            tracing::error!(why, "this datacenter does not become the primary");
+        if let Some(reason) = &obstacle
+            && obstacle != self.obstacle
+        {
+            tracing::error!(why = reason, "this datacenter does not become the primary");
         }
         self.obstacle = obstacle;
     }

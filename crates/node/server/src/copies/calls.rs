@@ -1,5 +1,5 @@
-//! The calls of operators and of other datacenters that concern copies, and the steps of a
-//! promotion.
+//! Handles the calls about copies that operators and other datacenters make, and carries out the
+//! steps of a promotion.
 
 use std::sync::Arc;
 
@@ -11,15 +11,17 @@ use tribune_cluster::server_call::{
     CallOutcome, CopyCall, CopyOutcome, PromoteOptions, ServerCall,
 };
 use tribune_cluster::{Cluster, ClusterError, Consistency, PendingResult, Read};
-use tribune_federation::{Peer, Site, Standing, promotion};
-use tribune_state::acl::Resource;
+use tribune_federation::{Peer, Standing, promotion};
+use tribune_state::acl::{Denial, Resource};
 use tribune_state::backup::tokens::fingerprint;
-use tribune_state::copies::{Claim, CopyScope};
+use tribune_state::copies::Claim;
 use tribune_state::{Caller, Query, Rights, Source};
 
 use super::arrange::{self, ATTEMPTS_MAX};
 use super::settlement::{list, settle};
-use super::{CallError, SiteNow, await_end_of, follow, link, purge_progress, state, store};
+use super::{
+    CallError, CurrentSite, follow, link, purge_progress, state, store, wait_briefly_while,
+};
 use crate::{Server, mesh};
 
 const PRIMARY_CHANGED: &str = "the primary was changed at the same time: try again";
@@ -28,7 +30,7 @@ pub fn call(server: &Server, call: CopyCall, caller: Caller) -> PendingResult<'_
     Box::pin(async move {
         match carry_out(server, call, caller).await {
             Ok(outcome) => Ok(CallOutcome::Copies(outcome)),
-            Err(CallError::Failed(why)) => Ok(CallOutcome::Failed(why)),
+            Err(CallError::Failed(reason)) => Ok(CallOutcome::Failed(reason)),
             Err(CallError::Cluster(error)) => Err(error),
         }
     })
@@ -39,24 +41,17 @@ async fn carry_out(
     call: CopyCall,
     caller: Caller,
 ) -> Result<CopyOutcome, CallError> {
-    // The state must have every acknowledged write.
-    server
-        .ask(
-            Query::System,
-            Read {
-                source: Source::Agent,
-                ..Read::of(&Caller::Server)
-            },
-        )
-        .await?;
-    let rights = || server.rights(caller.clone(), Consistency::Default);
-    let may_promote = |rights: &Rights| {
-        rights.require(Resource::Operator.write(""))?;
-        rights.require(Resource::Acl.write(""))
+    // Make a consistent read first, so that this server's state includes every acknowledged write.
+    let read = Read {
+        source: Source::Agent,
+        ..Read::of(&Caller::Server)
     };
+    server.ask(Query::System, read).await?;
+
+    let rights = || server.rights(caller.clone(), Consistency::Default);
     Ok(match call {
         CopyCall::Standing => {
-            CopyOutcome::Standing(Standing::of(SiteNow::of(server).site()).map(Box::new))
+            CopyOutcome::Standing(Standing::of(CurrentSite::of(server).site()).map(Box::new))
         }
         CopyCall::AwaitWrite {
             source,
@@ -75,32 +70,38 @@ async fn carry_out(
             rights.require(Resource::Operator.read(""))?;
             CopyOutcome::Differences(list(server, &rights, &|_| true))
         }
-        CopyCall::Settle(settlement) => CopyOutcome::Differences(
-            settle(server, (&caller, &rights().await?), &settlement).await?,
-        ),
+        CopyCall::Settle(settlement) => {
+            CopyOutcome::Differences(settle(server, &caller, &rights().await?, &settlement).await?)
+        }
         CopyCall::Promote(options) => {
             let rights = rights().await?;
-            may_promote(&rights)?;
-            CopyOutcome::Promotion(promote(server, (&caller, &rights), options).await?.into())
+            check_may_promote(&rights)?;
+            CopyOutcome::Promotion(promote(server, &caller, &rights, options).await?.into())
         }
         CopyCall::HandOver(claim) => {
-            may_promote(&rights().await?)?;
+            check_may_promote(&rights().await?)?;
             follow_claim(server, &claim).await?;
             CopyOutcome::Done
         }
         CopyCall::TokenFingerprint => {
             rights().await?.require(Resource::Acl.write(""))?;
-            CopyOutcome::Fingerprint(fingerprint(SiteNow::of(server).site().token().expose()))
+            CopyOutcome::Fingerprint(fingerprint(CurrentSite::of(server).site().token().expose()))
         }
     })
 }
 
-/// The fingerprints of the tokens with which other datacenters copy, so that a restore keeps them.
+fn check_may_promote(rights: &Rights) -> Result<(), Denial> {
+    rights.require(Resource::Operator.write(""))?;
+    rights.require(Resource::Acl.write(""))
+}
+
+/// Collects the fingerprints of the other datacenters' replication tokens, so that a restore can
+/// keep those tokens.
 pub async fn replication_tokens(server: &Server, caller: &Caller) -> Vec<u64> {
     let ask = |name: String| async move {
         let call = ServerCall::Copies(Box::new(CopyCall::TokenFingerprint));
-        let ask = async { link(server, &name).await?.call(call, caller.clone()).await };
-        match timeout(ALL_WAIT_MAX, ask).await {
+        let request = async { link(server, &name).await?.call(call, caller.clone()).await };
+        match timeout(ALL_WAIT_MAX, request).await {
             Ok(Ok(CallOutcome::Copies(CopyOutcome::Fingerprint(found)))) => Some(found),
             _ => None,
         }
@@ -109,53 +110,66 @@ pub async fn replication_tokens(server: &Server, caller: &Caller) -> Vec<u64> {
     all.into_iter().flatten().collect()
 }
 
-/// Checks the promotion of this datacenter, and begins it. The arranger ends a planned one.
+/// Checks whether this datacenter can become the primary, and starts the promotion. In a planned
+/// promotion the old primary hands over, and the arranger completes the move later.
 async fn promote(
     server: &Server,
-    (caller, rights): (&Caller, &Rights),
+    caller: &Caller,
+    rights: &Rights,
     options: PromoteOptions,
 ) -> Result<Promotion, CallError> {
     if !server.view().copies().has_begun() {
         let name = &server.profile.datacenter;
         return Err(format!("{name} has servers before version 0.5: see `tribune members`").into());
     }
+
+    // Before a planned promotion, give the copies a moment to find out which rows differ.
     let peers = arrange::survey(server).await;
-    let is_due =
-        |site: Site<'_>| promotion::is_planned(site, &peers) && promotion::is_comparing(site);
-    await_end_of(|| is_due(SiteNow::of(server).site())).await;
-    let report = check(server, (caller, rights), &peers).await;
-    if options.is_dry_run || !report.obstacles.is_empty() && !options.is_forced {
+    wait_briefly_while(|| {
+        let current = CurrentSite::of(server);
+        let site = current.site();
+        promotion::is_planned(site, &peers) && promotion::is_comparing(site)
+    })
+    .await;
+    let report = check(server, caller, rights, &peers).await;
+    let is_blocked = !report.obstacles.is_empty() && !options.is_forced;
+    if options.is_dry_run || is_blocked {
         return Ok(report);
     }
-    let now = SiteNow::of(server);
-    if promotion::is_outdated(now.site(), &report) {
+
+    let current = CurrentSite::of(server);
+    if promotion::is_outdated(current.site(), &report) {
         return Err(PRIMARY_CHANGED.into());
     }
-    let Some(claim) = promotion::claim(now.site(), &peers) else {
+    let Some(claim) = promotion::claim(current.site(), &peers) else {
         return Ok(report);
     };
     let previous = &report.previous;
-    if promotion::is_planned(now.site(), &peers) {
+    if promotion::is_planned(current.site(), &peers) {
         match hand_over(server, previous, &claim, caller).await {
             Ok(()) if !options.is_forced => {
                 return follow_claim(server, &claim).await.map(|()| report);
             }
             Ok(()) => {
-                // The replication token may be why it is forced.
-                if !arrange::catch_up(server, previous, &now.site().token()).await {
+                // A broken replication token may be the reason for forcing the promotion, so fall
+                // back to the operator's token.
+                let has_caught_up =
+                    arrange::catch_up(server, previous, &current.site().token()).await;
+                if !has_caught_up {
                     arrange::catch_up(server, previous, caller).await;
                 }
             }
-            Err(why) if !options.is_forced => return Err(why.to_string().into()),
-            Err(why) => tracing::warn!(%why, "the promotion is forced, so it goes on"),
+            Err(error) if !options.is_forced => return Err(error.to_string().into()),
+            Err(error) => tracing::warn!(why = %error, "the promotion is forced, so it goes on"),
         }
     }
+
     for _ in 0..ATTEMPTS_MAX {
-        let command = promotion::take_over(SiteNow::of(server).site(), Some(claim.clone()));
-        if store(server, "", vec![command])
+        let command = promotion::take_over(CurrentSite::of(server).site(), Some(claim.clone()));
+        let is_stored = store(server, "", vec![command])
             .await
-            .map_err(|why| why.to_string())?
-        {
+            .map_err(|error| error.to_string())?;
+        if is_stored {
             state(server).changed.notify_one();
             return Ok(report);
         }
@@ -163,43 +177,53 @@ async fn promote(
     Err(PRIMARY_CHANGED.into())
 }
 
-async fn check(server: &Server, (caller, rights): (&Caller, &Rights), peers: &[Peer]) -> Promotion {
-    let now = SiteNow::of(server);
-    let mut statuses = now
+/// Reports what a promotion of this datacenter would lose, and what stands in its way.
+async fn check(server: &Server, caller: &Caller, rights: &Rights, peers: &[Peer]) -> Promotion {
+    let current = CurrentSite::of(server);
+    let mut statuses = current
         .site()
         .owned_scopes()
         .filter_map(|scope| state(server).status(&scope));
     let error = statuses.find_map(|status| status.error);
-    let mut report = promotion::check(now.site(), peers, error.as_ref());
-    let is_planned = promotion::is_planned(now.site(), peers);
+    let mut report = promotion::check(current.site(), peers, error.as_ref());
+    let is_planned = promotion::is_planned(current.site(), peers);
     report
         .obstacles
         .extend(mesh::promotion::obstacles(server, caller, is_planned).await);
-    let rivals = promotion::rivals(now.site(), peers);
-    let scopes = |name| now.site().owned_scopes().map(move |scope| (name, scope));
-    let fetch = |(name, scope): (&String, CopyScope)| {
-        let (name, query) = (name.clone(), promotion::query(now.site(), &scope, name));
-        async move {
-            (
-                follow::changes(server, &name, query, caller, None).await,
-                name,
-                scope,
-            )
+
+    // Compare this datacenter's rows with those of every peer that may have newer ones.
+    let peers_to_compare = promotion::rivals(current.site(), peers);
+    let mut fetches = Vec::new();
+    for name in &peers_to_compare {
+        for scope in current.site().owned_scopes() {
+            let query = promotion::query(current.site(), &scope, name);
+            let name = name.clone();
+            fetches.push(async move {
+                let answer = follow::changes(server, &name, query, caller, None).await;
+                (answer, name, scope)
+            });
         }
-    };
-    let fetches: Vec<_> = rivals.iter().flat_map(scopes).map(fetch).collect();
+    }
     for (answer, name, scope) in join_all(fetches).await {
-        let why = match answer {
+        let failure = match answer {
             Ok(Some(answer)) => {
-                let compared =
-                    promotion::compare(now.site(), rights, &mut report, (&name, &scope), &answer);
-                compared.err().map(|why| why.to_string())
+                let compared = promotion::compare(
+                    current.site(),
+                    rights,
+                    &mut report,
+                    (&name, &scope),
+                    &answer,
+                );
+                compared.err().map(|error| error.to_string())
             }
             Ok(None) => Some("it runs an earlier version".to_owned()),
-            Err(why) => Some(why.to_string()),
+            Err(error) => Some(error.to_string()),
         };
-        let obstacle = why.map(|why| format!("cannot compare with {name}: {why}"));
-        if let Some(obstacle) = obstacle.filter(|it| !report.obstacles.contains(it)) {
+        let Some(failure) = failure else {
+            continue;
+        };
+        let obstacle = format!("cannot compare with {name}: {failure}");
+        if !report.obstacles.contains(&obstacle) {
             report.obstacles.push(obstacle);
         }
     }
@@ -207,12 +231,13 @@ async fn check(server: &Server, (caller, rights): (&Caller, &Rights), peers: &[P
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("{primary} has not handed over: {why}")]
+#[error("{primary} has not handed over: {reason}")]
 struct HandOverError {
     primary: String,
-    why: String,
+    reason: String,
 }
 
+/// Asks the current primary to give up its rows in favour of the datacenter in `claim`.
 async fn hand_over(
     server: &Server,
     primary: &str,
@@ -221,33 +246,35 @@ async fn hand_over(
 ) -> Result<(), HandOverError> {
     let call = ServerCall::Copies(Box::new(CopyCall::HandOver(claim.clone())));
     let ask = async {
-        let there: Arc<dyn Cluster> = link(server, primary).await?;
-        there.call(call, caller.clone()).await
+        let remote: Arc<dyn Cluster> = link(server, primary).await?;
+        remote.call(call, caller.clone()).await
     };
-    let why = match ask.await {
+    let reason = match ask.await {
         Ok(CallOutcome::Copies(CopyOutcome::Done)) => return Ok(()),
-        Ok(CallOutcome::Failed(why)) => why,
+        Ok(CallOutcome::Failed(reason)) => reason,
         Ok(_) => ClusterError::UnknownRequest.to_string(),
-        Err(why @ ClusterError::Denied(_)) => why.to_string(),
-        Err(why) => format!("{why}. If it has done so after all, the promotion ends by itself"),
+        Err(error @ ClusterError::Denied(_)) => error.to_string(),
+        Err(error) => format!("{error}. If it has done so after all, the promotion ends by itself"),
     };
     Err(HandOverError {
         primary: primary.to_owned(),
-        why,
+        reason,
     })
 }
 
+/// Records in this datacenter's state that the datacenter in `claim` is the new primary.
 async fn follow_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
     for _ in 0..ATTEMPTS_MAX {
-        let now = SiteNow::of(server);
-        if now.site().claim() == Some(claim) {
+        let current = CurrentSite::of(server);
+        if current.site().claim() == Some(claim) {
             state(server).changed.notify_one();
             return Ok(());
         }
-        let command = promotion::follow(now.site(), claim).ok_or("another promotion came first")?;
+        let command =
+            promotion::follow(current.site(), claim).ok_or("another promotion came first")?;
         store(server, "", vec![command])
             .await
-            .map_err(|why| why.to_string())?;
+            .map_err(|error| error.to_string())?;
     }
     Err(PRIMARY_CHANGED.into())
 }

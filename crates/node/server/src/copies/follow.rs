@@ -1,4 +1,5 @@
-//! Runs the follower of one scope: its reads from the source, and its writes here.
+//! Runs the follower of one scope of rows: carries out its reads from the source datacenter, and
+//! its writes to this one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,41 +14,44 @@ use tribune_state::copies::{CopyQuery, CopyScope, SourceChanges};
 use tribune_state::{Caller, Command, Index, query};
 
 use super::{
-    POLL_INTERVAL, SiteNow, arrange, link, lock, rolling_upgrade, source_error, state, status,
+    CurrentSite, POLL_INTERVAL, arrange, link, lock, rolling_upgrade, source_error, state, status,
 };
 use crate::Server;
 
-/// Without a change, the source is asked again after this time.
+/// The longest time that a blocking query to the source waits for a change before it is repeated.
 pub(super) const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
-/// A server that waits for the leader's write looks this often.
+/// How often a paused follower checks the local state, as when it waits for its leader's write.
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs until it is dropped.
+/// Copies the rows of `scope` from the datacenter `source`, until the future is dropped.
 pub(super) async fn run(server: Server, scope: CopyScope, source: String) {
     let mut follower = Follower::new(scope.clone(), &source, server.shared.now());
     let mut input = FollowInput::Woken;
-    let mut log = Log::default();
-    let copy = Copy {
+    let mut logger = ChangeLogger::default();
+    let copy = ScopeCopy {
         server: &server,
         scope: &scope,
         source: &source,
     };
     loop {
-        let (now, began) = (SiteNow::of(&server), Instant::now());
+        let current = CurrentSite::of(&server);
+        let began = Instant::now();
+        // Comparing all rows can take long, so it runs on a thread for blocking work.
         let step = if has_all_rows(&input) {
-            let work = move || (follower.step(now.site(), input), follower);
+            let work = move || (follower.step(current.site(), input), follower);
             let Ok((step, returned)) = spawn_blocking(work).await else {
                 return;
             };
             follower = returned;
-            // A source that changes all the time takes half of a thread at most.
+            // Pause after a full comparison, so that a source that changes all the time uses at
+            // most about half of a thread.
             sleep(began.elapsed().min(POLL_INTERVAL)).await;
             step
         } else {
-            follower.step(now.site(), input)
+            follower.step(current.site(), input)
         };
         lock(&state(&server).statuses).insert(scope.clone(), follower.status().clone());
-        log.report(&copy, follower.status().error.as_ref());
+        logger.report(&copy, follower.status().error.as_ref());
         input = copy
             .carry_out(&follower, step)
             .await
@@ -62,27 +66,28 @@ fn has_all_rows(input: &FollowInput) -> bool {
     }
 }
 
-struct Copy<'a> {
+/// One copy that this server maintains: a scope of rows, and the datacenter that they come from.
+struct ScopeCopy<'a> {
     server: &'a Server,
     scope: &'a CopyScope,
     source: &'a str,
 }
 
-impl Copy<'_> {
+impl ScopeCopy<'_> {
     async fn carry_out(
         &self,
         follower: &Follower,
         step: FollowStep,
     ) -> Result<FollowInput, CopyError> {
-        let Copy {
+        let ScopeCopy {
             server,
             scope,
             source,
         } = *self;
-        let token = SiteNow::of(server).site().token();
+        let token = CurrentSite::of(server).site().token();
         let is_interruptible = follower.is_interruptible();
         let outdated = async |interval| {
-            while !follower.is_outdated(SiteNow::of(server).site()) {
+            while !follower.is_outdated(CurrentSite::of(server).site()) {
                 sleep(interval).await;
             }
         };
@@ -94,16 +99,16 @@ impl Copy<'_> {
                 () = outdated(POLL_INTERVAL), if is_interruptible => FollowInput::Woken,
             },
             FollowStep::AskEarlier(waits) => {
-                let there: Arc<dyn Cluster> = link(server, source).await.map_err(source_error)?;
+                let remote: Arc<dyn Cluster> = link(server, source).await.map_err(source_error)?;
                 let index = follower.status().index;
                 tokio::select! {
-                    changed = rolling_upgrade::change(&*there, scope, &token, index), if waits => {
+                    changed = rolling_upgrade::change(&*remote, scope, &token, index), if waits => {
                         changed.map_err(source_error)?;
                     }
                     () = outdated(POLL_INTERVAL), if waits => {}
                     else => {}
                 }
-                FollowInput::Earlier(rolling_upgrade::rows(&*there, scope, &token).await?)
+                FollowInput::Earlier(rolling_upgrade::rows(&*remote, scope, &token).await?)
             }
             FollowStep::AskStanding => match arrange::standing(server, source).await {
                 Ok(standing) => FollowInput::Standing(standing),
@@ -123,8 +128,12 @@ impl Copy<'_> {
                         return Ok(FollowInput::Woken);
                     }
                 };
-                if let Ok(Err(why)) = sent {
-                    tracing::debug!(source, %why, "cannot revoke the tokens of ended logins");
+                if let Ok(Err(error)) = sent {
+                    tracing::debug!(
+                        source,
+                        why = %error,
+                        "cannot revoke the tokens of ended logins"
+                    );
                 }
                 FollowInput::RevocationsSent
             }
@@ -143,21 +152,22 @@ async fn revoke(
     deletions: Vec<Command>,
     token: Caller,
 ) -> Result<(), ClusterError> {
-    let there = link(server, source).await?;
+    let remote = link(server, source).await?;
     let write = Write {
         caller: token,
         ..Write::default()
     };
     let sent = deletions
         .into_iter()
-        .map(|deletion| there.pass_on(deletion, write.clone(), None));
+        .map(|deletion| remote.pass_on(deletion, write.clone(), None));
     for outcome in join_all(sent).await {
         outcome?;
     }
     Ok(())
 }
 
-/// None if the datacenter records no lineage.
+/// Asks a datacenter for the changes that `query` selects. With `wait`, blocks until its index
+/// passes that value. Returns `None` if the datacenter runs a version that records no lineage.
 pub(super) fn changes<'a>(
     server: &'a Server,
     datacenter: &'a str,
@@ -166,42 +176,37 @@ pub(super) fn changes<'a>(
     wait: Option<Index>,
 ) -> PendingResult<'a, Option<Box<SourceChanges>>> {
     Box::pin(async move {
-        let there: Arc<dyn Cluster> = link(server, datacenter).await?;
+        let remote: Arc<dyn Cluster> = link(server, datacenter).await?;
         let wait = wait.map(|index| Wait {
             index,
             max: QUIET_TIME_MAX,
         });
-        match there
-            .read(
-                query::copies(query),
-                Read {
-                    wait,
-                    ..Read::of(token)
-                },
-            )
-            .await
-        {
+        let read = Read {
+            wait,
+            ..Read::of(token)
+        };
+        match remote.read(query::copies(query), read).await {
             Err(ClusterError::UnknownRequest) => Ok(None),
             changes => Ok(Option::clone(&*changes?)),
         }
     })
 }
 
-/// What the log has said of a copy.
+/// What was last logged about a copy, so that only changes are logged.
 #[derive(Default)]
-struct Log {
+struct ChangeLogger {
     error: Option<CopyError>,
     differences: Option<String>,
 }
 
-impl Log {
-    fn report(&mut self, copy: &Copy<'_>, error: Option<&CopyError>) {
+impl ChangeLogger {
+    fn report(&mut self, copy: &ScopeCopy<'_>, error: Option<&CopyError>) {
         let rows = status::subject(copy.scope);
         let source = copy.source;
         if self.error.as_ref() != error {
             match error {
-                Some(why) => tracing::warn!(
-                    rows, source, %why,
+                Some(error) => tracing::warn!(
+                    rows, source, why = %error,
                     "cannot copy from another datacenter: the server will retry"
                 ),
                 None => tracing::info!(rows, source, "copying from another datacenter works again"),
@@ -211,7 +216,9 @@ impl Log {
         let differences = differences::summary(&copy.server.view(), copy.scope, true);
         if self.differences != differences {
             match &differences {
-                Some(why) => tracing::warn!(rows, source, why, "a copy differs from its source"),
+                Some(reason) => {
+                    tracing::warn!(rows, source, why = reason, "a copy differs from its source")
+                }
                 None => tracing::info!(rows, source, "a copy is equal to its source again"),
             }
             self.differences = differences;

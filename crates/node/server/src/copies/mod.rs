@@ -1,7 +1,8 @@
-//! Carries out what the crate `federation` decides: the copying from other datacenters, the way of
-//! writes to their owner, and moves of the primary. See ADR 34.
+//! Carries out the decisions of the `federation` crate: copying rows from other datacenters,
+//! routing writes to the datacenter that owns them, and moving the primary. See ADR 34.
 //!
-//! A secondary decides every request with its own copies, so it goes on without the primary.
+//! A secondary datacenter decides every request with its own copies, so it keeps working while the
+//! primary is unreachable.
 
 mod arrange;
 pub(super) mod calls;
@@ -36,15 +37,18 @@ use self::shared::lock;
 pub use self::shared::{Announcement, CopiesState};
 use super::Server;
 
-/// How soon a task notices a change of this server's state, role or settings.
+/// How often a background task checks for changes in this server's state, role or settings.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The same while a request waits for it.
+/// How often this server's state is checked while a request is waiting for it to change.
 const REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// A write waits this long for a move of the primary. Its client agent waits a little longer.
+/// How long a write waits for a move of the primary to finish. A client agent waits slightly longer
+/// for the write.
 pub(super) const MOVE_WAIT_MAX: Duration = Duration::from_secs(6);
-/// A request waits this long for the primary to confirm its token, and a write for its copy.
+/// How long a request waits for the primary to confirm its token, and how long a write that was
+/// sent to the primary waits for its result to be copied back.
 pub(super) const COPY_WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// Why a call about copies has failed. `Failed` carries a message for the operator.
 #[derive(Debug)]
 enum CallError {
     Cluster(ClusterError),
@@ -64,14 +68,14 @@ impl From<Denial> for CallError {
 }
 
 impl From<String> for CallError {
-    fn from(why: String) -> CallError {
-        CallError::Failed(why)
+    fn from(reason: String) -> CallError {
+        CallError::Failed(reason)
     }
 }
 
 impl From<&str> for CallError {
-    fn from(why: &str) -> CallError {
-        CallError::Failed(why.to_owned())
+    fn from(reason: &str) -> CallError {
+        CallError::Failed(reason.to_owned())
     }
 }
 
@@ -81,25 +85,26 @@ pub fn state(server: &Server) -> &CopiesState {
 
 /// True if this server's datacenter owns the tokens and the mesh's entries.
 pub fn is_primary(server: &Server) -> bool {
-    SiteNow::of(server).site().is_primary()
+    CurrentSite::of(server).site().is_primary()
 }
 
-/// True if it may be the primary of other datacenters, and can record deletions for them.
+/// True if this datacenter is a primary that others may copy from, and its format level allows it
+/// to record deletions for them.
 pub fn is_source(server: &Server) -> bool {
-    let now = SiteNow::of(server);
-    now.site().is_primary()
-        && now.view.system().level >= LEVEL_DELETIONS
-        && !arrange::is_alone(server, now.site())
+    let current = CurrentSite::of(server);
+    current.site().is_primary()
+        && current.view.system().level >= LEVEL_DELETIONS
+        && !arrange::is_alone(server, current.site())
 }
 
-/// Runs until it is dropped.
+/// Returns the task that keeps this server's copies up to date. The task runs until it is dropped.
 pub fn run(server: Server, registry: &Registry) -> Task {
     status::register_gauges(&server, registry);
     boxed(arrange::run(server))
 }
 
-/// Owns what a [`Site`] refers to.
-pub(super) struct SiteNow {
+/// This server's settings, state and role at one moment. It owns the data that a [`Site`] borrows.
+pub(super) struct CurrentSite {
     settings: Arc<Settings>,
     view: Arc<View>,
     raft_id: u64,
@@ -108,10 +113,10 @@ pub(super) struct SiteNow {
     wall_ms: u64,
 }
 
-impl SiteNow {
-    pub fn of(server: &Server) -> SiteNow {
+impl CurrentSite {
+    pub fn of(server: &Server) -> CurrentSite {
         let shared = &server.shared;
-        SiteNow {
+        CurrentSite {
             settings: state(server).settings.load_full(),
             is_leader: shared.role().is_leader,
             view: shared.view(),
@@ -122,29 +127,19 @@ impl SiteNow {
     }
 
     pub fn site(&self) -> Site<'_> {
-        let SiteNow {
-            raft_id,
-            is_leader,
-            now,
-            wall_ms,
-            ..
-        } = *self;
-        let settings = &*self.settings;
-        let view = &*self.view;
-        let random = random_u64();
         Site {
-            settings,
-            view,
-            raft_id,
-            is_leader,
-            now,
-            wall_ms,
-            random,
+            settings: &self.settings,
+            view: &self.view,
+            raft_id: self.raft_id,
+            is_leader: self.is_leader,
+            now: self.now,
+            wall_ms: self.wall_ms,
+            random: random_u64(),
         }
     }
 }
 
-/// The servers of another datacenter.
+/// Returns the client through which this server reaches the servers of another datacenter.
 pub(super) async fn link(server: &Server, name: &str) -> Result<Arc<ClientAgent>, ClusterError> {
     let federation = server.profile.calls.federation();
     federation
@@ -156,15 +151,16 @@ pub(super) async fn link(server: &Server, name: &str) -> Result<Arc<ClientAgent>
 /// Waits while it is unclear which datacenter is the primary.
 pub(super) async fn await_owner(server: &Server, until: Instant) {
     let is_moving = || {
-        let now = SiteNow::of(server);
-        !arrange::is_alone(server, now.site())
-            && lock(&state(server).arranger).is_moving(now.site())
+        let current = CurrentSite::of(server);
+        !arrange::is_alone(server, current.site())
+            && lock(&state(server).arranger).is_moving(current.site())
     };
     let _ = timeout_at(until, wait_while(is_moving)).await;
 }
 
-/// Waits for a change of the copies, for at most [`COPY_WAIT_MAX`]. False if it has not come.
-async fn await_end_of(condition: impl Fn() -> bool) -> bool {
+/// Waits while `condition` holds, for at most [`COPY_WAIT_MAX`]. Returns false if it still holds
+/// then.
+async fn wait_briefly_while(condition: impl Fn() -> bool) -> bool {
     timeout(COPY_WAIT_MAX, wait_while(condition)).await.is_ok()
 }
 
@@ -174,11 +170,11 @@ async fn wait_while(condition: impl Fn() -> bool) {
     }
 }
 
-/// True if the copies of the primary's rows have all that it has now.
+/// True if this datacenter's copies include every change that the primary has made so far.
 pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
-    let now = SiteNow::of(server);
-    let site = now.site();
-    let token = now.site().token();
+    let current = CurrentSite::of(server);
+    let site = current.site();
+    let token = current.site().token();
     for scope in site.owned_scopes() {
         let after = site
             .view
@@ -196,11 +192,11 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
                 let answer = follow::changes(server, site.primary(), query, &token, None).await?;
                 answer.is_some_and(|answer| !answer.has_news)
             }
-            // The mesh can do without the tokens' first copy.
+            // The mesh need not wait for the first copy of the tokens.
             None if scope == CopyScope::Access => true,
             None => state(server)
                 .status(&scope)
-                .is_some_and(|it| it.behind_since.is_none()),
+                .is_some_and(|status| status.behind_since.is_none()),
         };
         if !is_current {
             return Ok(false);
@@ -209,44 +205,49 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
     Ok(true)
 }
 
-/// Writes here, in order. False if the condition of a command did not hold.
+/// Proposes the commands in this datacenter, in order. Returns false if the precondition of a
+/// command no longer holds. `source` is the datacenter that the rows come from, or empty if there
+/// is none.
 fn store<'a>(
     server: &'a Server,
     source: &'a str,
     commands: Vec<Command>,
 ) -> BoxFuture<'a, Result<bool, CopyError>> {
     Box::pin(async move {
-        let reason = format!("copied from datacenter {source}");
-        let note = (!source.is_empty()).then(|| {
-            Box::new(WriteNote {
+        let note = if source.is_empty() {
+            None
+        } else {
+            Some(Box::new(WriteNote {
                 address: None,
-                reason,
-            })
-        });
+                reason: format!("copied from datacenter {source}"),
+            }))
+        };
         for command in commands {
             let write = Write {
                 note: note.clone(),
                 ..Write::of_server()
             };
-            let why = match server.write_here(command, write, None).await {
+            let message = match server.write_here(command, write, None).await {
                 Ok(Outcome::Flag(false)) => return Ok(false),
-                Ok(Outcome::Refused(why)) => format!("this datacenter refuses the copies: {why}"),
+                Ok(Outcome::Refused(refusal)) => {
+                    format!("this datacenter refuses the copies: {refusal}")
+                }
                 Ok(_) => continue,
-                Err(why) => format!("this datacenter cannot store the copies: {why}"),
+                Err(error) => format!("this datacenter cannot store the copies: {error}"),
             };
-            return Err(CopyError::Request(why));
+            return Err(CopyError::Request(message));
         }
         Ok(true)
     })
 }
 
-/// Why the source of a copy cannot be read.
+/// Converts an error from a read of the source datacenter into an explanation for the operator.
 pub(super) fn source_error(error: ClusterError) -> CopyError {
     CopyError::Request(match error {
         ClusterError::Denied(Denial::Disabled) => {
             "the source datacenter has access control off".to_owned()
         }
-        ClusterError::Denied(why) => return CopyError::Denied(why.to_string()),
+        ClusterError::Denied(denial) => return CopyError::Denied(denial.to_string()),
         ClusterError::NoPathToDatacenter => {
             "the source datacenter is not in the WAN pool".to_owned()
         }

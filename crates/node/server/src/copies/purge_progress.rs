@@ -1,5 +1,5 @@
-//! Finds out whether a purge of the history has reached the copies of its keys. Their streams carry
-//! it, so this only waits and reports.
+//! Finds out whether a purge of the key history has reached the copies in other datacenters. The
+//! normal copying carries the purge there, so this module only waits and reports.
 
 use std::time::Duration;
 
@@ -12,33 +12,36 @@ use tribune_cluster::{Cluster as _, ClusterError};
 use tribune_state::copies::{CopyScope, EpochIndex, RowId};
 use tribune_state::{Caller, Key};
 
-use super::{COPY_WAIT_MAX, SiteNow, arrange, await_end_of, link, state};
+use super::{COPY_WAIT_MAX, CurrentSite, arrange, link, state, wait_briefly_while};
 use crate::Server;
 
 const ASK_TIME_MAX: Duration = DIAL_LONGEST.saturating_add(COPY_WAIT_MAX);
 const EARLIER_VERSION: &str = "a server runs an earlier version. Repeat the command there";
 
-/// The datacenters that may still have old values of the keys that begin with `keys`.
+/// Lists the datacenters that may still have old values of the keys under the prefix `keys`.
 pub(super) async fn unreached(server: &Server, keys: &Key, caller: &Caller) -> Vec<Unreached> {
     let check = |datacenter: String| async {
-        let why = match timeout(ASK_TIME_MAX, ask(server, &datacenter, keys, caller)).await {
-            Ok(Ok(why)) => why?,
+        let reason = match timeout(ASK_TIME_MAX, ask(server, &datacenter, keys, caller)).await {
+            Ok(Ok(reason)) => reason?,
             _ => "it does not answer. If it has a copy, it erases them when it is back".to_owned(),
         };
-        Some(Unreached { datacenter, why })
+        Some(Unreached {
+            datacenter,
+            why: reason,
+        })
     };
     let all = join_all(arrange::other_datacenters(server).into_iter().map(check)).await;
     all.into_iter().flatten().collect()
 }
 
-/// Why a datacenter may still have them; none if it has not.
+/// Returns the reason why a datacenter may still have the purged values, or `None` if it has none.
 async fn ask(
     server: &Server,
     name: &str,
     keys: &Key,
     caller: &Caller,
 ) -> Result<Option<String>, ClusterError> {
-    let there = link(server, name).await?;
+    let remote = link(server, name).await?;
     let view = server.view();
     if view.copies().has_begun() {
         let source = server.profile.datacenter.clone();
@@ -48,16 +51,19 @@ async fn ask(
             keys,
             write: view.last_erasure(),
         };
-        match there
+        match remote
             .call(ServerCall::Copies(Box::new(call)), Caller::Anonymous)
             .await
         {
-            Ok(CallOutcome::Failed(why)) => return Ok(Some(why)),
+            Ok(CallOutcome::Failed(reason)) => return Ok(Some(reason)),
             Err(ClusterError::UnknownRequest) => {}
             outcome => return outcome.map(|_| None),
         }
     }
-    let report = there
+
+    // A server in one of the two datacenters records no lineage. All that can be found out is
+    // whether the other datacenter copies these keys at all.
+    let report = remote
         .call(ServerCall::Report(keys.to_string()), caller.clone())
         .await?;
     let may_copy = matches!(report, CallOutcome::Report(report)
@@ -65,10 +71,10 @@ async fn ask(
     Ok(may_copy.then(|| EARLIER_VERSION.to_owned()))
 }
 
-/// Waits until the copies of these keys have seen a write of their source.
+/// Waits until this datacenter's copies of the keys under `keys` have seen `write` of `source`.
 ///
 /// # Errors
-/// Why they have not.
+/// Returns the reason, for the operator, if the copies have not seen the write in time.
 pub(super) async fn await_write(
     server: &Server,
     source: &str,
@@ -76,27 +82,9 @@ pub(super) async fn await_write(
     write: EpochIndex,
 ) -> Result<(), &'static str> {
     let wanted = CopyScope::Keys(keys.clone());
-    let is_behind = || {
-        let now = SiteNow::of(server);
-        let copies = now.view.copies();
-        now.site().sources().into_iter().any(|(scope, from)| {
-            let Some(CopyScope::Keys(shared)) = scope.shared_with(&wanted) else {
-                return false;
-            };
-            let upstream = copies.streams().get(&scope).map(|stream| &stream.upstream);
-            match from == source {
-                true => !copies.seen(&scope).knows(&RowId::Key(shared), write),
-                // It gets the purge from another copy.
-                false => {
-                    upstream.is_some_and(|all| all.iter().any(|name| name == source))
-                        && state(server)
-                            .status(&scope)
-                            .is_none_or(|it| it.error.is_some())
-                }
-            }
-        })
-    };
-    if await_end_of(is_behind).await {
+    let has_arrived =
+        wait_briefly_while(|| is_any_copy_behind(server, source, &wanted, write)).await;
+    if has_arrived {
         return Ok(());
     }
     Err(if server.view().copies().has_begun() {
@@ -104,4 +92,35 @@ pub(super) async fn await_write(
     } else {
         EARLIER_VERSION
     })
+}
+
+/// True if a copy that overlaps the keys in `wanted` may not have seen `write` of `source` yet.
+fn is_any_copy_behind(
+    server: &Server,
+    source: &str,
+    wanted: &CopyScope,
+    write: EpochIndex,
+) -> bool {
+    let current = CurrentSite::of(server);
+    let copies = current.view.copies();
+    for (scope, direct_source) in current.site().sources() {
+        let Some(CopyScope::Keys(shared)) = scope.shared_with(wanted) else {
+            continue;
+        };
+        let is_behind = if direct_source == source {
+            !copies.seen(&scope).knows(&RowId::Key(shared), write)
+        } else {
+            // This copy gets the purge through another datacenter's copy, so it counts as behind
+            // only while it is not running properly.
+            let stream = copies.streams().get(&scope);
+            stream.is_some_and(|stream| stream.upstream.iter().any(|name| name == source))
+                && state(server)
+                    .status(&scope)
+                    .is_none_or(|status| status.error.is_some())
+        };
+        if is_behind {
+            return true;
+        }
+    }
+    false
 }

@@ -1,4 +1,5 @@
-//! Reads all rows of a source with the queries that every version knows, during a rolling upgrade.
+//! Reads all rows of a source datacenter during a rolling upgrade, using only the queries that
+//! every version understands.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use super::source_error;
 /// After this time without a change, the follower checks whether the upgrade is over.
 const QUIET_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Waits until the source's rows have an index above this one, or for a while.
+/// Waits until the index of the source's rows passes `index`, for at most `QUIET_TIME_MAX`.
 pub(super) async fn change(
     source: &dyn Cluster,
     scope: &CopyScope,
@@ -23,7 +24,7 @@ pub(super) async fn change(
     index: Index,
 ) -> Result<(), ClusterError> {
     let query = match scope {
-        // Its index moves with every row of access control.
+        // The index of this query changes with every token, role and policy.
         CopyScope::Access | CopyScope::Policies => query::own_rules().query,
         CopyScope::Entries => query::entries(EntryQuery::Copies).query,
         CopyScope::Keys(prefix) => query::kv_list(prefix.clone()).query,
@@ -32,18 +33,15 @@ pub(super) async fn change(
         index: index.max(Index(1)),
         max: QUIET_TIME_MAX,
     });
-    source
-        .ask(
-            query,
-            Read {
-                wait,
-                ..Read::of(token)
-            },
-        )
-        .await
-        .map(drop)
+    let read = Read {
+        wait,
+        ..Read::of(token)
+    };
+    source.ask(query, read).await?;
+    Ok(())
 }
 
+/// Reads all rows of `scope` from the source.
 pub(super) async fn rows(
     source: &dyn Cluster,
     scope: &CopyScope,
@@ -69,11 +67,13 @@ async fn access(source: &dyn Cluster, token: &Caller) -> Result<EarlierRows, Clu
         index,
         ..EarlierRows::default()
     };
-    // In this order, no row links to one that is newer than its list.
+    // Read tokens before roles, and roles before policies, so that every row that another one links
+    // to already exists when its own list is read.
     for kind in [AclKind::Token, AclKind::Role, AclKind::Policy] {
         let rows = source
             .read(query::acl(AclQuery::List(kind)), Read::of(token))
             .await?;
+        // The creation time of the anonymous token identifies the source cluster.
         let anonymous = rows.iter().filter(|row| row.id == ANONYMOUS_ID);
         all.origins
             .extend(anonymous.filter_map(|row| Some(row.token()?.created_ms.to_string())));
@@ -105,7 +105,8 @@ async fn keys(
         .read(query::kv_list(prefix.clone()), Read::of(token))
         .await;
     let rows = rows.map_err(source_error)?;
-    // This needs permission to read the whole prefix. A list leaves keys out silently.
+    // Unlike the list, which silently omits unreadable keys, this query fails unless the token may
+    // read the whole prefix.
     let origin = source
         .read(query::keys_origin(prefix.clone()), Read::of(token))
         .await;

@@ -1,4 +1,5 @@
-//! Lists the rows in which this datacenter's copies differ, and settles them for an operator.
+//! Lists the rows in which this datacenter's copies differ from their sources, and settles those
+//! differences as an operator decides.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -15,7 +16,7 @@ use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope, RowId, SourceHead}
 use tribune_state::{Caller, Command, Outcome, Refusal, Rights, Source};
 
 use super::arrange::{self, ATTEMPTS_MAX};
-use super::{CallError, SiteNow, await_end_of, follow, link, source_error, store};
+use super::{CallError, CurrentSite, follow, link, source_error, store, wait_briefly_while};
 use crate::Server;
 
 pub(super) fn list(
@@ -30,67 +31,64 @@ pub(super) fn list(
     }
 }
 
-/// Returns the differences that it has settled.
+/// Keeps the chosen side of each chosen difference, and returns the differences that were settled.
 pub(super) async fn settle(
     server: &Server,
-    (caller, rights): (&Caller, &Rights),
+    caller: &Caller,
+    rights: &Rights,
     settlement: &Settlement,
 ) -> Result<Differences, CallError> {
-    let (mut now, mut chosen) = choose(server, rights, settlement)?;
+    let (mut current, mut chosen) = choose(server, rights, settlement)?;
     if settlement.keep == Side::Copy {
         let mut heads = Vec::new();
-        let is_unnamed = settlement.names.is_empty();
-        // Without a known difference, the copy may not have compared its rows yet.
-        let is_concerned = |scope| chosen.is_empty() || has_any(scope, &chosen);
-        for (scope, stream) in now
-            .view
-            .copies()
-            .streams()
-            .iter()
-            .filter(|it| is_concerned(it.0))
-        {
+        let is_for_all_rows = settlement.names.is_empty();
+        for (scope, stream) in current.view.copies().streams() {
+            // If no difference is known, a copy may not have compared its rows yet, so every copy
+            // is checked.
+            if !chosen.is_empty() && !has_any(scope, &chosen) {
+                continue;
+            }
             let source = stream.settings.source.clone();
-            let of_peers = if is_unnamed {
+            let peer_heads = if is_for_all_rows {
                 heads_of_other_copies(server, scope, &source, caller).await
             } else {
                 Ok(Vec::new())
             };
-            let of_source = await_changes(server, scope, &source).await?;
-            heads.push((scope.clone(), source, of_source, of_peers));
+            let source_head = await_changes(server, scope, &source).await?;
+            heads.push((scope.clone(), source, source_head, peer_heads));
         }
-        (now, chosen) = choose(server, rights, settlement)?;
-        heads.retain(|(scope, ..)| is_unnamed && has_any(scope, &chosen));
-        for (scope, source, of_source, of_peers) in heads {
-            settle::check_source(now.site(), (&scope, &chosen), (&source, &of_source))?;
-            for (peer, head) in of_peers? {
-                settle::check_peer(now.site(), (&scope, &chosen), (&peer, &head))?;
+
+        // The differences may have changed while the copies caught up, so choose again.
+        (current, chosen) = choose(server, rights, settlement)?;
+        heads.retain(|(scope, ..)| is_for_all_rows && has_any(scope, &chosen));
+        for (scope, source, source_head, peer_heads) in heads {
+            settle::check_source(current.site(), (&scope, &chosen), (&source, &source_head))?;
+            for (peer, head) in peer_heads? {
+                settle::check_peer(current.site(), (&scope, &chosen), (&peer, &head))?;
             }
         }
-        settle::check_links(now.site(), &chosen)?;
-        settle::check_entries(now.site(), &chosen)?;
+        settle::check_links(current.site(), &chosen)?;
+        settle::check_entries(current.site(), &chosen)?;
     } else {
-        settle::check_users(now.site(), &chosen)?;
+        settle::check_users(current.site(), &chosen)?;
     }
+
     let settled = list(server, rights, &|id| chosen.contains(id));
-    for (scope, stream) in now.view.copies().streams() {
+    for (scope, stream) in current.view.copies().streams() {
         let source = &stream.settings.source;
         if settlement.keep == Side::Copy {
-            adopt(
-                server,
-                source,
-                settle::for_source(now.site(), scope, &chosen),
-                caller,
-            )
-            .await?;
+            let commands = settle::for_source(current.site(), scope, &chosen);
+            adopt(server, source, commands, caller).await?;
         }
         settle_here(server, scope, source, &chosen, settlement.keep).await?;
     }
-    await_end_of(|| {
+    wait_briefly_while(|| {
         chosen
             .iter()
             .any(|id| server.view().copies().conflict(id).is_some())
     })
     .await;
+
     if settled.count > 0 {
         let rows = settled.count;
         let keep = settlement.keep;
@@ -109,9 +107,9 @@ fn choose(
     server: &Server,
     rights: &Rights,
     settlement: &Settlement,
-) -> Result<(SiteNow, BTreeSet<RowId>), SettleError> {
-    let now = SiteNow::of(server);
-    settle::choose(now.site(), rights, settlement).map(|chosen| (now, chosen))
+) -> Result<(CurrentSite, BTreeSet<RowId>), SettleError> {
+    let current = CurrentSite::of(server);
+    settle::choose(current.site(), rights, settlement).map(|chosen| (current, chosen))
 }
 
 fn has_any(scope: &CopyScope, chosen: &BTreeSet<RowId>) -> bool {
@@ -121,13 +119,14 @@ fn has_any(scope: &CopyScope, chosen: &BTreeSet<RowId>) -> bool {
 impl From<SettleError> for CallError {
     fn from(error: SettleError) -> CallError {
         match error {
-            SettleError::Denied(why) => why.into(),
-            why => why.to_string().into(),
+            SettleError::Denied(denial) => denial.into(),
+            other => other.to_string().into(),
         }
     }
 }
 
-/// A copy that is behind would undo what its source has changed since, such as a revocation.
+/// Waits until a copy has all current changes of its source, and returns the source's head. Keeping
+/// the rows of a copy that is behind would undo the source's later changes, such as a revocation.
 async fn await_changes(
     server: &Server,
     scope: &CopyScope,
@@ -141,35 +140,41 @@ async fn await_changes(
             .get(scope)
             .and_then(|stream| stream.cursor)
     };
-    let refusal = |why: &dyn Display| {
-        format!(
-            "this copy may lack changes of {source}, which -keep=copy would undo: {why}. Nothing \
-             was changed"
-        )
-    };
     let query = CopyQuery {
         scope: scope.clone(),
         after: cursor(),
         detail: CopyDetail::Position,
     };
-    let token = SiteNow::of(server).site().token();
+    let token = CurrentSite::of(server).site().token();
     let answer = follow::changes(server, source, query, &token, None).await;
-    let way_out = match scope {
+    let advice = match scope {
         CopyScope::Keys(_) => "",
         _ => ". If it is lost, `tribune operator promote -force` keeps this copy's rows",
     };
-    let answer = answer.map_err(|why| refusal(&format!("{}{way_out}", source_error(why))))?;
-    let answer = answer.ok_or_else(|| refusal(&CopyError::NoLineage))?;
+    let answer = answer
+        .map_err(|error| outdated_copy(source, &format!("{}{advice}", source_error(error))))?;
+    let answer = answer.ok_or_else(|| outdated_copy(source, &CopyError::NoLineage))?;
+
     let wanted = answer.head.position;
     let has_arrived = || cursor().is_some_and(|at| at.epoch == wanted.epoch && at >= wanted);
-    if await_end_of(|| answer.has_news && !has_arrived()).await {
+    let has_caught_up = wait_briefly_while(|| answer.has_news && !has_arrived()).await;
+    if has_caught_up {
         Ok(answer.head)
     } else {
-        Err(refusal(&"it is behind, see `tribune operator datacenters`").into())
+        Err(outdated_copy(source, &"it is behind, see `tribune operator datacenters`").into())
     }
 }
 
-/// What the other datacenters have seen of these rows, unless they can have no copy with a lineage.
+/// The message that refuses `-keep=copy` because the copy may be behind its source.
+fn outdated_copy(source: &str, reason: &dyn Display) -> String {
+    format!(
+        "this copy may lack changes of {source}, which -keep=copy would undo: {reason}. Nothing \
+         was changed"
+    )
+}
+
+/// Asks every datacenter other than the source which writes of `scope` it has seen. A datacenter
+/// that records no lineage, or has access control disabled, is left out.
 async fn heads_of_other_copies(
     server: &Server,
     scope: &CopyScope,
@@ -184,15 +189,11 @@ async fn heads_of_other_copies(
             after: None,
             detail: CopyDetail::Position,
         };
-        match timeout(
-            DIAL_LONGEST,
-            follow::changes(server, &name, query, caller, None),
-        )
-        .await
-        {
+        let request = follow::changes(server, &name, query, caller, None);
+        match timeout(DIAL_LONGEST, request).await {
             Ok(Ok(answer)) => Ok(answer.map(|answer| (name, answer.head))),
             Ok(Err(ClusterError::Denied(Denial::Disabled))) => Ok(None),
-            Ok(Err(ClusterError::Denied(why))) => Err(SettleError::Token(name, why)),
+            Ok(Err(ClusterError::Denied(denial))) => Err(SettleError::Token(name, denial)),
             _ => Err(SettleError::Unchecked(name)),
         }
     };
@@ -200,6 +201,7 @@ async fn heads_of_other_copies(
     answers.into_iter().filter_map(Result::transpose).collect()
 }
 
+/// Makes the source adopt this copy's rows, by sending it `commands` with the operator's token.
 async fn adopt(
     server: &Server,
     source: &str,
@@ -226,14 +228,16 @@ async fn adopt(
                 .propose(command, write.clone())
                 .await
         };
-        let why = match send.await {
+        let failure = match send.await {
             Ok(Outcome::Refused(Refusal::NotOwner(owner))) => format!("its primary is {owner}"),
-            Ok(Outcome::Refused(why)) => why.to_string(),
+            Ok(Outcome::Refused(refusal)) => refusal.to_string(),
             Ok(_) => continue,
-            Err(ClusterError::Denied(why)) => format!("{why}. Use a token that works in {source}"),
-            Err(why) => why.to_string(),
+            Err(ClusterError::Denied(denial)) => {
+                format!("{denial}. Use a token that works in {source}")
+            }
+            Err(error) => error.to_string(),
         };
-        return Err(format!("{source} has not taken all rows: {why}").into());
+        return Err(format!("{source} has not taken all rows: {failure}").into());
     }
     Ok(())
 }
@@ -246,11 +250,11 @@ async fn settle_here(
     keep: Side,
 ) -> Result<(), CallError> {
     for _ in 0..ATTEMPTS_MAX {
-        let commands = settle::for_copy(SiteNow::of(server).site(), scope, chosen, keep);
-        if store(server, source, commands)
+        let commands = settle::for_copy(CurrentSite::of(server).site(), scope, chosen, keep);
+        let is_stored = store(server, source, commands)
             .await
-            .map_err(|why| why.to_string())?
-        {
+            .map_err(|error| error.to_string())?;
+        if is_stored {
             return Ok(());
         }
     }

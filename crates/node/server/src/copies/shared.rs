@@ -1,4 +1,4 @@
-//! What the tasks of copying share with each other, and with the requests.
+//! The state that the tasks that copy rows share with each other, and with requests.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,13 +9,14 @@ use tribune_federation::{Arranger, CopyError, CopyStatus, Settings};
 use tribune_state::View;
 use tribune_state::copies::{CopyScope, RowId};
 
-/// So many unknown tokens are looked up at once. Further ones are refused.
+/// The maximum number of unknown tokens that are looked up in the primary at once. Requests with
+/// further unknown tokens are refused.
 const LOOKUPS_MAX: usize = 256;
 
 #[derive(Debug)]
 pub struct CopiesState {
     pub(super) settings: ArcSwap<Settings>,
-    /// Wakes the task that arranges the copies.
+    /// Wakes the task that arranges the copies, after the settings or the primary have changed.
     pub(super) changed: Notify,
     pub(super) arranger: Mutex<Arranger>,
     pub(super) statuses: Mutex<HashMap<CopyScope, CopyStatus>>,
@@ -26,11 +27,11 @@ pub struct CopiesState {
 /// What a server tells the WAN pool about the primary and its copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announcement {
-    /// None if it has nothing to copy from a primary.
+    /// The name of the primary datacenter, or `None` if no rows are shared with a primary.
     pub primary: Option<String>,
-    /// `TERM/DATACENTER`; none before the first promotion.
+    /// The last promotion, in the form `TERM/DATACENTER`, or `None` before the first one.
     pub promotion: Option<String>,
-    /// True if it cannot copy with its replication token. Each server has its own.
+    /// True if this server's replication token does not work. Each server has its own token.
     pub has_bad_token: bool,
 }
 
@@ -63,13 +64,17 @@ impl CopiesState {
         lock(&self.statuses).get(scope).cloned()
     }
 
-    /// True for a row that its source never had.
+    /// True if this row exists only in this datacenter, and its source never had it.
     pub(crate) fn is_own(&self, view: &View, id: &RowId) -> bool {
-        let names_it = |it: &CopyStatus| match &it.error {
-            Some(CopyError::OwnRows(rows)) => rows.contains(id),
-            _ => false,
-        };
-        view.copies().is_only_here(id) || lock(&self.statuses).values().any(names_it)
+        if view.copies().is_only_here(id) {
+            return true;
+        }
+        lock(&self.statuses)
+            .values()
+            .any(|status| match &status.error {
+                Some(CopyError::OwnRows(rows)) => rows.contains(id),
+                _ => false,
+            })
     }
 }
 

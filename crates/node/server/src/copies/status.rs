@@ -1,4 +1,5 @@
-//! One status for every kind of copy, for the reports, `/v1/acl/replication` and the metrics.
+//! Computes the status of every kind of copy in one way, for the datacenter reports,
+//! `/v1/acl/replication` and the metrics.
 
 use std::time::Duration;
 
@@ -15,69 +16,66 @@ use tribune_state::Rights;
 use tribune_state::acl::Resource;
 use tribune_state::copies::CopyScope;
 
-use super::{SiteNow, arrange, lock, state};
+use super::{CurrentSite, arrange, lock, state};
 use crate::Server;
 
-/// How a copy stands on this server.
+/// The health of one copy, as this server sees it.
 struct Condition {
-    /// None while it is current.
+    /// How long the copy has been behind its source, or `None` while it is up to date.
     lag: Option<Duration>,
-    /// Why it does not follow its source.
+    /// Why the copy does not follow its source, or `None` if it does.
     failure: Option<String>,
 }
 
 fn condition(
     server: &Server,
-    now: &SiteNow,
-    (scope, source): (&CopyScope, &str),
+    current: &CurrentSite,
+    scope: &CopyScope,
+    source: &str,
     rights: Option<&Rights>,
 ) -> Condition {
     let status = state(server)
         .status(scope)
         .filter(|status| status.source == source);
-    // A follower that has not started has checked nothing.
+    // A follower that has not started yet has checked nothing, so it counts as behind from now.
     let since = status
         .as_ref()
-        .map_or(Some(now.now), |status| status.behind_since);
-    let error = status.and_then(|status| status.error).map(|why| {
-        let advice = now
-            .site()
-            .ignored_setting()
-            .filter(|_| !matches!(scope, CopyScope::Keys(_)));
-        [why.text(rights)]
-            .into_iter()
-            .chain(advice)
-            .collect::<Vec<_>>()
-            .join("; ")
+        .map_or(Some(current.now), |status| status.behind_since);
+    let follows_primary = !matches!(scope, CopyScope::Keys(_));
+    let copy_error = status.and_then(|status| status.error).map(|error| {
+        let text = error.text(rights);
+        match current.site().ignored_setting() {
+            Some(advice) if follows_primary => format!("{text}; {advice}"),
+            _ => text,
+        }
     });
-    let of_primary = || match scope {
-        CopyScope::Keys(_) => None,
-        _ => lock(&state(server).arranger).obstacle().map(str::to_owned),
-    };
-    let of_roots = || {
-        server
-            .profile
-            .calls
-            .mesh
-            .root_error()
-            .filter(|_| *scope == CopyScope::Entries)
-    };
+
+    // An obstacle to a promotion takes precedence, then the copy's own error, then that of the
+    // roots.
+    let mut failure = None;
+    if follows_primary {
+        failure = lock(&state(server).arranger).obstacle().map(str::to_owned);
+    }
+    if failure.is_none() {
+        failure = copy_error;
+    }
+    if failure.is_none() && *scope == CopyScope::Entries {
+        failure = server.profile.calls.mesh.root_error();
+    }
     Condition {
-        lag: since.map(|since| now.now.saturating_sub(since)),
-        failure: of_primary().or(error).or_else(of_roots),
+        lag: since.map(|since| current.now.saturating_sub(since)),
+        failure,
     }
 }
 
-fn summary(now: &SiteNow, scope: &CopyScope, rights: Option<&Rights>) -> Option<String> {
-    let ids = now.view.copies().conflicts(scope).map(|(id, _)| id);
-    differences::summary(
-        &now.view,
-        scope,
-        rights.is_some_and(|it| differences::may_name(it, ids)),
-    )
+/// Summarises the rows in which a copy differs, and names them only if the caller may read them.
+fn summary(current: &CurrentSite, scope: &CopyScope, rights: Option<&Rights>) -> Option<String> {
+    let ids = current.view.copies().conflicts(scope).map(|(id, _)| id);
+    let may_name = rights.is_some_and(|rights| differences::may_name(rights, ids));
+    differences::summary(&current.view, scope, may_name)
 }
 
-/// The `Prefix` of a copy in a report.
+/// The value that identifies a copy in the `Prefix` field of a datacenter report.
 fn prefix(scope: &CopyScope) -> String {
     match scope {
         CopyScope::Access | CopyScope::Policies => String::new(),
@@ -86,7 +84,7 @@ fn prefix(scope: &CopyScope) -> String {
     }
 }
 
-/// The rows of a copy, in words.
+/// Describes in words which rows a copy contains, for logs and metrics.
 pub(super) fn subject(scope: &CopyScope) -> String {
     Replication {
         prefix: prefix(scope),
@@ -96,15 +94,15 @@ pub(super) fn subject(scope: &CopyScope) -> String {
     .to_owned()
 }
 
-/// The state of this datacenter, and of its copies that overlap the prefix `wanted`. A caller
-/// without rights sees what `/v1/acl/replication` shows to everybody.
+/// Reports the state of this datacenter, and of its copies that overlap the key prefix `wanted`. A
+/// caller without permissions sees only what `/v1/acl/replication` shows to everybody.
 pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> DatacenterReport {
-    let now = SiteNow::of(server);
+    let current = CurrentSite::of(server);
     let allows = |need| rights.is_some_and(|rights| rights.allows(need));
     let mut replication = Vec::new();
     let mut incomplete = false;
-    let mut others_failure = failure_of_others(server, allows(Resource::Operator.read("")));
-    for (scope, source) in now.site().sources() {
+    let mut others_failure = other_servers_failure(server, allows(Resource::Operator.read("")));
+    for (scope, source) in current.site().sources() {
         let prefix = prefix(&scope);
         let is_operator = allows(Resource::Operator.read(""));
         match scope {
@@ -113,30 +111,35 @@ pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> Datacen
                 continue;
             }
             CopyScope::Keys(_) => {
-                let need = Resource::Key.read(prefix.as_str().max(wanted));
-                if !is_operator && !rights.is_some_and(|rights| rights.allows(need)) {
+                // If one prefix extends the other, their overlap is the longer, which sorts last.
+                let permission = Resource::Key.read(prefix.as_str().max(wanted));
+                if !is_operator && !rights.is_some_and(|rights| rights.allows(permission)) {
                     incomplete = true;
                     continue;
                 }
             }
             _ => {}
         }
-        let Condition { lag, failure } = condition(server, &now, (&scope, &source), rights);
+
+        let Condition { lag, failure } = condition(server, &current, &scope, &source, rights);
+        // The bad tokens of other servers are reported once, on the first copy without a failure.
         let failure = failure.or_else(|| others_failure.take());
-        let problems = failure.into_iter().chain(summary(&now, &scope, rights));
+        let problems: Vec<String> = failure
+            .into_iter()
+            .chain(summary(&current, &scope, rights))
+            .collect();
         let lag_ms = lag.map_or(0, |lag| whole_ms(lag).max(1));
-        let error = Vec::from_iter(problems);
         replication.push(Replication {
             prefix,
             source,
             lag_ms,
-            error: error.join("; "),
+            error: problems.join("; "),
         });
     }
     DatacenterReport {
         has_leader: server.contact().known_leader,
-        primary: if names_primary(server, &now) {
-            now.site().primary().to_owned()
+        primary: if should_report_primary(server, &current) {
+            current.site().primary().to_owned()
         } else {
             String::new()
         },
@@ -145,75 +148,92 @@ pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> Datacen
     }
 }
 
-/// How all copies stand, for the diagnosis. No text names a row.
+/// Returns the state of every copy, for the diagnosis. The messages do not name individual rows.
 pub(crate) fn states(server: &Server) -> Vec<CopyState> {
-    let now = SiteNow::of(server);
+    let current = CurrentSite::of(server);
     let now_ms = wall_ms();
-    let mut others_failure = failure_of_others(server, true);
-    let state = |(scope, source): (CopyScope, String)| {
-        let Condition { lag, failure } = condition(server, &now, (&scope, &source), None);
-        let revocations = differences::summary_of_revocations(&now.view, &scope);
-        CopyState {
+    let mut others_failure = other_servers_failure(server, true);
+    let mut states = Vec::new();
+    for (scope, source) in current.site().sources() {
+        let Condition { lag, failure } = condition(server, &current, &scope, &source, None);
+        let revocations = differences::summary_of_revocations(&current.view, &scope);
+        states.push(CopyState {
             subject: subject(&scope),
             source,
             follows_primary: !matches!(scope, CopyScope::Keys(_)),
             behind_since_ms: lag.map(|lag| now_ms.saturating_sub(whole_ms(lag))),
             failure: failure.or_else(|| others_failure.take()).or(revocations),
-            differences: differences::summary_to_settle(&now.view, &scope, false),
-        }
-    };
-    now.site().sources().into_iter().map(state).collect()
+            differences: differences::summary_to_settle(&current.view, &scope, false),
+        });
+    }
+    states
 }
 
 pub(crate) fn is_primary_disputed(server: &Server) -> bool {
-    is_disputed(server, &SiteNow::of(server)) == Some(true)
+    is_disputed(server, &CurrentSite::of(server)) == Some(true)
 }
 
-/// The copies are late while one of these servers leads.
-fn failure_of_others(server: &Server, may_name: bool) -> Option<String> {
-    let names = Some(arrange::servers_with_bad_token(server)).filter(|it| !it.is_empty())?;
-    let place = if may_name {
+/// Reports the other servers of this datacenter whose replication token does not work. Only the
+/// leader fetches rows, so the copies fall behind while one of those servers leads.
+fn other_servers_failure(server: &Server, may_name: bool) -> Option<String> {
+    let names = arrange::servers_with_bad_token(server);
+    if names.is_empty() {
+        return None;
+    }
+    let servers = if may_name {
         names.join(", ")
     } else {
         "another server".to_owned()
     };
     Some(format!(
-        "acl.tokens.replication does not work on {place}: see the log there"
+        "acl.tokens.replication does not work on {servers}: see the log there"
     ))
 }
 
-/// Without access control, datacenters may each be their own primary. There, it matters only after
-/// a move, or if another names a different one.
-fn names_primary(server: &Server, now: &SiteNow) -> bool {
-    let has_moved = now.site().was_primary() || now.site().claim().is_some();
-    now.settings.has_acl
-        || now.settings.has_mesh && (has_moved || is_disputed(server, now) == Some(true))
+/// Decides whether a report states the primary. Without access control, each datacenter may be its
+/// own primary. The primary then matters only to a mesh, after a move or if datacenters disagree
+/// about it.
+fn should_report_primary(server: &Server, current: &CurrentSite) -> bool {
+    if current.settings.has_acl {
+        return true;
+    }
+    if !current.settings.has_mesh {
+        return false;
+    }
+    let has_moved = current.site().was_primary() || current.site().claim().is_some();
+    has_moved || is_disputed(server, current) == Some(true)
 }
 
-/// None if no comparable server of another datacenter names a primary.
-fn is_disputed(server: &Server, now: &SiteNow) -> Option<bool> {
-    let others = arrange::other_members(server);
-    let living = others
+/// Returns whether a living server of another datacenter announces a different primary. Only
+/// servers with the same `acl.enabled` count. Returns `None` if none of them announces a primary,
+/// or if this datacenter has neither access control nor a mesh.
+fn is_disputed(server: &Server, current: &CurrentSite) -> Option<bool> {
+    if !current.settings.has_acl && !current.settings.has_mesh {
+        return None;
+    }
+    arrange::other_members(server)
         .iter()
-        .filter(|member| member.status == MemberStatus::Alive);
-    let alike = living.filter(|member| has_acl(member) == now.settings.has_acl);
-    let named = alike.filter_map(|member| member.tags.get(PRIMARY));
-    let disputes = named.map(|name| name != now.site().primary()).max();
-    disputes.filter(|_| now.settings.has_acl || now.settings.has_mesh)
+        .filter(|member| member.status == MemberStatus::Alive)
+        .filter(|member| has_acl(member) == current.settings.has_acl)
+        .filter_map(|member| member.tags.get(PRIMARY))
+        .map(|primary| primary != current.site().primary())
+        .max()
 }
 
-/// None without access control.
-pub fn primary(now: &SiteNow) -> Option<String> {
-    now.settings
+/// The name of the primary datacenter, or `None` if access control is disabled.
+pub fn primary(current: &CurrentSite) -> Option<String> {
+    current
+        .settings
         .has_acl
-        .then(|| now.site().primary().to_owned())
+        .then(|| current.site().primary().to_owned())
 }
 
-/// Rows that differ leave it running, because all others are copied.
+/// Returns the status of token replication, for `/v1/acl/replication`. Replication still counts as
+/// running if some rows differ, because all other rows are copied.
 pub fn of_tokens(server: &Server, rights: Option<&Rights>) -> ReplicationStatus {
-    let now = SiteNow::of(server);
+    let current = CurrentSite::of(server);
     let scope = CopyScope::Access;
-    let site = now.site();
+    let site = current.site();
     if site.is_primary() {
         return ReplicationStatus::default();
     }
@@ -232,22 +252,29 @@ pub fn of_tokens(server: &Server, rights: Option<&Rights>) -> ReplicationStatus 
     shown.role_index = status.index.0;
     shown.token_index = if has_all_tokens { status.index.0 } else { 0 };
     shown.last_success_ms = status.last_success_ms;
-    if let Some((at_ms, why)) = status.last_error {
+    if let Some((at_ms, reason)) = status.last_error {
         shown.last_error_ms = at_ms;
-        shown.error = why.text(rights);
+        shown.error = reason.text(rights);
     }
-    let differences = summary(&now, &scope, rights);
-    let is_foreign = now
+
+    let differences = summary(&current, &scope, rights);
+    let is_foreign = current
         .view
         .copies()
         .streams()
         .get(&scope)
-        .is_some_and(|it| it.is_foreign);
-    let failure = condition(server, &now, (&scope, &status.source), rights).failure;
-    match failure.or(differences.clone().filter(|_| is_foreign)) {
-        Some(why) => {
+        .is_some_and(|stream| stream.is_foreign);
+    let mut failure = condition(server, &current, &scope, &status.source, rights).failure;
+    // Differences count as a failure only if the source shares no history with this copy.
+    if failure.is_none() && is_foreign {
+        failure = differences.clone();
+    }
+    // Order the two timestamps so that the last error precedes the last success unless the copy
+    // fails.
+    match failure {
+        Some(reason) => {
             shown.last_error_ms = shown.last_error_ms.max(shown.last_success_ms);
-            shown.error = why;
+            shown.error = reason;
         }
         None => {
             shown.last_error_ms = shown
@@ -262,18 +289,16 @@ pub fn of_tokens(server: &Server, rights: Option<&Rights>) -> ReplicationStatus 
 pub(super) fn register_gauges(server: &Server, registry: &Registry) {
     let server = server.clone();
     registry.compute(move |gauges| {
-        let now = SiteNow::of(&server);
-        if let Some(is_disputed) = is_disputed(&server, &now) {
-            let labels = Vec::new();
-            let value = is_disputed.into();
+        let current = CurrentSite::of(&server);
+        if let Some(is_disputed) = is_disputed(&server, &current) {
             gauges.push(ComputedGauge {
                 name: "copies.primary_disputed",
-                labels,
-                value,
+                labels: Vec::new(),
+                value: is_disputed.into(),
             });
         }
-        for (scope, source) in now.site().sources() {
-            let Condition { lag, failure } = condition(&server, &now, (&scope, &source), None);
+        for (scope, source) in current.site().sources() {
+            let Condition { lag, failure } = condition(&server, &current, &scope, &source, None);
             let labels = vec![("copy", subject(&scope)), ("source", source)];
             let mut put = |name, value| {
                 gauges.push(ComputedGauge {
@@ -286,7 +311,7 @@ pub(super) fn register_gauges(server: &Server, registry: &Registry) {
             put("copies.failing", failure.is_some().into());
             put(
                 "copies.differences",
-                count_as_f64(now.view.copies().conflicts(&scope).count()),
+                count_as_f64(current.view.copies().conflicts(&scope).count()),
             );
         }
     });

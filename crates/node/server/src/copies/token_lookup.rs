@@ -1,4 +1,5 @@
-//! Prepares a request in a secondary datacenter whose token has not been copied yet.
+//! Looks up a token in the primary datacenter when a request in a secondary uses a token that has
+//! not been copied yet.
 
 use std::sync::Arc;
 
@@ -10,37 +11,39 @@ use tribune_state::acl::{AclKind, AclQuery};
 use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope};
 use tribune_state::{Caller, Query, Source, query};
 
-use super::{COPY_WAIT_MAX, REQUEST_POLL_INTERVAL, SiteNow, follow, link, state, store};
+use super::{COPY_WAIT_MAX, CurrentSite, REQUEST_POLL_INTERVAL, follow, link, state, store};
 use crate::Server;
 
-/// True if a request needs [`look_up`] first. Most have a known token, or none.
+/// True if a request needs [`look_up`] first. Most requests do not, because they carry a known
+/// token or no token.
 pub fn is_needed(server: &Server, caller: &Caller) -> bool {
     matches!(caller, Caller::Token(_))
         && server.shared.view().has_acl_copies()
-        && token_lookup::is_needed(SiteNow::of(server).site(), caller)
+        && token_lookup::is_needed(CurrentSite::of(server).site(), caller)
 }
 
-/// True if a read needs [`prepare`].
+/// True if a read must go through [`prepare`] before it is answered.
 pub fn concerns(server: &Server, query: &Query, caller: &Caller) -> bool {
     matches!(query, Query::Acl(AclQuery::Get(AclKind::Token, _))) || is_needed(server, caller)
 }
 
-/// Prepares a read. Returns the primary if only it has the rows.
+/// Looks up the caller's token if necessary. If the read asks for a token that only the primary
+/// datacenter has, returns the primary instead, so that the read can be sent there.
 pub async fn prepare(
     server: &Server,
     query: &Query,
     read: &Read,
 ) -> Result<Option<Arc<dyn Cluster>>, ClusterError> {
-    let now = SiteNow::of(server);
+    let current = CurrentSite::of(server);
     let caller = &read.caller;
-    let site = now.site();
+    let site = current.site();
     if let Query::Acl(AclQuery::Get(AclKind::Token, id)) = query
         && !site.is_primary()
         && site.lacks_tokens()
         && *caller != Caller::Server
         && site.view.has_acl_copies()
         && site.view.acl().get(AclKind::Token, id).is_none()
-        // Another datacenter has passed it on already.
+        // A read from an agent may already have been forwarded by another datacenter.
         && read.source != Source::Agent
     {
         return Ok(Some(link(server, site.primary()).await?));
@@ -49,12 +52,14 @@ pub async fn prepare(
     Ok(None)
 }
 
-/// Copies the token of a caller, if the primary has it. Otherwise it stays unknown.
+/// Copies the caller's token from the primary, if the primary has it. Otherwise the token stays
+/// unknown.
 pub async fn look_up(server: &Server, caller: &Caller) {
-    // While copying fails, the primary may be down, or be another cluster.
+    // Skip the lookup while copying fails, because the primary may be down or be a different
+    // cluster.
     if is_needed(server, caller)
         && is_following(server)
-        && let Ok(_turn) = state(server).lookups.try_acquire()
+        && let Ok(_permit) = state(server).lookups.try_acquire()
     {
         let _ = timeout(COPY_WAIT_MAX, fetch(server, caller)).await;
     }
@@ -66,8 +71,9 @@ fn is_following(server: &Server) -> bool {
         .is_some_and(|status| status.error.is_none())
 }
 
+/// Reads the caller's token from the primary and stores it here. Returns `None` if it gives up.
 async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
-    let primary = SiteNow::of(server).site().primary().to_owned();
+    let primary = CurrentSite::of(server).site().primary().to_owned();
     let query = CopyQuery {
         scope: CopyScope::Access,
         after: None,
@@ -82,31 +88,32 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
         } else {
             None
         };
+        // Without lineage on both sides, fall back to the query that earlier versions understand.
         let mut earlier = None;
         if answer.is_none() {
-            let there: Arc<dyn Cluster> = link(server, &primary).await.ok()?;
-            let rows = there
+            let remote: Arc<dyn Cluster> = link(server, &primary).await.ok()?;
+            let rows = remote
                 .read(query::acl(AclQuery::OwnToken), Read::of(caller))
                 .await
                 .ok()?;
             earlier = rows.first().cloned();
         }
         loop {
-            let now = SiteNow::of(server);
+            let current = CurrentSite::of(server);
             let step = match &answer {
-                Some(answer) => token_lookup::step(now.site(), answer),
-                None => token_lookup::earlier_step(now.site(), earlier.as_ref()?),
+                Some(answer) => token_lookup::step(current.site(), answer),
+                None => token_lookup::earlier_step(current.site(), earlier.as_ref()?),
             };
             match step {
                 Lookup::Done => return Some(()),
                 Lookup::Wait => sleep(REQUEST_POLL_INTERVAL).await,
                 Lookup::AskAgain => break,
                 Lookup::Store(command) => {
-                    if store(server, &primary, vec![command]).await.ok()? {
+                    let is_stored = store(server, &primary, vec![command]).await.ok()?;
+                    if is_stored {
                         return Some(());
-                    } else {
-                        break;
                     }
+                    break;
                 }
             }
         }

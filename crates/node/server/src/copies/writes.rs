@@ -1,7 +1,7 @@
-//! Takes a write to the datacenter that owns its rows.
+//! Routes a write to the datacenter that owns its rows.
 //!
-//! Invariant: only the server that a client has asked passes a write on. Another datacenter applies
-//! it or names the owner, so no write goes round in a circle.
+//! Invariant: only the server that received a write from a client forwards it. Any other datacenter
+//! applies the write or reports the owner, so no write can travel in a loop.
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tribune_cluster::{ClusterError, Write};
@@ -12,8 +12,8 @@ use tribune_state::acl::{AclCommand, AclKind, AclTables};
 use tribune_state::{Caller, Command, Origin, Outcome, Refusal};
 
 use super::{
-    COPY_WAIT_MAX, MOVE_WAIT_MAX, POLL_INTERVAL, SiteNow, await_end_of, await_owner, link, state,
-    token_lookup,
+    COPY_WAIT_MAX, CurrentSite, MOVE_WAIT_MAX, POLL_INTERVAL, await_owner, link, state,
+    token_lookup, wait_briefly_while,
 };
 use crate::Server;
 
@@ -21,20 +21,26 @@ use crate::Server;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteSender {
     Client,
-    /// A server of another datacenter, which takes this one for the primary.
+    /// A server of another datacenter that believes this datacenter to be the primary.
     Secondary,
-    /// The same of a version that cannot read [`Refusal::NotOwner`].
+    /// A server of another datacenter whose version cannot decode [`Refusal::NotOwner`].
     EarlierSecondary,
 }
 
-/// False if a write is for this datacenter, and can be queued at once.
+/// Returns false if a write certainly belongs to this datacenter, and can be queued at once.
 pub fn needs_route(server: &Server, command: &Command, caller: &Caller) -> bool {
-    let has_keys = !matches!(command, Command::Session(_) | Command::Catalog(_));
-    matches!(command, Command::Acl(_))
-        || has_keys && !state(server).settings.load().key_sources.is_empty()
-        || token_lookup::is_needed(server, caller)
+    if matches!(command, Command::Acl(_)) {
+        return true;
+    }
+    let may_write_keys = !matches!(command, Command::Session(_) | Command::Catalog(_));
+    if may_write_keys && !state(server).settings.load().key_sources.is_empty() {
+        return true;
+    }
+    token_lookup::is_needed(server, caller)
 }
 
+/// Applies a write in the datacenter that owns its rows. While the primary is moving, a client's
+/// write is retried for up to `MOVE_WAIT_MAX`.
 pub async fn write(
     server: &Server,
     mut command: Command,
@@ -51,9 +57,10 @@ pub async fn write(
         let outcome = attempt(server, &mut command, &write, origin, sender).await?;
         if let Command::Acl(AclCommand::Delete(AclKind::Method, method)) = &command
             && outcome == Outcome::Flag(true)
-            && let Some(remaining) = await_end_of_tokens(server, method, until).await
+            && let Some(remaining) = await_token_deletion(server, method, until).await
         {
-            // The method is gone. The refusal only tells the caller that some tokens still work.
+            // The auth method was deleted. The refusal only tells the caller that some of its
+            // tokens still work.
             return Ok(refused(remaining.to_string()));
         }
         let Outcome::Refused(Refusal::NotOwner(primary)) = &outcome else {
@@ -61,7 +68,8 @@ pub async fn write(
         };
         match sender {
             WriteSender::Secondary => return Ok(outcome),
-            // It was planned for this datacenter's entries, so its author must plan again.
+            // A write of configuration entries was planned against this datacenter's entries, so it
+            // cannot be retried as it is. Its author must plan it again.
             _ if matches!(command, Command::Entries(_)) => return Ok(outcome),
             WriteSender::Client if Instant::now() < until => sleep(POLL_INTERVAL).await,
             _ => {
@@ -74,6 +82,7 @@ pub async fn write(
     }
 }
 
+/// Decides where a write belongs, and makes one attempt to apply it there.
 async fn attempt(
     server: &Server,
     command: &mut Command,
@@ -82,11 +91,11 @@ async fn attempt(
     sender: WriteSender,
 ) -> Result<Outcome, ClusterError> {
     let (route, primary) = {
-        let now = SiteNow::of(server);
-        let is_own = |id: &_| state(server).is_own(&now.view, id);
+        let current = CurrentSite::of(server);
+        let is_own = |id: &_| state(server).is_own(&current.view, id);
         (
-            route(now.site(), command, &write.caller, &is_own),
-            now.site().primary().to_owned(),
+            route(current.site(), command, &write.caller, &is_own),
+            current.site().primary().to_owned(),
         )
     };
     let here = async || {
@@ -95,8 +104,13 @@ async fn attempt(
             .write_here(command.clone(), write.clone(), origin)
             .await
     };
-    let origin_of_moved = origin.filter(|_| route == Route::Primary);
-    if let Some(outcome) = origin_of_moved.and_then(|it| earlier_outcome(&server.view(), &it)) {
+
+    // A repeated write may have been applied here before the primary moved, and must not be applied
+    // again by the new primary.
+    if route == Route::Primary
+        && let Some(origin) = &origin
+        && let Some(outcome) = earlier_outcome(&server.view(), origin)
+    {
         return Ok(outcome);
     }
     match route {
@@ -116,6 +130,7 @@ async fn attempt(
     }
 }
 
+/// Sends a write to the primary, and follows a limited number of redirects to another primary.
 async fn pass_on(
     server: &Server,
     mut primary: String,
@@ -138,13 +153,13 @@ async fn pass_on(
         };
         match send.await {
             Err(
-                why @ (ClusterError::NoLeader
+                reason @ (ClusterError::NoLeader
                 | ClusterError::LeadershipLost
                 | ClusterError::NoPathToDatacenter),
             ) => {
                 return Ok(refused(format!(
                     "the primary datacenter {primary:?} must make this change, and has not \
-                     answered: {why}"
+                     answered: {reason}"
                 )));
             }
             Ok(Outcome::Refused(Refusal::NotOwner(next))) => {
@@ -162,31 +177,42 @@ async fn pass_on(
     }
 }
 
-/// Waits for the copy of a write, so that the caller's next request finds it.
+/// Waits until an ACL write that the primary has applied is copied back to this datacenter, so that
+/// the caller's next request sees it.
 async fn await_copy(server: &Server, command: &Command, outcome: &Outcome) {
     let Command::Acl(change) = command else {
         return;
     };
-    let lacks_tokens = SiteNow::of(server).site().lacks_tokens();
-    let is_copied = |held: &AclTables| match (change, outcome) {
-        (AclCommand::Delete(kind, id), Outcome::Flag(true)) => held.get(*kind, id).is_none(),
-        (_, Outcome::Acl(row)) => match held.get(row.kind(), &row.id) {
+    let lacks_tokens = CurrentSite::of(server).site().lacks_tokens();
+    wait_briefly_while(|| !is_copied(server.view().acl(), change, outcome, lacks_tokens)).await;
+}
+
+/// True if the local `tables` reflect the outcome of `change`. With `lacks_tokens`, this datacenter
+/// keeps only the tokens that were used here, so a missing token is not waited for.
+fn is_copied(
+    tables: &AclTables,
+    change: &AclCommand,
+    outcome: &Outcome,
+    lacks_tokens: bool,
+) -> bool {
+    match (change, outcome) {
+        (AclCommand::Delete(kind, id), Outcome::Flag(true)) => tables.get(*kind, id).is_none(),
+        (_, Outcome::Acl(row)) => match tables.get(row.kind(), &row.id) {
             Some(copy) => copy.has_content_of(row),
             None => lacks_tokens && row.token().is_some(),
         },
         _ => true,
-    };
-    await_end_of(|| !is_copied(server.view().acl())).await;
+    }
 }
 
 /// Waits until the primary has deleted the tokens of an auth method that was deleted here. If some
 /// still work at the deadline, returns how many and why.
-async fn await_end_of_tokens(
+async fn await_token_deletion(
     server: &Server,
     method: &str,
     until: Instant,
 ) -> Option<RemainingTokens> {
-    let remaining = || remaining_tokens(SiteNow::of(server).site(), method);
+    let remaining = || remaining_tokens(CurrentSite::of(server).site(), method);
     let waiting = async {
         while matches!(remaining(), Some(RemainingTokens::AwaitingPrimary { .. })) {
             sleep(POLL_INTERVAL).await;
@@ -196,6 +222,6 @@ async fn await_end_of_tokens(
     remaining()
 }
 
-fn refused(why: String) -> Outcome {
-    Outcome::Refused(Refusal::Invalid(why))
+fn refused(reason: String) -> Outcome {
+    Outcome::Refused(Refusal::Invalid(reason))
 }

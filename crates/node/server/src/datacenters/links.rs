@@ -1,7 +1,8 @@
-//! `why datacenter`: tests each link between two datacenters, from every server to every server.
+//! Implements `tribune why datacenter`: tests each link between two datacenters, from every server
+//! to every server.
 //!
-//! Invariant: each test uses a new connection, and only to a member of this cluster or of the WAN
-//! pool. An open connection could hide a new firewall rule or an expired certificate.
+//! Invariant: each test opens a new connection, and only to a member of this cluster or of the WAN
+//! pool. Reusing a connection could hide a new firewall rule or an expired certificate.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -20,21 +21,22 @@ use tribune_rpc::agent_message::{AgentWork, Greeting, Hop, Reply};
 use tribune_rpc::{OpenConnection, OtherKey, PortAccess, agent_message, ask_once, greet};
 use tribune_state::Caller;
 
-use super::Home;
+use super::LocalServer;
 
-/// The time for a connection with TLS and proofs. With less than requests allow, a slow link that
-/// works would be called broken.
+/// The time limit for opening a connection, including TLS and the proofs of the gossip key. It
+/// equals the limit for requests, so that a slow link that works is not reported as broken.
 const DIAL_TIME_MAX: Duration = DIAL_LONGEST;
-/// The time for a connection to a server, for its own tests, and for the messages in between.
+/// The time limit for having another server run its tests. It covers the connection to that server,
+/// the tests themselves, and the messages in between.
 const ASK_TIME_MAX: Duration = DIAL_TIME_MAX
     .saturating_mul(2)
     .saturating_add(Duration::from_secs(1));
-/// A copy that lags longer counts as broken.
+/// A copy that lags by more than this many seconds is reported as broken.
 const LAG_S_MAX: u64 = 15;
-/// The links that a connection passes, in order.
+/// The stages of opening a connection to a server, in the order in which they happen.
 const STAGES: [Link; 3] = [Link::Port, Link::Tls, Link::Key];
 
-/// From one datacenter to another.
+/// The direction in which a link between two datacenters is tested.
 #[derive(Clone, Copy)]
 struct Direction<'a> {
     from: &'a str,
@@ -43,27 +45,26 @@ struct Direction<'a> {
 
 impl Direction<'_> {
     fn result(self, link: Link, state: LinkState, detail: impl Into<String>) -> LinkTest {
-        let from = self.from.to_owned();
-        let to = self.to.to_owned();
         LinkTest {
-            from,
-            to,
+            from: self.from.to_owned(),
+            to: self.to.to_owned(),
             link,
             state,
             detail: detail.into(),
         }
     }
 
-    fn untested(self, why: &str) -> Vec<LinkTest> {
+    fn untested(self, reason: &str) -> Vec<LinkTest> {
         let links = [Link::Gossip].into_iter().chain(STAGES);
         links
-            .map(|link| self.result(link, LinkState::Untested, why))
+            .map(|link| self.result(link, LinkState::Untested, reason))
             .collect()
     }
 }
 
-/// The tests of all servers of both datacenters.
-pub async fn test_all(server: &Home<'_>, other: &str, caller: &Caller) -> Vec<LinkTest> {
+/// Has every server of both datacenters test its links to the other datacenter, and collects the
+/// results.
+pub async fn test_all(server: &LocalServer<'_>, other: &str, caller: &Caller) -> Vec<LinkTest> {
     let home = server.datacenter;
     let out = Direction {
         from: home,
@@ -85,25 +86,26 @@ pub async fn test_all(server: &Home<'_>, other: &str, caller: &Caller) -> Vec<Li
     let remote = there
         .servers
         .iter()
-        .map(|it| (back, it.node.clone(), it.address.to_string()));
-    let asked: Vec<_> = peers
+        .map(|remote| (back, remote.node.clone(), remote.address.to_string()));
+    let requests: Vec<_> = peers
         .chain(remote)
-        .map(|(way, node, address)| async move {
-            let asked = timeout(ASK_TIME_MAX, ask_server(access, way, home, &address)).await;
-            match asked.map_err(io::Error::from).flatten() {
+        .map(|(direction, node, address)| async move {
+            let answer = timeout(ASK_TIME_MAX, ask_server(access, direction, home, &address)).await;
+            match answer.map_err(io::Error::from).flatten() {
                 Ok(tests) => tests,
-                Err(error) => way.untested(&format!("cannot ask {node}: {error}")),
+                Err(error) => direction.untested(&format!("cannot ask {node}: {error}")),
             }
         })
         .collect();
-    let (own, others, data) = tokio::join!(
+
+    let (local, others, data) = tokio::join!(
         test_own(server, other),
-        join_all(asked),
+        join_all(requests),
         test_data(server, out, caller)
     );
     [
         test_names(server, out),
-        own,
+        local,
         test_names(server, back),
         others.concat(),
         data,
@@ -111,51 +113,51 @@ pub async fn test_all(server: &Home<'_>, other: &str, caller: &Caller) -> Vec<Li
     .concat()
 }
 
-/// A broken link, if several clusters use the name of the datacenter at its end.
-fn test_names(server: &Home<'_>, way: Direction<'_>) -> Vec<LinkTest> {
+/// Reports a broken link if several clusters use the name of the destination datacenter.
+fn test_names(server: &LocalServer<'_>, direction: Direction<'_>) -> Vec<LinkTest> {
     let conflicts = server
         .wan
         .map(|(pool, _)| pool.name_conflicts())
         .unwrap_or_default();
-    let shared = conflicts
+    conflicts
         .iter()
-        .filter(|conflict| conflict.is_about(way.to));
-    shared
-        .map(|why| way.result(Link::Gossip, LinkState::Broken, why.to_string()))
+        .filter(|conflict| conflict.is_about(direction.to))
+        .map(|conflict| direction.result(Link::Gossip, LinkState::Broken, conflict.to_string()))
         .collect()
 }
 
-/// The tests of this server's links to each server of another datacenter.
-pub async fn test_own(server: &Home<'_>, other: &str) -> Vec<LinkTest> {
-    let way = Direction {
+/// Tests this server's links to each server of another datacenter.
+pub async fn test_own(server: &LocalServer<'_>, other: &str) -> Vec<LinkTest> {
+    let direction = Direction {
         from: server.datacenter,
         to: other,
     };
-    let Ok(_turn) = server.state.link_tests.try_acquire() else {
-        return way.untested("too many tests run at once");
+    let Ok(_permit) = server.state.link_tests.try_acquire() else {
+        return direction.untested("too many tests run at once");
     };
-    match find(server, way).await {
-        Ok((there, access)) => {
-            let tests = there
+    match find(server, direction).await {
+        Ok((remote, access)) => {
+            let tests = remote
                 .servers
                 .iter()
-                .map(|peer| test_peer(server, access, way, peer));
+                .map(|peer| test_peer(server, access, direction, peer));
             join_all(tests).await.concat()
         }
         Err(test) => vec![test],
     }
 }
 
-/// The other datacenter, or why gossip does not know it.
+/// Finds the destination datacenter in the WAN pool. The error is a failed test that explains why
+/// gossip does not know it.
 async fn find<'a>(
-    server: &Home<'a>,
-    way: Direction<'_>,
+    server: &LocalServer<'a>,
+    direction: Direction<'_>,
 ) -> Result<(Datacenter, &'a PortAccess), LinkTest> {
-    let broken = |why| {
-        way.result(
+    let broken = |problem| {
+        direction.result(
             Link::Gossip,
             LinkState::Broken,
-            format!("{} {why}", node(server)),
+            format!("{} {problem}", node(server)),
         )
     };
     let Some((pool, access)) = server.wan else {
@@ -167,70 +169,90 @@ async fn find<'a>(
         .datacenters()
         .await
         .into_iter()
-        .find(|it| it.is_named(way.to))
+        .find(|datacenter| datacenter.is_named(direction.to))
     {
         return Ok((found, access));
     }
-    let cause = match pool.join_failure() {
-        _ if !pool.members_in(way.to).is_empty() => {
-            "Its servers have left, or run a version before 0.4".to_owned()
-        }
-        Some((agent, why)) => format!("The last join that failed was with {agent}: {why}"),
-        None => "Check the name, and set retry_join_wan".to_owned(),
+
+    let join_failure = pool.join_failure();
+    let cause = if !pool.members_in(direction.to).is_empty() {
+        "Its servers have left, or run a version before 0.4".to_owned()
+    } else if let Some((agent, error)) = join_failure {
+        format!("The last join that failed was with {agent}: {error}")
+    } else {
+        "Check the name, and set retry_join_wan".to_owned()
     };
-    Err(broken(format!("knows no server of {}. {cause}", way.to)))
+    Err(broken(format!(
+        "knows no server of {}. {cause}",
+        direction.to
+    )))
 }
 
 async fn test_peer(
-    server: &Home<'_>,
+    server: &LocalServer<'_>,
     access: &PortAccess,
-    way: Direction<'_>,
+    direction: Direction<'_>,
     peer: &WanServer,
 ) -> Vec<LinkTest> {
-    let ends = format!("{} to {} at {}", node(server), peer.node, peer.address);
-    let dial = in_time(access.dial_in(way.to, peer.address));
-    let (gossip, dialled) = tokio::join!(test_gossip(server, way, peer), dial);
-    let stage = |link: Link| match &dialled {
-        Ok(open) if link == Link::Tls && open.stream.certificates().is_none() => {
-            way.result(link, LinkState::Unused, &ends)
-        }
-        Ok(_) if link == Link::Key && !access.has_key() => {
-            way.result(link, LinkState::Unused, &ends)
-        }
-        Err(error) if link == broken_stage(error) => {
-            way.result(link, LinkState::Broken, format!("{ends}: {error}"))
-        }
-        Err(error) if link > broken_stage(error) => way.result(link, LinkState::Untested, ""),
-        _ => way.result(link, LinkState::Ok, &ends),
-    };
-    [gossip].into_iter().chain(STAGES.map(stage)).collect()
+    let endpoints = format!("{} to {} at {}", node(server), peer.node, peer.address);
+    let dial = in_time(access.dial_in(direction.to, peer.address));
+    let (gossip, dialled) = tokio::join!(test_gossip(server, direction, peer), dial);
+
+    let mut tests = vec![gossip];
+    for link in STAGES {
+        tests.push(match &dialled {
+            Ok(open) if link == Link::Tls && open.stream.certificates().is_none() => {
+                direction.result(link, LinkState::Unused, &endpoints)
+            }
+            Ok(_) if link == Link::Key && !access.has_key() => {
+                direction.result(link, LinkState::Unused, &endpoints)
+            }
+            Err(error) if link == broken_stage(error) => {
+                direction.result(link, LinkState::Broken, format!("{endpoints}: {error}"))
+            }
+            Err(error) if link > broken_stage(error) => {
+                direction.result(link, LinkState::Untested, "")
+            }
+            _ => direction.result(link, LinkState::Ok, &endpoints),
+        });
+    }
+    tests
 }
 
-/// Other servers pass gossip on, so a member can be alive although this one cannot reach it.
-async fn test_gossip(server: &Home<'_>, way: Direction<'_>, peer: &WanServer) -> LinkTest {
+/// Connects to a peer's gossip port. Its status in the pool is not enough: other servers relay
+/// gossip, so a member can be alive although this server cannot reach it.
+async fn test_gossip(
+    server: &LocalServer<'_>,
+    direction: Direction<'_>,
+    peer: &WanServer,
+) -> LinkTest {
     let members = server
         .wan
-        .map(|(pool, _)| pool.members_in(way.to))
+        .map(|(pool, _)| pool.members_in(direction.to))
         .unwrap_or_default();
     let member = members
         .iter()
-        .find(|it| *it.name == format!("{}.{}", peer.node, way.to));
-    let Some(address) = member.map(|it| it.address) else {
-        return way.result(
+        .find(|member| *member.name == format!("{}.{}", peer.node, direction.to));
+    let Some(address) = member.map(|member| member.address) else {
+        return direction.result(
             Link::Gossip,
             LinkState::Untested,
             format!("{} has left", peer.node),
         );
     };
-    let ends = format!("{} to {} at {address}", node(server), peer.node);
-    let why = match in_time(TcpStream::connect(address)).await {
-        Ok(_) if peer.is_alive => return way.result(Link::Gossip, LinkState::Ok, ends),
+    let endpoints = format!("{} to {} at {address}", node(server), peer.node);
+    let reason = match in_time(TcpStream::connect(address)).await {
+        Ok(_) if peer.is_alive => return direction.result(Link::Gossip, LinkState::Ok, endpoints),
         Ok(_) => {
             "it does not answer probes: check that it runs, and has the same gossip key".into()
         }
         Err(error) => error.to_string(),
     };
-    way.result(Link::Gossip, LinkState::Broken, format!("{ends}: {why}"))
+    direction.result(
+        Link::Gossip,
+        LinkState::Broken,
+        format!("{endpoints}: {reason}"),
+    )
 }
 
 async fn in_time<T>(dial: impl Future<Output = io::Result<T>>) -> io::Result<T> {
@@ -238,62 +260,70 @@ async fn in_time<T>(dial: impl Future<Output = io::Result<T>>) -> io::Result<T> 
     dialled.unwrap_or_else(|_| Err(io::Error::other("it does not answer")))
 }
 
+/// The stage of opening a connection at which `error` occurred.
 fn broken_stage(error: &io::Error) -> Link {
-    match error.kind() {
-        _ if OtherKey::is_cause_of(error) => Link::Key,
-        ErrorKind::PermissionDenied => Link::Tls,
-        _ => Link::Port,
+    if OtherKey::is_cause_of(error) {
+        Link::Key
+    } else if error.kind() == ErrorKind::PermissionDenied {
+        Link::Tls
+    } else {
+        Link::Port
     }
 }
 
-fn node(server: &Home<'_>) -> String {
+/// The node name of this server, for messages.
+fn node(server: &LocalServer<'_>) -> String {
     let view = &server.view;
     view.server(server.raft_id)
         .map_or("this server".to_owned(), |row| row.name.to_string())
 }
 
-/// Lets the server at an address run its own tests.
+/// Asks the server at `address` to test its own links, and returns its results.
 async fn ask_server(
     access: &PortAccess,
-    way: Direction<'_>,
+    direction: Direction<'_>,
     home: &str,
     address: &str,
 ) -> io::Result<Vec<LinkTest>> {
-    let OpenConnection { mut stream, .. } = access.dial_in(way.from, address).await?;
-    let process = random_u64();
-    let datacenter = way.from.to_owned();
+    let OpenConnection { mut stream, .. } = access.dial_in(direction.from, address).await?;
     let greeting = Greeting {
-        process,
+        process: random_u64(),
         node: format!("a server of {home}"),
-        datacenter,
+        datacenter: direction.from.to_owned(),
     };
-    let hop = (way.from != home).then_some(Hop::FromServer);
+    let hop = (direction.from != home).then_some(Hop::FromServer);
     if let Some(refusal) = greet(&mut stream, &greeting, hop).await? {
         return Err(io::Error::other(refusal));
     }
-    let work = AgentWork::Call(Caller::Anonymous, ServerCall::TestLinks(way.to.to_owned()));
-    match agent_message::decode(&ask_once(&mut stream, &work, ASK_TIME_MAX).await?.1) {
+    let work = AgentWork::Call(
+        Caller::Anonymous,
+        ServerCall::TestLinks(direction.to.to_owned()),
+    );
+    let (_, reply) = ask_once(&mut stream, &work, ASK_TIME_MAX).await?;
+    match agent_message::decode(&reply) {
         Ok(Reply::Called(CallOutcome::Links(tests))) => Ok(tests),
         _ => Err(io::Error::other("it runs an earlier version")),
     }
 }
 
-/// Compares the primary datacenters, tries the caller's token, and reads the state of the copies.
-async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Vec<LinkTest> {
+/// Checks that both datacenters agree on the primary, tries the caller's token in the other
+/// datacenter, and reads the state of the copies in both directions.
+async fn test_data(server: &LocalServer<'_>, out: Direction<'_>, caller: &Caller) -> Vec<LinkTest> {
     let ask = async {
         let federation = server.federation.as_ref().ok_or(ClusterError::Stopping)?;
-        let there = federation.cluster(out.to).await?;
-        let rights = there.rights(caller.clone(), Consistency::Stale);
+        let remote = federation.cluster(out.to).await?;
+        let rights = remote.rights(caller.clone(), Consistency::Stale);
         match tokio::join!(
-            there.call(ServerCall::Report(String::new()), caller.clone()),
+            remote.call(ServerCall::Report(String::new()), caller.clone()),
             rights
         ) {
             (Ok(CallOutcome::Report(report)), rights) => Ok((report, rights.err())),
             (outcome, _) => Err(outcome.err().unwrap_or(ClusterError::UnknownRequest)),
         }
     };
-    // The caller may read all of it: it has operator:read here.
-    let own = match server
+    // The local report is read with the server's own permissions. The caller may see all of it,
+    // because this call requires `operator:read` here.
+    let local_report = match server
         .cluster
         .call(ServerCall::Report(String::new()), Caller::Server)
         .await
@@ -301,7 +331,7 @@ async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Ve
         Ok(CallOutcome::Report(report)) => report,
         _ => DatacenterReport::default(),
     };
-    let mut tests = copy_results(out, &own);
+    let mut tests = copy_results(out, &local_report);
     let back = Direction {
         from: out.to,
         to: out.from,
@@ -310,95 +340,105 @@ async fn test_data(server: &Home<'_>, out: Direction<'_>, caller: &Caller) -> Ve
         Ok(Ok(answer)) => answer,
         result => {
             let is_old = matches!(result, Ok(Err(ClusterError::UnknownRequest)));
-            let why = if is_old {
+            let reason = if is_old {
                 "runs an earlier version"
             } else {
                 "does not answer requests"
             };
-            let why = format!("{} {why}", out.to);
-            let links = [
-                (out, Link::Primary),
-                (out, Link::Token),
-                (back, Link::Replication),
-            ];
-            tests.extend(links.map(|(way, link)| way.result(link, LinkState::Untested, &why)));
+            let reason = format!("{} {reason}", out.to);
+            tests.push(out.result(Link::Primary, LinkState::Untested, &reason));
+            tests.push(out.result(Link::Token, LinkState::Untested, &reason));
+            tests.push(back.result(Link::Replication, LinkState::Untested, &reason));
             return tests;
         }
     };
-    let named = |name: &str| if name.is_empty() { "none" } else { name }.to_owned();
+
     let members = server
         .wan
         .map(|(pool, _)| pool.members_in(out.to))
         .unwrap_or_default();
     let has_acl_here = server.primary.is_some();
     let has_acl_there = members.iter().any(has_acl);
-    // Without access control, a primary counts only if both name one.
-    let are_named = !own.primary.is_empty() && !report.primary.is_empty();
+    // Without access control, the primaries are compared only if both datacenters report one.
+    let are_named = !local_report.primary.is_empty() && !report.primary.is_empty();
     let are_compared = are_named && !has_acl_here && !has_acl_there;
-    let [here, there] = [(&own, has_acl_here), (&report, has_acl_there)].map(|(it, has_acl)| {
-        if has_acl || are_compared {
-            it.primary.as_str()
-        } else {
-            ""
-        }
-    });
-    tests.push(match (here.is_empty(), here == there) {
-        (true, true) => out.result(Link::Primary, LinkState::Unused, ""),
-        (false, true) => out.result(Link::Primary, LinkState::Ok, ""),
-        (_, false) => {
-            let Direction { from, to } = out;
-            let here = named(here);
-            let there = named(there);
-            let advice = "set the same primary_datacenter and acl.enabled on all servers, or \
-                          choose one with `tribune operator promote`";
-            let why =
-                format!("the primary of {from} is {here}, and that of {to} is {there}: {advice}");
-            out.result(Link::Primary, LinkState::Broken, why)
-        }
-    });
-    tests.push(match refusal {
-        _ if !has_acl_there => out.result(Link::Token, LinkState::Unused, ""),
-        None => out.result(Link::Token, LinkState::Ok, ""),
-        Some(why) => {
-            let why = format!("{} does not accept your token: {why}", out.to);
-            out.result(Link::Token, LinkState::Broken, why)
-        }
-    });
-    [tests, copy_results(back, &report)].concat()
+    let primary_here = if has_acl_here || are_compared {
+        local_report.primary.as_str()
+    } else {
+        ""
+    };
+    let primary_there = if has_acl_there || are_compared {
+        report.primary.as_str()
+    } else {
+        ""
+    };
+    tests.push(compare_primaries(out, primary_here, primary_there));
+
+    let token_test = if !has_acl_there {
+        out.result(Link::Token, LinkState::Unused, "")
+    } else if let Some(error) = refusal {
+        let detail = format!("{} does not accept your token: {error}", out.to);
+        out.result(Link::Token, LinkState::Broken, detail)
+    } else {
+        out.result(Link::Token, LinkState::Ok, "")
+    };
+    tests.push(token_test);
+    tests.extend(copy_results(back, &report));
+    tests
 }
 
-/// The results for what a datacenter copies from the other one.
-fn copy_results(way: Direction<'_>, report: &DatacenterReport) -> Vec<LinkTest> {
-    let result = |state, detail| way.result(Link::Replication, state, detail);
-    let copies = report
-        .replication
-        .iter()
-        .filter(|copy| copy.source == way.to)
-        .map(|copy| {
-            let subject = copy.subject();
-            let lag_s = copy.lag_ms.div_ceil(1000);
-            match copy.error.as_str() {
-                "" if lag_s <= LAG_S_MAX => {
-                    result(LinkState::Ok, format!("{subject}, {lag_s} s behind"))
-                }
-                "" => result(LinkState::Broken, format!("{subject}, {lag_s} s behind")),
-                error => result(
-                    LinkState::Broken,
-                    format!("{subject}, {lag_s} s behind: {error}"),
-                ),
+/// Checks that two datacenters have the same primary. An empty name means that a datacenter has
+/// none.
+fn compare_primaries(out: Direction<'_>, local: &str, remote: &str) -> LinkTest {
+    if local == remote {
+        let state = if local.is_empty() {
+            LinkState::Unused
+        } else {
+            LinkState::Ok
+        };
+        return out.result(Link::Primary, state, "");
+    }
+
+    let Direction { from, to } = out;
+    let local = if local.is_empty() { "none" } else { local };
+    let remote = if remote.is_empty() { "none" } else { remote };
+    let advice = "set the same primary_datacenter and acl.enabled on all servers, or \
+                  choose one with `tribune operator promote`";
+    let detail =
+        format!("the primary of {from} is {local}, and that of {to} is {remote}: {advice}");
+    out.result(Link::Primary, LinkState::Broken, detail)
+}
+
+/// Turns a datacenter's report into one result for each copy that it makes from the other
+/// datacenter.
+fn copy_results(direction: Direction<'_>, report: &DatacenterReport) -> Vec<LinkTest> {
+    let result = |state, detail| direction.result(Link::Replication, state, detail);
+    let mut tests = Vec::new();
+    for copy in &report.replication {
+        if copy.source != direction.to {
+            continue;
+        }
+        let subject = copy.subject();
+        let lag_s = copy.lag_ms.div_ceil(1000);
+        tests.push(match copy.error.as_str() {
+            "" if lag_s <= LAG_S_MAX => {
+                result(LinkState::Ok, format!("{subject}, {lag_s} s behind"))
             }
+            "" => result(LinkState::Broken, format!("{subject}, {lag_s} s behind")),
+            error => result(
+                LinkState::Broken,
+                format!("{subject}, {lag_s} s behind: {error}"),
+            ),
         });
-    let rest = if report.incomplete {
-        result(
-            LinkState::Untested,
-            "your token cannot read some prefixes".to_owned(),
-        )
-    } else {
-        result(LinkState::Unused, String::new())
-    };
-    let tests = Vec::from_iter(copies);
-    let is_needed = tests.is_empty() || report.incomplete;
-    tests.into_iter().chain(is_needed.then_some(rest)).collect()
+    }
+
+    if report.incomplete {
+        let detail = "your token cannot read some prefixes".to_owned();
+        tests.push(result(LinkState::Untested, detail));
+    } else if tests.is_empty() {
+        tests.push(result(LinkState::Unused, String::new()));
+    }
+    tests
 }
 
 #[cfg(test)]

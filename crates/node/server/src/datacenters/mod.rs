@@ -1,5 +1,5 @@
-//! What a server does for operators of several datacenters: it tests the links to others, and
-//! removes one that is dead.
+//! Carries out operators' calls about other datacenters: testing the links to them, and removing
+//! one that is dead.
 
 pub(super) mod links;
 
@@ -14,18 +14,19 @@ use tribune_mesh_ca_core::datacenters::WanDatacenters;
 use tribune_rpc::PortAccess;
 use tribune_state::View;
 
-/// So many tests of links run at once. Any agent may ask for one.
+/// The maximum number of link tests that run at once. A limit is needed because any agent may ask
+/// for a test.
 const LINK_TESTS_MAX: usize = 32;
 
-/// A server, for the work that concerns other datacenters.
-pub(super) struct Home<'a> {
+/// The parts of this server that are needed for work that involves other datacenters.
+pub(super) struct LocalServer<'a> {
     pub cluster: &'a dyn Cluster,
     pub datacenter: &'a str,
-    /// None without access control.
+    /// The name of the primary datacenter, or `None` if access control is disabled.
     pub primary: Option<String>,
     pub raft_id: u64,
     pub view: View,
-    /// The pool of all servers, and the way to their ports.
+    /// The WAN gossip pool, and the credentials for connecting to the ports of its servers.
     pub wan: Option<&'a (PoolHandle, Arc<PortAccess>)>,
     pub federation: Option<Arc<Federation>>,
     pub state: &'a DatacenterState,
@@ -44,7 +45,7 @@ impl Default for DatacenterState {
     }
 }
 
-/// Why a datacenter stays.
+/// Why a datacenter cannot be removed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RemovalError {
     #[error("it is this agent's own datacenter")]
@@ -62,13 +63,13 @@ pub(super) enum RemovalError {
     Stopping,
 }
 
-/// The other datacenters whose servers have not all left the WAN pool.
-pub(super) fn in_wan_pool(home: &Home<'_>) -> WanDatacenters {
+/// The other datacenters that have at least one server that has not left the WAN pool.
+pub(super) fn in_wan_pool(server: &LocalServer<'_>) -> WanDatacenters {
     let mut names = WanDatacenters::default();
-    let Some((wan, _)) = home.wan else {
+    let Some((wan, _)) = server.wan else {
         return names;
     };
-    for member in wan.members_outside(home.datacenter) {
+    for member in wan.members_outside(server.datacenter) {
         let Some(name) = member.tags.get("dc") else {
             continue;
         };
@@ -81,16 +82,17 @@ pub(super) fn in_wan_pool(home: &Home<'_>) -> WanDatacenters {
 }
 
 /// Removes all servers of a dead datacenter from the WAN pool, in every datacenter.
-pub(super) async fn remove(home: &Home<'_>, name: &str) -> Result<(), RemovalError> {
-    if name == home.datacenter {
+pub(super) async fn remove(server: &LocalServer<'_>, name: &str) -> Result<(), RemovalError> {
+    if name == server.datacenter {
         return Err(RemovalError::Own);
     }
-    if home.primary.as_deref() == Some(name) {
+    if server.primary.as_deref() == Some(name) {
         return Err(RemovalError::Primary);
     }
-    let (pool, _) = home.wan.ok_or(RemovalError::Unknown)?;
+    let (pool, _) = server.wan.ok_or(RemovalError::Unknown)?;
     let members = pool.members_in(name);
-    if members.is_empty() && !home.view.connect().ledger().datacenters.contains_key(name) {
+    let ledger = server.view.connect().ledger();
+    if members.is_empty() && !ledger.datacenters.contains_key(name) {
         return Err(RemovalError::Unknown);
     }
     if let Some(member) = members

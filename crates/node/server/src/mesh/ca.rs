@@ -13,7 +13,7 @@ use tribune_cluster::server_call::{LeafRequest, MeshOutcome};
 use tribune_mesh_ca::rotation::X509Reader;
 use tribune_mesh_ca::{CaSettings, rotation, signing};
 use tribune_mesh_ca_core::CaSite;
-use tribune_mesh_ca_core::chains::{self, INTERMEDIATE_NAME_START};
+use tribune_mesh_ca_core::chains::{self, INTERMEDIATE_NAME_START, LaggingDatacenters};
 use tribune_mesh_ca_core::datacenters::PrimaryReport;
 use tribune_mesh_model::entry::{IngressGateway, StoredEntries as _};
 use tribune_mesh_model::identity::ServiceIdentity;
@@ -26,14 +26,17 @@ use tribune_state::{Command, Secret, View};
 
 use super::{MeshError, MeshHost, ledger, newest_view, promotion, propose};
 
-/// A server signs at once what its rate allows in this time.
+/// The burst that the signing rate limit allows: a server may sign this much time's quota at once.
 const BURST: Duration = Duration::from_secs(1);
 const NAME_BYTES_MAX: usize = 256;
 
+/// The CA configuration that an operator has set, or `None` if none is stored or it cannot be read.
 pub(super) fn stored_config(view: &View) -> Option<RawConfig> {
     serde_json::from_slice(view.mesh_ca().config.as_ref()?.expose().as_bytes()).ok()
 }
 
+/// The CA's settings. If none are stored or they are invalid, the server's configuration files
+/// apply.
 pub(super) fn settings(server: &dyn MeshHost, view: &View) -> CaSettings {
     let parse = |config| CaSettings::parse(&config, server.mesh().settings.lifetimes);
     parse(stored_config(view).unwrap_or_default())
@@ -41,7 +44,7 @@ pub(super) fn settings(server: &dyn MeshHost, view: &View) -> CaSettings {
         .unwrap_or_default()
 }
 
-/// The CA as the core's decisions see it.
+/// Bundles the state and the settings of the CA for the decisions of `tribune-mesh-ca-core`.
 pub(super) fn site<'a>(server: &dyn MeshHost, view: &'a View) -> CaSite<'a> {
     CaSite {
         view,
@@ -53,21 +56,25 @@ pub(super) fn site<'a>(server: &dyn MeshHost, view: &'a View) -> CaSite<'a> {
     }
 }
 
+/// Returns the CA configuration in the JSON form of Consul's API.
 pub(super) fn configuration(server: &dyn MeshHost, view: &View) -> MeshOutcome {
     let CaSettings {
         lifetimes,
         intermediate_ttl,
         ..
     } = settings(server, view);
-    let [intermediate, leaf, root] = [intermediate_ttl, lifetimes.leaf, lifetimes.root]
-        .map(|time| GoDuration::from(time).to_string().replace("h0m0s", "h"));
-    let defaults = [
-        ("IntermediateCertTTL", intermediate),
-        ("LeafCertTTL", leaf),
-        ("RootCertTTL", root),
-    ];
-    let defaults = RawConfig::from_iter(defaults.map(|(key, time)| (key.to_owned(), time.into())));
-    // The settings are older than any root that they have made.
+    let mut defaults = RawConfig::new();
+    for (key, ttl) in [
+        ("IntermediateCertTTL", intermediate_ttl),
+        ("LeafCertTTL", lifetimes.leaf),
+        ("RootCertTTL", lifetimes.root),
+    ] {
+        let text = GoDuration::from(ttl).to_string().replace("h0m0s", "h");
+        defaults.insert(key.to_owned(), text.into());
+    }
+
+    // The configuration predates every root, so it is reported as created just before the first
+    // one.
     let created = view
         .connect()
         .roots()
@@ -77,7 +84,8 @@ pub(super) fn configuration(server: &dyn MeshHost, view: &View) -> MeshOutcome {
     let shown = json!({
         "Provider": "consul",
         "Config": config,
-        // The built-in provider has no state, but returns this setting as one.
+        // Consul's built-in provider has no state, but returns the setting `test_state` as its
+        // state.
         "State": config.get("test_state"),
         "ForceWithoutCrossSigning": false,
         "CreateIndex": created,
@@ -86,44 +94,43 @@ pub(super) fn configuration(server: &dyn MeshHost, view: &View) -> MeshOutcome {
     MeshOutcome::CaConfig(Secret::new(shown.to_string()))
 }
 
-/// A new key or certificate in the settings makes a new root.
+/// Stores a new CA configuration. If it contains a new private key or root certificate, the root is
+/// replaced too.
 pub(super) async fn configure(
     server: &dyn MeshHost,
     config: Secret<String>,
 ) -> Result<(), MeshError> {
     let view = newest_view(server).await?;
-    let of_files = server.mesh().settings.lifetimes;
-    let failed = |why: &dyn Display| format!("error configuring provider: {why}");
+    let configured_lifetimes = server.mesh().settings.lifetimes;
+    let failed = |error: &dyn Display| format!("error configuring provider: {error}");
+    // The HTTP API sends `null` for a request without `Config`, which means that nothing is set.
     let fields = serde_json::from_slice(config.expose().as_bytes()).unwrap_or_default();
     let old = settings(server, &view);
-    let new = CaSettings::parse(&fields, of_files).map_err(|why| failed(&why))?;
-    new.check(of_files).map_err(|why| failed(&why))?;
-    let is_same = (&new.private_key, &new.root_cert) == (&old.private_key, &old.root_cert);
+    let new = CaSettings::parse(&fields, configured_lifetimes).map_err(|error| failed(&error))?;
+    new.check(configured_lifetimes)
+        .map_err(|error| failed(&error))?;
+
+    let is_same = new.private_key == old.private_key && new.root_cert == old.root_cert;
     let root = if is_same || new.private_key.is_empty() {
         None
     } else {
         Some(
             new.new_root(rotation::active_root(&view)?)
-                .map_err(|why| failed(&why))?,
+                .map_err(|error| failed(&error))?,
         )
     };
-    change(
-        server,
-        &view,
-        MeshCa {
-            config: Some(config),
-            ..view.mesh_ca().clone()
-        },
-        root,
-    )
-    .await?;
-    if let Some(why) = CaSettings::warning(&fields) {
-        tracing::warn!("{why}");
+    let ca = MeshCa {
+        config: Some(config),
+        ..view.mesh_ca().clone()
+    };
+    change(server, &view, ca, root).await?;
+    if let Some(warning) = CaSettings::warning(&fields) {
+        tracing::warn!("{warning}");
     }
     Ok(())
 }
 
-/// Makes a root with a new key.
+/// Replaces the active root by one with a newly generated key.
 pub(crate) async fn rotate(server: &dyn MeshHost) -> Result<(), MeshError> {
     let view = newest_view(server).await?;
     let settings = CaSettings {
@@ -136,15 +143,12 @@ pub(crate) async fn rotate(server: &dyn MeshHost) -> Result<(), MeshError> {
                 .into(),
         );
     }
-    change(
-        server,
-        &view,
-        view.mesh_ca().clone(),
-        Some(settings.new_root(rotation::active_root(&view)?)?),
-    )
-    .await
+    let root = settings.new_root(rotation::active_root(&view)?)?;
+    change(server, &view, view.mesh_ca().clone(), Some(root)).await
 }
 
+/// Stores `ca`. If `root` differs from the active root, it is cross-signed and becomes the active
+/// one.
 async fn change(
     server: &dyn MeshHost,
     view: &View,
@@ -166,6 +170,7 @@ async fn change(
         check_primary_can_sign(server, view).await?;
         ca.cross_signed = cross_sign(server, old, new).await?;
     }
+
     let end_s = wall_ms() / 1000 + 2 * settings(server, view).lifetimes.leaf.as_secs();
     ca.earlier_leaves_end_s = ca.earlier_leaves_end_s.max(end_s.cast_signed());
     let is_rotation = root.is_some();
@@ -176,20 +181,21 @@ async fn change(
     Ok(())
 }
 
-/// A secondary cannot sign for services with a new key until the primary has signed that key.
+/// In a secondary, checks that the primary can sign a new key. Until the primary has done so, the
+/// secondary cannot sign for services with that key.
 async fn check_primary_can_sign(server: &dyn MeshHost, view: &View) -> Result<(), MeshError> {
-    let now = server.site();
-    let has_joined = view.mesh_ca().primary.is_some() || now.site().was_primary();
-    if now.site().is_primary() || !has_joined || !server.mesh().settings.is_enabled {
+    let current = server.site();
+    let has_joined = view.mesh_ca().primary.is_some() || current.site().was_primary();
+    if current.site().is_primary() || !has_joined || !server.mesh().settings.is_enabled {
         return Ok(());
     }
-    let primary = now.site().primary();
+    let primary = current.site().primary();
     let Some(report) = ledger::ask_for_report(server, primary).await else {
-        let why = format!(
+        let message = format!(
             "cannot replace the root: the primary datacenter {primary:?} must sign the new key, \
              and does not answer. Try again when it does"
         );
-        return Err(why.into());
+        return Err(message.into());
     };
     let secondary = &server.mesh().settings.datacenter;
     let received = PrimaryReport {
@@ -200,7 +206,8 @@ async fn check_primary_can_sign(server: &dyn MeshHost, view: &View) -> Result<()
     Ok(chains::check_new_key(site(server, view), received)?)
 }
 
-/// The certificates that lead from a new root to the earlier ones.
+/// Cross-signs a new root, and returns the chain of certificates that leads from it to the earlier
+/// roots.
 async fn cross_sign(
     server: &dyn MeshHost,
     old: &CaRoot,
@@ -208,23 +215,33 @@ async fn cross_sign(
 ) -> Result<String, MeshError> {
     let signer = signing::authority(old, &old.root_cert).ok();
     let Some(signature) = signer.and_then(|signer| signer.cross_sign(&new.root_cert)) else {
-        // A root that has expired vouches for nothing.
+        // The old root cannot sign, as when it has expired, so the new root gets no chain.
         return Ok(String::new());
     };
-    let plan = |view: &View| {
-        chains::plan_rotation(
-            site(server, view),
-            &server.wan_datacenters(),
-            signature.clone(),
-        )
-    };
-    let lagging = match plan(&server.state()) {
+    let planned = plan_rotation(server, &server.state(), &signature);
+    let lagging = match planned {
         Ok(chain) => return Ok(chain),
         Err(lagging) => lagging,
     };
     // The lagging datacenters may have learned the active root since the leader last asked them.
     ledger::survey(server, lagging.0).await?;
-    Ok(plan(&newest_view(server).await?)?)
+    Ok(plan_rotation(
+        server,
+        &newest_view(server).await?,
+        &signature,
+    )?)
+}
+
+fn plan_rotation(
+    server: &dyn MeshHost,
+    view: &View,
+    signature: &str,
+) -> Result<String, LaggingDatacenters> {
+    chains::plan_rotation(
+        site(server, view),
+        &server.wan_datacenters(),
+        signature.to_owned(),
+    )
 }
 
 pub(super) async fn store(
@@ -238,11 +255,8 @@ pub(super) async fn store(
         ca,
         root,
     };
-    let is_stored = propose(
-        server,
-        Command::Connect(ConnectCommand::Change(change.into())),
-    )
-    .await?;
+    let command = Command::Connect(ConnectCommand::Change(change.into()));
+    let is_stored = propose(server, command).await?;
     if is_stored {
         Ok(())
     } else {
@@ -250,32 +264,39 @@ pub(super) async fn store(
     }
 }
 
-/// The newest state. A datacenter that has become the primary first makes its root. Until all its
-/// servers can store that, it signs as it did before.
+/// Returns the newest state, for signing. A datacenter that has become the primary first creates
+/// its own root. Until all its servers are able to store that root, it keeps signing as a
+/// secondary.
 pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshError> {
     let view = newest_view(server).await?;
-    let is_due = server.site().site().is_primary() && view.system().level >= LEVEL_COPIES;
-    let Some(held) = view.mesh_ca().primary.as_ref().filter(|_| is_due) else {
+    let can_inherit = server.site().site().is_primary() && view.system().level >= LEVEL_COPIES;
+    if !can_inherit {
+        return Ok(view);
+    }
+    let Some(trust) = &view.mesh_ca().primary else {
         return Ok(view);
     };
-    promotion::inherit(server, &view, held).await?;
+    promotion::inherit(server, &view, trust).await?;
     Ok(newest_view(server).await?)
 }
 
-/// The time that one server needs to sign for all proxies.
+/// The time that one server needs to sign a certificate for every proxy, at the configured rate.
 pub(super) fn rotation_spread(server: &dyn MeshHost) -> Duration {
     let view = server.state();
     signing_time(&settings(server, &view))
         * u32::try_from(view.mesh_endpoint_count()).unwrap_or(u32::MAX)
 }
 
+/// The interval between two signatures at the configured rate. A rate of 0 means no limit: its
+/// reciprocal is infinite, so the conversion fails and the interval is zero.
 fn signing_time(settings: &CaSettings) -> Duration {
     Duration::try_from_secs_f64(settings.leaves_per_s.recip())
         .unwrap_or_default()
         .min(10 * BURST)
 }
 
-/// Counts one signature against `CSRMaxPerSecond`. False if the limit allows none now.
+/// Counts one signature against `CSRMaxPerSecond`. Returns false if the limit allows none right
+/// now.
 pub(crate) fn may_sign_now(server: &dyn MeshHost) -> bool {
     let interval = signing_time(&settings(server, &server.state()));
     let mut until = server
@@ -285,9 +306,9 @@ pub(crate) fn may_sign_now(server: &dyn MeshHost) -> bool {
         .unwrap_or_else(PoisonError::into_inner);
     let now = Instant::now();
     let start = until.map_or(now, |until| until.max(now));
-    let has_room = start <= now + BURST;
-    *until = Some(if has_room { start + interval } else { start });
-    has_room
+    let is_allowed = start <= now + BURST;
+    *until = Some(if is_allowed { start + interval } else { start });
+    is_allowed
 }
 
 pub(super) async fn sign_leaf(
@@ -305,61 +326,72 @@ pub(super) async fn sign_leaf(
     if !may_sign_now(server) {
         return Ok(MeshOutcome::NotNow);
     }
+
     let view = signing_view(server).await?;
-    let own = rotation::active_root(&view)?;
+    let local_root = rotation::active_root(&view)?;
     let trust = view.trust();
     let gateway = view.entries().find::<IngressGateway>(service);
     let listed = gateway
         .as_ref()
         .map(gateway::host_names)
         .unwrap_or_default();
-    let is_allowed = |name: &&String| {
-        listed.contains(name) || gateway.is_some() && name.starts_with("*.ingress.")
-    };
-    if let Some(name) = host_names.iter().find(|name| !is_allowed(name)) {
-        return Err(format!("{name:?} is not a host of the ingress gateway {service:?}").into());
+    for name in host_names {
+        let is_ingress_wildcard = gateway.is_some() && name.starts_with("*.ingress.");
+        if !listed.contains(name) && !is_ingress_wildcard {
+            return Err(
+                format!("{name:?} is not a host of the ingress gateway {service:?}").into(),
+            );
+        }
     }
-    let now = server.site();
+
+    // A secondary signs with the intermediate certificate that the primary has issued for its key.
+    let current = server.site();
     let certificate = match &view.mesh_ca().primary {
         Some(trust) => trust.chain.first(),
-        None => {
-            Some(&own.root_cert).filter(|_| now.site().is_primary() || now.site().was_primary())
+        None if current.site().is_primary() || current.site().was_primary() => {
+            Some(&local_root.root_cert)
         }
+        None => None,
     };
     let Some((certificate, root)) = certificate.zip(trust.active()) else {
-        let why = server.mesh().last_root_error();
-        let why = why.as_ref().map_or("see the leader's log", |(_, why)| why);
+        let last_error = server.mesh().last_root_error();
+        let reason = last_error
+            .as_ref()
+            .map_or("see the leader's log", |(_, reason)| reason);
         return Err(
-            format!("the primary datacenter has not signed this one's CA yet: {why}").into(),
+            format!("the primary datacenter has not signed this one's CA yet: {reason}").into(),
         );
     };
+
     let identity = ServiceIdentity {
         trust_domain: signing::trust_domain(&root.root_cert),
         datacenter: server.mesh().settings.datacenter.clone(),
         service: service.clone(),
     };
-    let short = service.replace(|character: char| !character.is_ascii_alphanumeric(), "");
-    // An agent knows only its own datacenter, and one of an earlier version checks no name.
+    let short_name = service.replace(|character: char| !character.is_ascii_alphanumeric(), "");
+    // Leave out host names that would identify a server. The agent cannot be relied on for this: it
+    // knows only its own datacenter, and an agent of an earlier version checks no names.
     let domain = &server.mesh().settings.domain;
     let datacenters = server.datacenter_names();
-    let is_of_server = |name: &str| gateway::is_name_of_server(name, domain, &datacenters);
+    let is_server_name = |name: &str| gateway::is_name_of_server(name, domain, &datacenters);
     let spec = LeafSpec {
         common_name: format!(
-            "{short:.36}.svc.default.{:.8}.consul",
+            "{short_name:.36}.svc.default.{:.8}.consul",
             identity.trust_domain
         ),
         dns_names: host_names
             .iter()
-            .filter(|name| !is_of_server(name))
+            .filter(|name| !is_server_name(name))
             .cloned()
             .collect(),
         uri: Some(identity.to_string()),
         valid_for: settings(server, &view).lifetimes.leaf,
         ..LeafSpec::default()
     };
+
     ledger::hold_root(server, &view, LeafKind::Service).await;
     let pem = signing::sign(
-        &signing::authority(own, certificate)?,
+        &signing::authority(local_root, certificate)?,
         &spec,
         signing_request,
     )?;

@@ -1,4 +1,5 @@
-//! Writes the CA's ledger, and asks other datacenters what they need of the roots. See ADR 8.
+//! Writes the CA's ledger, which records how long each root is still needed, and asks other
+//! datacenters which roots they have and need. See ADR 8.
 
 use std::time::Duration;
 
@@ -15,24 +16,26 @@ use tribune_state::{Caller, Command, View, query};
 
 use super::{MeshError, MeshHost, ask_datacenter, ca, promotion};
 
-/// A signature waits this long for the write that holds its root.
+/// How long signing a certificate waits for the write that extends the hold on its root.
 const HOLD_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Records that a certificate is about to depend on its root.
+/// Extends the hold on the signing root, so that the root outlives the certificate about to be
+/// signed.
 ///
-/// A cluster that cannot write, as in standby or with full disks, must still sign. It cannot retire
-/// a root meanwhile, and its leader fills the hold up once it can write again.
+/// A failure is only logged, because a cluster that cannot write, as in standby or with full disks,
+/// must still sign. Such a cluster cannot retire a root either, and its leader renews the hold once
+/// it can write again.
 pub(crate) async fn hold_root(server: &dyn MeshHost, view: &View, kind: LeafKind) {
     let Some(command) = holds::before_signing(ca::site(server, view), kind) else {
         return;
     };
-    let why = match timeout(HOLD_WAIT_MAX, write(server, vec![command])).await {
+    let reason = match timeout(HOLD_WAIT_MAX, write(server, vec![command])).await {
         Ok(Ok(())) => return,
         Ok(Err(error)) => error.to_string(),
         Err(elapsed) => elapsed.to_string(),
     };
     tracing::debug!(
-        why,
+        why = reason,
         "cannot record that a new certificate depends on its root"
     );
 }
@@ -56,10 +59,11 @@ pub(super) async fn survey(
     Ok(reports)
 }
 
-/// None if the datacenter does not answer.
+/// Asks a datacenter which roots it has and needs. Returns `None` if it does not answer.
 pub(super) async fn ask_for_report(server: &dyn MeshHost, name: &str) -> Option<RootReport> {
     match ask_datacenter(server, name, MeshCall::RootReport, Caller::Anonymous).await {
         Ok(MeshOutcome::RootReport(report)) => Some(*report),
+        // An earlier version has no such report, so one is derived from the roots that it trusts.
         Err(MeshError::Cluster(ClusterError::UnknownRequest)) => {
             let read = async {
                 server
@@ -107,23 +111,24 @@ pub(super) async fn copy_from_primary(
     Some(report)
 }
 
-/// Stops waiting for a datacenter that an operator has removed, here and in the primary.
+/// Removes a datacenter from the ledger, here and in the primary, so that old roots are no longer
+/// kept for it.
 pub(crate) async fn forget(
     server: &dyn MeshHost,
     name: &str,
     caller: Caller,
 ) -> Result<(), ClusterError> {
     forget_here(server, name).await?;
-    let now = server.site();
-    if now.site().is_primary() || !server.mesh().settings.is_enabled {
+    let current = server.site();
+    if current.site().is_primary() || !server.mesh().settings.is_enabled {
         return Ok(());
     }
     let call = MeshCall::ForgetDatacenter(name.to_owned());
-    match ask_datacenter(server, now.site().primary(), call, caller).await {
+    match ask_datacenter(server, current.site().primary(), call, caller).await {
         Ok(_) | Err(MeshError::Cluster(ClusterError::UnknownRequest)) => {}
-        Err(why) => tracing::warn!(
+        Err(error) => tracing::warn!(
             datacenter = name,
-            %why,
+            why = %error,
             "the primary still keeps old roots for a removed datacenter: remove it there too"
         ),
     }
@@ -140,13 +145,8 @@ pub(super) async fn forget_here(server: &dyn MeshHost, name: &str) -> Result<(),
     {
         return Ok(());
     }
-    write(
-        server,
-        vec![change_ledger(LedgerChange::RemoveDatacenter(
-            name.to_owned(),
-        ))],
-    )
-    .await
+    let change = LedgerChange::RemoveDatacenter(name.to_owned());
+    write(server, vec![change_ledger(change)]).await
 }
 
 pub(super) fn write(server: &dyn MeshHost, commands: Vec<Command>) -> PendingResult<'_, ()> {

@@ -1,5 +1,5 @@
-//! What a server does for the mesh: it checks writes of configuration entries, signs certificates,
-//! and copies the roots from the primary datacenter. See ADR 30.
+//! The server's part of the service mesh: it checks writes of configuration entries, signs
+//! certificates, and copies the roots from the primary datacenter. See ADR 30.
 
 pub(super) mod ca;
 pub(super) mod ledger;
@@ -31,30 +31,32 @@ use tribune_state::copies::RowId;
 use tribune_state::{Caller, Command, Outcome, Refusal, Source, View, query};
 
 pub use self::state::{MeshSettings, MeshState};
-use super::copies::{MOVE_WAIT_MAX, SiteNow};
+use super::copies::{CurrentSite, MOVE_WAIT_MAX};
 
-/// A write waits this long for other writes of entries.
-const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
-/// A write that has not found the primary is sent again after this time.
+/// How long a write of configuration entries waits for other such writes to finish.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The pause before a write is sent again because it reached a datacenter that is not the primary.
 const MOVE_PAUSE: Duration = Duration::from_millis(100);
-/// The longest pause after a write of another server came first.
+/// The upper bound of the random pause before a write is retried after losing to another server's.
 const CONFLICT_PAUSE_MS_MAX: u64 = 20;
-/// What follows its name when a secondary refuses a call for the primary. Servers compare it.
+/// The text after the datacenter's name in the error with which a secondary refuses a call that is
+/// meant for the primary. Other servers match this text, so it must not change.
 const NOT_PRIMARY: &str = " is not the primary datacenter";
 
-/// What the mesh needs of its server.
+/// The operations that the mesh needs from its server.
 pub(super) trait MeshHost: Cluster {
     fn state(&self) -> View;
     fn mesh(&self) -> &MeshState;
-    /// False if a server of an earlier version is in the cluster.
+    /// Waits briefly until all servers support the mesh. Returns false if one still runs an earlier
+    /// version.
     fn await_upgrade(&self) -> BoxFuture<'_, bool>;
-    fn site(&self) -> SiteNow;
-    /// This one, and all that it knows of.
+    fn site(&self) -> CurrentSite;
+    /// The names of this datacenter and of all others that this server knows of.
     fn datacenter_names(&self) -> BTreeSet<String>;
     fn wan_datacenters(&self) -> WanDatacenters;
-    /// True for a row that the primary never had.
+    /// True if this row exists only in this datacenter, and the primary never had it.
     fn is_own(&self, id: &RowId) -> bool;
-    /// True if other datacenters may copy its entries.
+    /// True if other datacenters may copy this datacenter's configuration entries.
     fn is_source(&self) -> bool;
     /// Waits while it is unclear which datacenter is the primary.
     fn await_owner(&self, until: Instant) -> BoxFuture<'_, ()>;
@@ -71,7 +73,7 @@ pub(super) enum MeshError {
     Ca(#[from] CaError),
     #[error(transparent)]
     Lagging(#[from] LaggingDatacenters),
-    /// With the name of the datacenter that was taken for the primary.
+    /// The named datacenter was asked to act as the primary, but is not the primary.
     #[error("{0}{NOT_PRIMARY}")]
     NotPrimary(String),
     #[error("the primary datacenter {0:?} must make this change: {1}")]
@@ -84,7 +86,7 @@ impl MeshError {
     pub fn into_outcome(self) -> Result<CallOutcome, ClusterError> {
         match self {
             MeshError::Cluster(error) => Err(error),
-            why => Ok(CallOutcome::Failed(why.to_string())),
+            other => Ok(CallOutcome::Failed(other.to_string())),
         }
     }
 }
@@ -96,18 +98,19 @@ impl From<Denial> for MeshError {
 }
 
 impl From<String> for MeshError {
-    fn from(why: String) -> MeshError {
-        MeshError::Refused(why)
+    fn from(reason: String) -> MeshError {
+        MeshError::Refused(reason)
     }
 }
 
 impl From<&str> for MeshError {
-    fn from(why: &str) -> MeshError {
-        MeshError::Refused(why.to_owned())
+    fn from(reason: &str) -> MeshError {
+        MeshError::Refused(reason.to_owned())
     }
 }
 
-/// A call that a secondary has passed on is not passed on again.
+/// Carries out a call about the mesh. `is_passed_on` is true if a secondary has forwarded the call;
+/// such a call is never forwarded again.
 pub(super) fn call(
     server: &dyn MeshHost,
     call: MeshCall,
@@ -125,7 +128,7 @@ pub(super) fn call(
                     .into_outcome();
             }
             match carry_out(server, call.clone(), caller.clone()).await {
-                // The primary is moving.
+                // The primary is moving to another datacenter, so try again shortly.
                 Err(MeshError::NotPrimary(_)) if Instant::now() < until => sleep(MOVE_PAUSE).await,
                 result => {
                     return result
@@ -151,15 +154,16 @@ async fn carry_out(
     }
     if call == MeshCall::RootReport {
         let view = newest_view(server).await?;
-        return Ok(MeshOutcome::RootReport(Box::new(RootReport::of(ca::site(
-            server, &view,
-        )))));
+        let report = RootReport::of(ca::site(server, &view));
+        return Ok(MeshOutcome::RootReport(Box::new(report)));
     }
-    let is_of_entries = matches!(call, MeshCall::Write(_) | MeshCall::DryRun(_));
-    if !server.mesh().settings.is_enabled && !is_of_entries {
+
+    let is_about_entries = matches!(call, MeshCall::Write(_) | MeshCall::DryRun(_));
+    if !server.mesh().settings.is_enabled && !is_about_entries {
         return Err(tribune_api::messages::CONNECT_DISABLED.into());
     }
     if !server.await_upgrade().await {
+        // A cluster without a leader has no level either. This read then reports the real cause.
         newest_view(server).await?;
         return Err("the service mesh needs this version on all servers".into());
     }
@@ -168,13 +172,8 @@ async fn carry_out(
     {
         return pass_on::write(server, write, caller).await;
     }
+
     let rights = server.rights(caller, Consistency::Default).await?;
-    let as_operator = || rights.require(Resource::Operator.write(""));
-    let as_secondary = || {
-        rights
-            .require(Resource::Acl.write(""))
-            .or_else(|_| as_operator())
-    };
     match call {
         MeshCall::Write(write) => store_as_primary(server, &rights, write.into()).await,
         MeshCall::DryRun(write) => dry_run(server, &rights, write.into()).await,
@@ -183,34 +182,48 @@ async fn carry_out(
             ca::sign_leaf(server, &request).await
         }
         MeshCall::SignIntermediate(request) => {
-            as_secondary()?;
+            require_secondary(&rights)?;
             ca::sign_intermediate(server, &request).await
         }
         MeshCall::SharedSettings => {
-            as_secondary()?;
+            require_secondary(&rights)?;
             let shared = promotion::own_settings(server, &newest_view(server).await?)?;
             Ok(MeshOutcome::SharedSettings(Box::new(shared)))
         }
         MeshCall::ForgetDatacenter(name) => {
-            as_operator()?;
+            require_operator(&rights)?;
             ledger::forget_here(server, &name).await?;
             Ok(MeshOutcome::Written(Vec::new()))
         }
         MeshCall::SetCaConfig(config) => {
-            as_operator()?;
+            require_operator(&rights)?;
             ca::configure(server, config)
                 .await
                 .map(|()| MeshOutcome::Written(Vec::new()))
         }
         // `Status` and `RootReport` cannot get here: they were answered above, without a token.
         MeshCall::CaConfig | MeshCall::Status | MeshCall::RootReport => {
-            as_operator()?;
+            require_operator(&rights)?;
             Ok(ca::configuration(server, &newest_view(server).await?))
         }
     }
 }
 
-/// A write that changes nothing here may change something in a datacenter that has just taken over.
+fn require_operator(rights: &tribune_state::Rights) -> Result<(), Denial> {
+    rights.require(Resource::Operator.write(""))
+}
+
+/// Checks the permissions for a call that secondary datacenters make with their replication token.
+/// Either `acl:write` or `operator:write` is enough.
+fn require_secondary(rights: &tribune_state::Rights) -> Result<(), Denial> {
+    rights
+        .require(Resource::Acl.write(""))
+        .or_else(|_| require_operator(rights))
+}
+
+/// Stores a write, and fails with `NotPrimary` if it changed nothing and this datacenter is no
+/// longer the primary. Such a write may still change something in the datacenter that has just
+/// taken over.
 async fn store_as_primary(
     server: &dyn MeshHost,
     rights: &tribune_state::Rights,
@@ -224,18 +237,19 @@ async fn store_as_primary(
     }
 }
 
-/// Checks a write against the newest entries, until no other write comes between.
+/// Checks a write against the newest entries and proposes it. Repeats both if another write got in
+/// between.
 fn store<'a>(
     server: &'a dyn MeshHost,
     rights: &'a tribune_state::Rights,
     write: Arc<EntryWrite>,
 ) -> BoxFuture<'a, Result<MeshOutcome, MeshError>> {
     Box::pin(async move {
-        // The deadline limits only the wait for other writes. A write that has its turn is always
+        // The deadline limits only the wait for other writes. A write that has the lock is always
         // checked and proposed once, however long a busy machine needs for that.
-        let until = Instant::now() + TURN_WAIT_MAX;
-        let turn = timeout_at(until, server.mesh().writing.lock()).await;
-        let _turn = turn.or(Err(ClusterError::Overloaded))?;
+        let until = Instant::now() + LOCK_WAIT_MAX;
+        let guard = timeout_at(until, server.mesh().writing.lock()).await;
+        let _guard = guard.or(Err(ClusterError::Overloaded))?;
         loop {
             let Some(command) = check(server, rights, write.clone()).await? else {
                 return Ok(MeshOutcome::NotNow);
@@ -244,6 +258,8 @@ fn store<'a>(
             let command = if !keys.is_empty() {
                 Some(Command::Entries(command.into()))
             } else if server.is_source() {
+                // Nothing changes here, but a copy may still have the entry that this write
+                // deletes.
                 absent_deletion(&write, &command)
             } else {
                 None
@@ -251,7 +267,8 @@ fn store<'a>(
             let Some(command) = command else {
                 return Ok(MeshOutcome::Written(keys));
             };
-            if propose(server, command).await? {
+            let is_stored = propose(server, command).await?;
+            if is_stored {
                 return Ok(MeshOutcome::Written(keys));
             }
             if Instant::now() >= until {
@@ -262,21 +279,23 @@ fn store<'a>(
     })
 }
 
-/// It takes its turn among the writes, so that many checks cannot occupy all cores.
+/// Checks a write without storing it. A dry run takes the same lock as a real write, so that many
+/// checks cannot occupy all cores.
 async fn dry_run(
     server: &dyn MeshHost,
     rights: &tribune_state::Rights,
     write: Arc<EntryWrite>,
 ) -> Result<MeshOutcome, MeshError> {
-    let turn = timeout(TURN_WAIT_MAX, server.mesh().writing.lock()).await;
-    let _turn = turn.or(Err(ClusterError::Overloaded))?;
-    let command = check(server, rights, write).await?;
-    Ok(command.map_or(MeshOutcome::NotNow, |command| {
-        MeshOutcome::Written(changed_keys(&command))
-    }))
+    let guard = timeout(LOCK_WAIT_MAX, server.mesh().writing.lock()).await;
+    let _guard = guard.or(Err(ClusterError::Overloaded))?;
+    match check(server, rights, write).await? {
+        Some(command) => Ok(MeshOutcome::Written(changed_keys(&command))),
+        None => Ok(MeshOutcome::NotNow),
+    }
 }
 
-/// The changes that a write makes in the newest entries; none if its `cas` does not hold.
+/// Validates a write against the newest entries, and returns the changes that it would make.
+/// Returns `None` if its `cas` index does not match.
 async fn check(
     server: &dyn MeshHost,
     rights: &tribune_state::Rights,
@@ -288,14 +307,14 @@ async fn check(
     let planned = spawn_blocking(move || write::plan(&entries, &rights, &datacenter, &write));
     let command = match planned.await.or(Err(ClusterError::Stopping))? {
         Ok(command) => command,
-        Err(WriteError::Denied(why)) => return Err(why.into()),
-        Err(why) => return Err(why.to_string().into()),
+        Err(WriteError::Denied(denial)) => return Err(denial.into()),
+        Err(error) => return Err(error.to_string().into()),
     };
     let domain = &server.mesh().settings.domain;
     let datacenters = server.datacenter_names();
     for row in command.iter().flat_map(|command| &command.put) {
         gateway::check_hosts(server.state().entries(), row, domain, &datacenters)
-            .map_err(|why| why.to_string())?;
+            .map_err(|error| error.to_string())?;
     }
     Ok(command)
 }
@@ -322,15 +341,17 @@ async fn ask_primary(
         .await?
     {
         CallOutcome::Mesh(outcome) => Ok(outcome),
-        CallOutcome::Failed(why) if why.strip_suffix(NOT_PRIMARY) == Some(primary) => {
+        // The refusal arrives as text, which is all that servers of earlier versions send.
+        CallOutcome::Failed(error) if error.strip_suffix(NOT_PRIMARY) == Some(primary) => {
             Err(MeshError::NotPrimary(primary.to_owned()))
         }
-        CallOutcome::Failed(why) => Err(why.into()),
+        CallOutcome::Failed(error) => Err(error.into()),
         _ => Err(ClusterError::UnknownRequest.into()),
     }
 }
 
-/// Asks another datacenter, and gives up once its servers have had the time to accept a connection.
+/// Sends a call to another datacenter, and gives up after the longest time that opening a
+/// connection may take.
 fn ask_datacenter<'a>(
     server: &'a dyn MeshHost,
     name: &'a str,
@@ -350,41 +371,39 @@ fn ask_datacenter<'a>(
         };
         match outcome? {
             CallOutcome::Mesh(outcome) => Ok(outcome),
-            CallOutcome::Failed(why) => Err(why.into()),
+            CallOutcome::Failed(error) => Err(error.into()),
             _ => Err(ClusterError::UnknownRequest.into()),
         }
     })
 }
 
-/// A state that has every acknowledged write.
+/// Returns a view of the state that includes every acknowledged write.
 async fn newest_view(server: &dyn MeshHost) -> Result<View, ClusterError> {
     let at = server
         .ask(query::trust().query, Read::of(&Caller::Server))
         .await?
         .answer()
         .at;
-    // The leader answers for a follower that is far behind.
-    Some(server.state())
-        .filter(|view| view.at() >= at)
-        .ok_or(ClusterError::Overloaded)
+    let view = server.state();
+    // If this follower is far behind, the leader has answered the read in its place.
+    if view.at() < at {
+        return Err(ClusterError::Overloaded);
+    }
+    Ok(view)
 }
 
-/// False if another write has come first. The limits for the writes of clients apply.
+/// Proposes a command with the priority of a client's write, so that the limits for clients apply.
+/// Returns false if another write has come first.
 async fn propose(server: &dyn MeshHost, command: Command) -> Result<bool, MeshError> {
-    match server
-        .propose(
-            command,
-            Write {
-                source: Source::Http,
-                ..Write::of_server()
-            },
-        )
-        .await?
-    {
+    let write = Write {
+        source: Source::Http,
+        ..Write::of_server()
+    };
+    match server.propose(command, write).await? {
         Outcome::Refused(Refusal::NotOwner(_)) => Err(MeshError::NotPrimary(
             server.mesh().settings.datacenter.clone(),
         )),
-        Outcome::Refused(why) => Err(why.to_string().into()),
+        Outcome::Refused(refusal) => Err(refusal.to_string().into()),
         outcome => Ok(outcome == Outcome::Flag(true)),
     }
 }

@@ -1,6 +1,7 @@
-//! A write of configuration entries in a secondary datacenter. The primary carries it out.
+//! Forwards a write of configuration entries from a secondary datacenter to the primary.
 //!
-//! Invariant: the secondary itself only deletes, and only in entries that differ from the source.
+//! Invariant: a secondary applies only deletions itself, and only to entries that differ from the
+//! primary's.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ pub(super) async fn write(
     let route = || entry_route(server.site().site(), write, &|id| server.is_own(id));
     let at_primary = send(server, write, caller.clone());
     match route() {
-        // The primary has moved here a moment ago.
+        // This datacenter became the primary a moment ago. The error makes the caller start again.
         EntryRoute::Here => {
             return Err(MeshError::NotPrimary(
                 server.mesh().settings.datacenter.clone(),
@@ -35,12 +36,13 @@ pub(super) async fn write(
         EntryRoute::Primary => return at_primary.await,
         EntryRoute::PrimaryAndHere => _ = timeout(COPY_WAIT_MAX, at_primary).await,
         EntryRoute::PrimaryThenHere => match at_primary.await {
-            // The primary has no such intention.
+            // A refusal means that the primary has no such intention, which may still exist here.
             Ok(_) | Err(MeshError::Refused(_)) => {}
             Err(error) => return Err(error),
         },
     }
-    // The primary's deletion may have arrived meanwhile.
+
+    // If the primary's deletion has been copied in the meantime, nothing is left to delete here.
     if route() == EntryRoute::Primary {
         return Ok(MeshOutcome::Written(Vec::new()));
     }
@@ -48,7 +50,8 @@ pub(super) async fn write(
     store(server, &rights, Arc::new(write.clone())).await
 }
 
-/// Waits for the copy too, so that the caller's next request finds it.
+/// Sends a write to the primary, and then waits until the change is copied back, so that the
+/// caller's next request sees it.
 async fn send(
     server: &dyn MeshHost,
     write: &EntryWrite,
@@ -61,25 +64,27 @@ async fn send(
         ask_primary(server, &primary, MeshCall::Write(write), caller.clone()).await
     };
     let outcome = match ask.await {
-        Err(MeshError::Cluster(why)) if !matches!(why, ClusterError::Denied(_)) => {
-            return Err(MeshError::Unreachable(primary, why));
+        Err(MeshError::Cluster(error)) if !matches!(error, ClusterError::Denied(_)) => {
+            return Err(MeshError::Unreachable(primary, error));
         }
         outcome => outcome?,
     };
-    let is_old = |EntryKey { kind, name }: &EntryKey| {
-        server.state().entries().get(kind, name) == before.entries().get(kind, name)
-    };
-    let until = Instant::now() + COPY_WAIT_MAX;
-    while matches!(&outcome, MeshOutcome::Written(keys) if keys.iter().any(is_old))
-        && Instant::now() < until
-    {
-        sleep(COPY_POLL_INTERVAL).await;
+
+    if let MeshOutcome::Written(keys) = &outcome {
+        let is_unchanged = |EntryKey { kind, name }: &EntryKey| {
+            server.state().entries().get(kind, name) == before.entries().get(kind, name)
+        };
+        let until = Instant::now() + COPY_WAIT_MAX;
+        while keys.iter().any(is_unchanged) && Instant::now() < until {
+            sleep(COPY_POLL_INTERVAL).await;
+        }
     }
     Ok(outcome)
 }
 
-/// Each datacenter has indexes of its own. A `cas` that holds here gets the primary's index, if the
-/// entry is the same there.
+/// Translates the `cas` index of a write, because each datacenter has its own indexes. If `cas`
+/// matches the local entry, it is replaced by the primary's index of that entry, or by an index
+/// that cannot match if the primary's entry differs.
 async fn with_index_of(
     server: &dyn MeshHost,
     primary: &str,
@@ -90,19 +95,21 @@ async fn with_index_of(
         return Ok(write);
     };
     let view = server.state();
-    if let Some(held) = view
+    if let Some(local) = view
         .entries()
         .get(&kind, &name)
         .filter(|row| row.modify_index.0 == *cas)
     {
         let query = query::entries(EntryQuery::Get { kind, name });
-        let theirs = server
+        let remote_rows = server
             .link(primary)
             .await?
             .read(query, Read::of(caller))
             .await?;
-        let same = theirs.first().filter(|theirs| theirs.json == held.json);
-        *cas = same.map_or(u64::MAX, |theirs| theirs.modify_index.0);
+        let identical = remote_rows
+            .first()
+            .filter(|remote| remote.json == local.json);
+        *cas = identical.map_or(u64::MAX, |remote| remote.modify_index.0);
     }
     Ok(write)
 }

@@ -16,7 +16,7 @@ use super::{MeshError, MeshHost, ask_datacenter, ca, ledger, propose};
 
 /// The CA settings that result if this datacenter takes over the primary's settings.
 struct SettingsAfterPromotion {
-    /// The `Config` afterwards; none if it stays as it is.
+    /// The CA's `Config` after the promotion, or `None` if it does not change.
     config: Option<RawConfig>,
     settings: CaSettings,
     /// The settings that would be lost, described for the operator.
@@ -31,7 +31,8 @@ pub(super) fn own_settings(
     Ok(ca::settings(server, view).shared(&config, rotation::active_root(view)?))
 }
 
-/// Fetches the primary's settings, and stores them if all servers here have the ledger.
+/// Fetches the primary's CA settings, and stores them if all servers of this datacenter support the
+/// ledger.
 pub(super) async fn fetch_and_store_settings(
     server: &dyn MeshHost,
     primary: &str,
@@ -49,18 +50,18 @@ pub(super) async fn fetch_and_store_settings(
     Ok(*shared)
 }
 
-/// Why a promotion of this datacenter would not keep the operator's settings. If the primary does
-/// not answer, the last copy of its settings counts.
+/// Lists the operator's CA settings that a promotion of this datacenter would lose. If the primary
+/// does not answer, the last stored copy of its settings is used.
 pub(crate) async fn obstacles(
     server: &dyn MeshHost,
     caller: &Caller,
     is_planned: bool,
 ) -> Vec<String> {
-    let now = server.site();
-    if now.site().is_primary() || !server.mesh().settings.is_enabled {
+    let current = server.site();
+    if current.site().is_primary() || !server.mesh().settings.is_enabled {
         return Vec::new();
     }
-    let primary = now.site().primary();
+    let primary = current.site().primary();
     let fetched = if is_planned {
         settings_of_primary(server, primary, caller).await
     } else {
@@ -68,17 +69,17 @@ pub(crate) async fn obstacles(
     };
     let view = server.state();
     let copied = &view.connect().ledger().primary_settings;
-    let of_primary = fetched.as_ref().unwrap_or(copied);
+    let primary_settings = fetched.as_ref().unwrap_or(copied);
     let SettingsAfterPromotion {
         settings,
         mut conflicts,
         ..
-    } = match settings_after_promotion(server, &view, of_primary) {
+    } = match settings_after_promotion(server, &view, primary_settings) {
         Ok(after) => after,
-        Err(why) => return vec![why.to_string()],
+        Err(error) => return vec![error.to_string()],
     };
     // The settings were fetched but not stored if a server of either datacenter is too old.
-    let cannot_be_inherited = of_primary != copied;
+    let cannot_be_inherited = primary_settings != copied;
     if cannot_be_inherited && !settings.has_values_of(&ca::settings(server, &view)) {
         conflicts.push(format!(
             "the CA of {primary} has other settings, such as LeafCertTTL, and an earlier \
@@ -89,8 +90,8 @@ pub(crate) async fn obstacles(
     conflicts
 }
 
-/// Fetches and stores the primary's settings. A primary with an earlier version shows them only as
-/// the API does, and those are not stored.
+/// Fetches and stores the primary's CA settings. A primary of an earlier version offers them only
+/// in the form of the HTTP API, and settings in that form are returned without being stored.
 async fn settings_of_primary(
     server: &dyn MeshHost,
     primary: &str,
@@ -117,12 +118,12 @@ async fn settings_of_primary(
 fn settings_after_promotion(
     server: &dyn MeshHost,
     view: &View,
-    of_primary: &SharedSettings,
+    primary_settings: &SharedSettings,
 ) -> Result<SettingsAfterPromotion, MeshError> {
-    let own = own_settings(server, view)?;
+    let local = own_settings(server, view)?;
     let handover = Handover {
-        primary: of_primary,
-        promoted: &own,
+        primary: primary_settings,
+        promoted: &local,
     };
     let conflicts = handover
         .conflicts()
@@ -138,26 +139,28 @@ fn settings_after_promotion(
     if inherited.is_empty() {
         return Ok(after);
     }
+
     let mut config = ca::stored_config(view).unwrap_or_default();
     for (name, value) in inherited {
         config.insert(name.to_owned(), value.json.parse().unwrap_or_default());
     }
     config.sort_keys();
-    let of_files = server.mesh().settings.lifetimes;
-    let settings = CaSettings::parse(&config, of_files)?;
-    match settings.check(of_files) {
+    let configured_lifetimes = server.mesh().settings.lifetimes;
+    let settings = CaSettings::parse(&config, configured_lifetimes)?;
+    match settings.check(configured_lifetimes) {
         Ok(()) => {
             after.config = Some(config);
             after.settings = settings;
         }
-        Err(why) => after.conflicts.push(format!(
-            "the settings of the primary's CA do not fit those of the promoted datacenter: {why}"
+        Err(error) => after.conflicts.push(format!(
+            "the settings of the primary's CA do not fit those of the promoted datacenter: {error}"
         )),
     }
     Ok(after)
 }
 
-/// Makes this datacenter's CA that of the mesh. `our_trust` is what it has trusted as a secondary.
+/// Makes this datacenter's CA the root CA of the mesh, after a promotion. `our_trust` contains the
+/// roots and the chain that it used as a secondary.
 pub(super) async fn inherit(
     server: &dyn MeshHost,
     view: &View,
@@ -180,20 +183,22 @@ pub(super) async fn inherit(
         .now_s
         .saturating_add_unsigned(2 * site.service_life.as_secs());
     ca.earlier_leaves_end_s = ca.earlier_leaves_end_s.max(end_s);
+
     let mut root = None;
     if let Some(successor) = promotion::successor(site)
         && let Some(earlier) = our_trust.active()
     {
-        let own = rotation::active_root(view)?;
+        let local_root = rotation::active_root(view)?;
         let life = settings.lifetimes.root;
         root = Some(signing::promoted_root(
-            own,
+            local_root,
             successor.name,
             &earlier.root_cert,
             life,
         )?);
         ca.cross_signed = successor.cross_signed;
     }
+
     let change = CaChange {
         checked_at: view.connect().index,
         ca,
@@ -203,10 +208,14 @@ pub(super) async fn inherit(
         change.into(),
         our_trust.roots.clone(),
     ));
-    if propose(server, command).await? {
+    let is_stored = propose(server, command).await?;
+    if is_stored {
         tracing::info!("this datacenter is now the primary, so its root signs for the mesh");
-        for why in conflicts {
-            tracing::warn!(why, "the new primary has not kept a setting of the CA");
+        for reason in conflicts {
+            tracing::warn!(
+                why = reason,
+                "the new primary has not kept a setting of the CA"
+            );
         }
     }
     Ok(())

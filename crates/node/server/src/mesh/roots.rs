@@ -1,9 +1,11 @@
-//! Keeps the mesh's roots the same in all datacenters. A secondary copies them, and has the primary
-//! sign its own key. One that becomes the primary makes a root for the same trust domain.
+//! Keeps the mesh's roots the same in all datacenters. A secondary copies the primary's roots, and
+//! has the primary sign its own key. A secondary that becomes the primary creates a root for the
+//! same trust domain.
 //!
-//! Invariant: a move of the primary changes nothing that a proxy must learn at once. The new root
-//! has the name and the key of the certificate that the datacenter has signed with until then, and
-//! the others keep signing as before until every datacenter has long had the new root.
+//! Invariant: moving the primary changes nothing that a proxy must learn at once. The new root has
+//! the name and the key of the intermediate certificate with which the promoted datacenter signed
+//! before. The other datacenters keep their chains until every datacenter has had the new root for
+//! some time.
 
 use std::time::Duration;
 
@@ -16,24 +18,28 @@ use tribune_mesh_ca_core::chains;
 use tribune_state::connect::{MeshCa, Trust};
 use tribune_state::copies::CopyScope;
 use tribune_state::level::LEVEL_MESH;
-use tribune_state::{Caller, Query, View, query};
+use tribune_state::{Caller, Index, Query, View, query};
 
 use super::{MeshError, MeshHost, ask_primary, ca, ledger};
-use crate::copies::SiteNow;
+use crate::copies::CurrentSite;
 use crate::{Server, copies};
 
-/// The pause after an error, and how soon the task notices a change of this server.
+/// The pause after an error, and how often the task checks this server's state for changes.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Without a change, the roots are compared at least this often.
 const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
-/// The roots are also compared at least this many times in the life of a certificate.
+/// The minimum number of times that the roots are compared during the lifetime of a leaf
+/// certificate.
 const COMPARISONS_PER_LIFE: u32 = 4;
-/// The pause between two requests while this datacenter's certificate is not valid yet.
+/// The pause between two requests to the primary while this datacenter's intermediate certificate
+/// is not valid yet, as when the primary's clock was ahead.
 const EARLY_SIGNER_PAUSE: Duration = Duration::from_secs(5);
-/// Datacenters that start together need a moment to find each other.
+/// An error is logged only after it has lasted this long, because datacenters that start together
+/// need a moment to find each other.
 const WARN_AFTER: Duration = Duration::from_secs(15);
 
-/// Runs until it is dropped.
+/// Returns the task that keeps this datacenter's roots up to date. The task runs until it is
+/// dropped.
 pub fn run(server: Server) -> Task {
     boxed(async move {
         let mesh = &server.profile.calls.mesh;
@@ -42,39 +48,47 @@ pub fn run(server: Server) -> Task {
         loop {
             moves.mark_unchanged();
             let is_primary = copies::is_primary(&server);
-            let why = match round(&server, is_primary).await {
+            let failure = match round(&server, is_primary).await {
                 Ok(()) => None,
                 Err(MeshError::Cluster(error)) => Some(copies::source_error(error).to_string()),
                 Err(error) => Some(error.to_string()),
             };
-            let Some(since) = mesh.set_root_error(why.clone()) else {
+            let Some(since) = mesh.set_root_error(failure.clone()) else {
                 logged.clear();
                 if is_primary {
                     let _ = tokio::time::timeout(QUIET_TIME_MAX, moves.changed()).await;
                 }
                 continue;
             };
-            if let Some(why) = why.filter(|why| since.elapsed() > WARN_AFTER && *why != logged) {
-                tracing::warn!(why, "cannot update the mesh's roots: the server will retry");
-                logged = why;
+            if let Some(reason) = failure
+                && since.elapsed() > WARN_AFTER
+                && reason != logged
+            {
+                tracing::warn!(
+                    why = reason,
+                    "cannot update the mesh's roots: the server will retry"
+                );
+                logged = reason;
             }
             sleep(INTERVAL).await;
         }
     })
 }
 
-/// Stores what differs. In a secondary, it then waits for the next change in either datacenter.
+/// Brings the stored roots up to date once. In a secondary, this then waits for the next change in
+/// either datacenter.
 async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     if is_primary {
-        let is_due = server.view().mesh_ca().primary.is_some();
-        return if is_due {
-            ca::signing_view(server).await.map(drop)
-        } else {
-            Ok(())
-        };
+        // A primary that still has another primary's roots was promoted, and must create its own.
+        let was_promoted = server.view().mesh_ca().primary.is_some();
+        if was_promoted {
+            ca::signing_view(server).await?;
+        }
+        return Ok(());
     }
-    let now = SiteNow::of(server);
-    let site = now.site();
+
+    let current = CurrentSite::of(server);
+    let site = current.site();
     let began = Instant::now();
     if site.view.system().level < LEVEL_MESH {
         return Err("the service mesh needs this version on all servers".into());
@@ -90,41 +104,29 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
         None
     };
     // Without a report, any datacenter may lack the primary's active root.
-    let is_awaited = report.is_none_or(|report| {
+    let may_be_lagging = report.is_none_or(|report| {
         !report
             .lagging_except(&server.mesh().settings.datacenter)
             .is_empty()
     });
-    if let Some(wanted) = wanted(server, &source, &token, &trust, is_awaited).await? {
+    if let Some(wanted) = wanted_trust(server, &source, &token, &trust, may_be_lagging).await? {
         let view = server.view();
-        ca::store(
-            server,
-            &view,
-            MeshCa {
-                primary: Some(wanted),
-                ..view.mesh_ca().clone()
-            },
-            None,
-        )
-        .await?;
+        let ca = MeshCa {
+            primary: Some(wanted),
+            ..view.mesh_ca().clone()
+        };
+        ca::store(server, &view, ca, None).await?;
     }
     server.mesh().set_root_error(None);
-    let basis = || {
-        let now = SiteNow::of(server);
-        (
-            now.site().view.connect().index,
-            now.site().primary().to_owned(),
-            now.site().is_leader,
-        )
+
+    let known = RoundInputs {
+        ca_index: server.view().connect().index,
+        primary: source.clone(),
+        is_leader: site.is_leader,
     };
-    let known = (
-        server.view().connect().index,
-        source.clone(),
-        site.is_leader,
-    );
-    drop(now);
-    let own_change = async {
-        while basis() == known {
+    drop(current);
+    let local_change = async {
+        while RoundInputs::of(server) == known {
             sleep(INTERVAL).await;
         }
     };
@@ -143,37 +145,60 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     });
     tokio::select! {
         changed = primary.ask(Query::Trust, Read { wait, ..Read::of(&token) }) => drop(changed?),
-        () = own_change => {}
+        () = local_change => {}
     }
     Ok(())
 }
 
-/// What this datacenter must trust and sign with; none if it has that.
-async fn wanted(
+/// The local state on which a round depends. A change in it starts the next round.
+#[derive(PartialEq)]
+struct RoundInputs {
+    ca_index: Index,
+    primary: String,
+    is_leader: bool,
+}
+
+impl RoundInputs {
+    fn of(server: &Server) -> RoundInputs {
+        let current = CurrentSite::of(server);
+        let site = current.site();
+        RoundInputs {
+            ca_index: site.view.connect().index,
+            primary: site.primary().to_owned(),
+            is_leader: site.is_leader,
+        }
+    }
+}
+
+/// Returns the roots that this secondary must trust and the chain that it must sign with, or `None`
+/// if both are already stored. `may_be_lagging` says whether another datacenter may still lack the
+/// primary's active root.
+async fn wanted_trust(
     server: &Server,
     source: &str,
     token: &Caller,
-    theirs: &Trust,
-    is_awaited: bool,
+    primary_trust: &Trust,
+    may_be_lagging: bool,
 ) -> Result<Option<Trust>, MeshError> {
-    let now = SiteNow::of(server);
-    let view = now.site().view;
-    check_origin(server, view, theirs).await?;
-    theirs
-        .active()
-        .ok_or("the primary datacenter has no root yet")?;
-    let kept = chains::reusable_chain(ca::site(server, view), theirs, is_awaited);
+    let current = CurrentSite::of(server);
+    let view = current.site().view;
+    check_origin(server, view, primary_trust).await?;
+    if primary_trust.active().is_none() {
+        return Err("the primary datacenter has no root yet".into());
+    }
+
+    let kept = chains::reusable_chain(ca::site(server, view), primary_trust, may_be_lagging);
     let kept = kept.map(|chain| Trust {
-        roots: theirs.roots.clone(),
+        roots: primary_trust.roots.clone(),
         chain,
     });
     let is_stored = kept.is_some() && kept == view.mesh_ca().primary;
-    let wants_earlier_signer =
-        now.site().is_leader && chains::has_early_signer(ca::site(server, view), theirs);
-    if is_stored && !wants_earlier_signer {
+    let needs_valid_signer =
+        current.site().is_leader && chains::has_early_signer(ca::site(server, view), primary_trust);
+    if is_stored && !needs_valid_signer {
         return Ok(None);
     }
-    if !now.site().is_leader {
+    if !current.site().is_leader {
         return Err(
             "this datacenter's leader has not stored the primary's roots: see its log".into(),
         );
@@ -181,6 +206,7 @@ async fn wanted(
     if kept.is_some() && !is_stored {
         return Ok(kept);
     }
+
     let request = signing::signing_request(rotation::active_root(view)?);
     let call =
         MeshCall::SignIntermediate(request.ok_or("this datacenter's root has no usable key")?);
@@ -189,7 +215,7 @@ async fn wanted(
         .ownership()
         .is_some_and(|owner| owner.is_taking_over)
         && view.mesh_ca().primary.is_none()
-        && !now.site().was_primary();
+        && !current.site().was_primary();
     match ask_primary(server, source, call, token.clone()).await {
         Ok(MeshOutcome::Signed { pem, .. })
             if is_stored && ca::site(server, view).is_early(&pem) =>
@@ -204,35 +230,46 @@ async fn wanted(
             }))
         }
         Ok(_) => Err(ClusterError::UnknownRequest.into()),
-        // A promoted datacenter has lost its data. Nobody can sign, but the trust domain stays.
+        // This datacenter was promoted but has lost its data, so no datacenter can sign its key.
+        // Storing the roots without a chain still preserves the trust domain.
         Err(MeshError::NotPrimary(_)) if is_new_primary => Ok(Some(Trust {
             chain: Vec::new(),
-            roots: theirs.roots.clone(),
+            roots: primary_trust.roots.clone(),
         })),
-        Err(why) => Err(why),
+        Err(error) => Err(error),
     }
 }
 
-/// Intentions come first, since proxies serve once they have certificates. Another trust domain
-/// ends all calls between datacenters, so it waits until the copies show that it is meant.
-async fn check_origin(server: &Server, view: &View, theirs: &Trust) -> Result<(), MeshError> {
-    let domain = |trust: &Trust| {
-        trust
-            .active()
-            .map(|root| signing::trust_domain(&root.root_cert))
-    };
+/// Checks that this datacenter may adopt the primary's roots now.
+///
+/// The intentions must be copied first, because proxies start serving once they have certificates.
+/// A change of trust domain breaks all calls between datacenters, so it is accepted only if the
+/// copies have no conflicts, which shows that the change is intended.
+async fn check_origin(
+    server: &Server,
+    view: &View,
+    primary_trust: &Trust,
+) -> Result<(), MeshError> {
     let has_roots = view.mesh_ca().primary.is_some();
-    if has_roots && domain(&view.trust()) == domain(theirs) {
+    if has_roots && trust_domain(&view.trust()) == trust_domain(primary_trust) {
         return Ok(());
     }
     if !copies::is_current(server).await? {
         return Err("the primary's configuration entries are not copied yet".into());
     }
-    let differs = |scope| server.view().copies().conflicts(&scope).next().is_some();
-    if has_roots && (differs(CopyScope::Entries) || differs(CopyScope::Access)) {
+    if !has_roots {
+        return Ok(());
+    }
+    let has_conflicts = |scope| server.view().copies().conflicts(&scope).next().is_some();
+    if has_conflicts(CopyScope::Entries) || has_conflicts(CopyScope::Access) {
         return Err(
             "the primary has another trust domain, so this datacenter keeps its roots".into(),
         );
     }
     Ok(())
+}
+
+fn trust_domain(trust: &Trust) -> Option<String> {
+    let root = trust.active()?;
+    Some(signing::trust_domain(&root.root_cert))
 }

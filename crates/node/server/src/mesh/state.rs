@@ -1,4 +1,4 @@
-//! What a server remembers for the mesh between calls.
+//! The mesh's settings, and the state that a server keeps for the mesh between calls.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -6,7 +6,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tribune_pki::built_in::Lifetimes;
 
-/// The status shows an error with the roots after this time. The leader stores them meanwhile.
+/// The status shows an error about the roots only after it has lasted this long, which gives the
+/// leader time to store new roots.
 const ROOT_ERROR_DELAY: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
@@ -14,7 +15,7 @@ pub struct MeshSettings {
     pub is_enabled: bool,
     pub denies_by_default: bool,
     pub datacenter: String,
-    /// That of DNS, and of the names of servers.
+    /// The DNS domain, which is also part of the names in servers' certificates.
     pub domain: String,
     pub lifetimes: Lifetimes,
 }
@@ -22,8 +23,10 @@ pub struct MeshSettings {
 #[derive(Debug, Default)]
 pub struct MeshState {
     pub(super) settings: MeshSettings,
+    /// Held during a write or dry run of configuration entries, so that they run one at a time.
     pub(super) writing: tokio::sync::Mutex<()>,
-    /// The time by which the recent signatures would be done at the configured rate.
+    /// The state of the signing rate limiter: the time at which the recent signatures would have
+    /// been finished at exactly the configured rate.
     pub(super) signing_until: Mutex<Option<Instant>>,
     /// Since when and why this server lacks the primary's roots.
     root_error: Mutex<Option<(Instant, String)>>,
@@ -41,10 +44,10 @@ impl MeshState {
         !self.settings.denies_by_default
     }
 
-    /// Why the roots are not the primary's, if that has lasted.
+    /// Why this datacenter lacks the primary's roots, if that has lasted for `ROOT_ERROR_DELAY`.
     pub(crate) fn root_error(&self) -> Option<String> {
-        let (since, why) = self.last_root_error()?;
-        (since.elapsed() >= ROOT_ERROR_DELAY).then_some(why)
+        let (since, reason) = self.last_root_error()?;
+        (since.elapsed() >= ROOT_ERROR_DELAY).then_some(reason)
     }
 
     pub(super) fn last_root_error(&self) -> Option<(Instant, String)> {
@@ -54,8 +57,9 @@ impl MeshState {
             .clone()
     }
 
-    /// Returns since when there has been an error.
-    pub(super) fn set_root_error(&self, why: Option<String>) -> Option<Instant> {
+    /// Sets or clears the error about the roots. Returns when the current run of errors started, or
+    /// `None` if the error was cleared.
+    pub(super) fn set_root_error(&self, reason: Option<String>) -> Option<Instant> {
         let mut error = self
             .root_error
             .lock()
@@ -63,7 +67,7 @@ impl MeshState {
         let since = error
             .as_ref()
             .map_or_else(Instant::now, |(since, _)| *since);
-        *error = why.map(|why| (since, why));
+        *error = reason.map(|reason| (since, reason));
         error.as_ref().map(|_| since)
     }
 }

@@ -1,5 +1,6 @@
-//! The leader's task that replaces the root of the built-in CA at half of its life, and retires a
-//! root once no certificate depends on it. `tribune-mesh-ca-core` decides both.
+//! The leader's task that replaces the root of the built-in CA halfway through its lifetime, and
+//! retires an old root once no certificate depends on it. `tribune-mesh-ca-core` makes both
+//! decisions.
 
 use tokio::time::sleep;
 use tribune_base::clock::Clock;
@@ -15,17 +16,17 @@ use tribune_state::Caller;
 use super::{MeshHost as _, ca, ledger};
 use crate::Server;
 
-/// What a server remembers while it leads.
+/// The state of the task, which is reset whenever this server is not the leader.
 #[derive(Default)]
 struct Upkeep {
     enrollment: Enrollment,
     countdown: Countdown,
     renewal: RootRenewal,
-    /// The datacenters of the last warning about their silence.
+    /// The silent datacenters that the last warning listed, so that the warning is not repeated.
     reported_silent: Vec<String>,
 }
 
-/// Runs until it is dropped.
+/// Returns the task that renews and retires roots. The task runs until it is dropped.
 pub fn run(server: Server) -> Task {
     boxed(async move {
         let clock = Clock::start();
@@ -55,25 +56,28 @@ impl Upkeep {
         commands.extend(self.countdown.step(site, clock.now()));
         ledger::write(server, commands).await?;
         self.retire_roots(server).await?;
-        if self
+
+        let is_renewal_due = self
             .renewal
-            .is_due(ca::site(server, &server.view()), clock.now())
-            && let CallOutcome::Failed(why) =
-                server.call(ServerCall::RotateRoot, Caller::Server).await?
-        {
-            tracing::warn!("cannot replace the root of the built-in CA: {why}");
+            .is_due(ca::site(server, &server.view()), clock.now());
+        if !is_renewal_due {
+            return Ok(());
+        }
+        let outcome = server.call(ServerCall::RotateRoot, Caller::Server).await?;
+        if let CallOutcome::Failed(reason) = outcome {
+            tracing::warn!("cannot replace the root of the built-in CA: {reason}");
         }
         Ok(())
     }
 
     async fn retire_roots(&mut self, server: &Server) -> Result<(), ClusterError> {
         let wan = server.wan_datacenters();
-        let asked = retirement::datacenters_to_ask(ca::site(server, &server.view()), &wan);
-        let reports = ledger::survey(server, asked.clone()).await?;
+        let surveyed = retirement::datacenters_to_ask(ca::site(server, &server.view()), &wan);
+        let reports = ledger::survey(server, surveyed.clone()).await?;
         let mut decided = retirement::decide(ca::site(server, &server.view()), &wan, &reports);
-        // The state may have changed during the survey, and a datacenter that was not asked is not
-        // silent.
-        decided.silent.retain(|name| asked.contains(name));
+        // The state may have changed during the survey, so the decision may list a datacenter that
+        // was never asked. Do not report such a datacenter as silent.
+        decided.silent.retain(|name| surveyed.contains(name));
         if !decided.silent.is_empty() && decided.silent != self.reported_silent {
             tracing::warn!(
                 datacenters = decided.silent.join(", "),

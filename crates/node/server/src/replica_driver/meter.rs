@@ -45,7 +45,8 @@ impl Meter {
         self.busy += now.saturating_sub(from);
         let all = now.saturating_sub(self.window_start);
         if all >= WINDOW {
-            // The values are between 0 and 1. Consensus and the state machine take turns.
+            // Both values are between 0 and 1. Consensus and the state machine never run at the
+            // same time, so both are shares of the same window.
             let share = |part: Duration| part.as_secs_f64() / all.as_secs_f64();
             self.raft().saturation.record(share(self.busy));
             self.raft().fsm_saturation.record(share(self.applying));
@@ -70,18 +71,17 @@ impl Meter {
         if on_disk {
             wal.appends.incr();
             wal.entries.add(entries);
-            wal.bytes.add(
-                batch
-                    .entries
-                    .iter()
-                    .map(|entry| count(entry.data.len()))
-                    .sum(),
-            );
+            let bytes = batch
+                .entries
+                .iter()
+                .map(|entry| count(entry.data.len()))
+                .sum();
+            wal.bytes.add(bytes);
         }
         self.dispatched = Some((batch.entries.len(), now));
     }
 
-    /// Records that the batch is durable.
+    /// Records that the batch that was last sent to the log is now durable.
     pub fn appended(&self, now: Duration) {
         if let Some((_, since)) = self.dispatched {
             self.raft()
@@ -100,19 +100,21 @@ impl Meter {
                 .commit_time
                 .record_time(now.saturating_sub(since));
             self.raft().commit_logs.set(count_as_f64(entries));
-            let each = step.checked_div(u32::try_from(entries).unwrap_or(u32::MAX));
-            self.raft().fsm_apply.record_time(each.unwrap_or(step));
+            let per_entry = step.checked_div(u32::try_from(entries).unwrap_or(u32::MAX));
+            self.raft().fsm_apply.record_time(per_entry.unwrap_or(step));
         }
     }
 
-    /// Records a change of the role.
+    /// Counts an election that this server has won, or a new leader that it has started to follow.
     pub fn role(&self, before: &Role, after: &Role) {
-        if after.is_leader && (!before.is_leader || before.term != after.term) {
+        let was_same_leadership = before.is_leader && before.term == after.term;
+        if after.is_leader && !was_same_leadership {
             self.raft().candidate.incr();
             self.raft().leader.incr();
         }
         let follows = |role: &Role| !role.is_leader && role.leader != 0;
-        if follows(after) && (!follows(before) || before.leader != after.leader) {
+        let followed_same_leader = follows(before) && before.leader == after.leader;
+        if follows(after) && !followed_same_leader {
             self.raft().follower.incr();
         }
     }

@@ -34,24 +34,26 @@ use crate::shared_state::Shared;
 /// The number of inputs for which the driver keeps memory between turns. Most turns have fewer.
 const INPUTS_KEPT: usize = 64;
 
-/// The replica, and what its effects need.
+/// Owns the replica, and everything that is needed to carry out its effects.
 pub(crate) struct Driver<D> {
     pub replica: Replica,
     pub connections: Connections,
-    /// The disk and its thread; none if the server keeps everything in memory.
+    /// The disk and the queue of the disk thread, or `None` if the server keeps everything in
+    /// memory.
     pub disk: Option<(D, Sender<DiskJob>)>,
     pub clock: Clock,
     pub shared: Arc<Shared>,
     pub jobs: JobQueue,
-    /// The inputs of the next step. Empty between turns.
+    /// The inputs for the replica's next step. This is empty between turns.
     pub inputs: Vec<Input>,
-    /// For the threads that write snapshots. As long as it exists, the queue stays open.
+    /// Lets the threads that write or fetch snapshots report back. It also keeps the job queue
+    /// open.
     pub sender: JobSender,
     /// Wakes the thread that notifies waiting queries of changes.
     pub notifier: Sender<()>,
     pub requests: Requests,
     pub meter: Meter,
-    /// Where the clients of writes wait.
+    /// The runtime on which the clients of writes wait for their answers.
     pub runtime: Handle,
 }
 
@@ -60,7 +62,7 @@ pub(crate) struct Driver<D> {
 pub(crate) struct Requests {
     next: u64,
     writes: HashMap<RequestId, Responder<Outcome>>,
-    /// The writes that this step has answered.
+    /// The outcomes of writes from the current step, which are sent together at its end.
     answers: Vec<(Responder<Outcome>, Result<Outcome, ClusterError>)>,
     reads: HashMap<RequestId, Responder<ConfirmedRead>>,
     signals: HashMap<RequestId, Responder<SignalOutcome>>,
@@ -72,7 +74,8 @@ impl Requests {
         RequestId(self.next)
     }
 
-    /// One task answers many writes, so that this thread wakes the runtime only once.
+    /// Sends the collected outcomes to their clients. Several are handed to one task, so that this
+    /// thread wakes the runtime only once.
     fn answer_writes(&mut self, runtime: &Handle) {
         if self.answers.len() > 1 {
             let answers = std::mem::take(&mut self.answers);
@@ -82,7 +85,7 @@ impl Requests {
                 }
             }));
         } else if let Some((client, result)) = self.answers.pop() {
-            // The client may have disconnected.
+            // Sending fails only if the client has disconnected, which needs no handling.
             let _ = client.send(result);
         }
     }
@@ -94,13 +97,13 @@ fn respond<T>(
     result: Result<T, ClusterError>,
 ) {
     if let Some(responder) = requests.remove(&request) {
-        // The client may have disconnected.
+        // Sending fails only if the client has disconnected, which needs no handling.
         let _ = responder.send(result);
     }
 }
 
 impl<D> Drop for Driver<D> {
-    /// Ends the disk's thread.
+    /// Stops the disk thread.
     fn drop(&mut self) {
         if let Some((_, disk)) = &self.disk {
             let _ = disk.send(DiskJob::Stop);
@@ -114,7 +117,7 @@ impl<D: Disk + Clone + 'static> Drive for Driver<D> {
         while self.inputs.len() < INPUTS_PER_STEP_MAX
             && let Some(job) = self.jobs.try_recv()
         {
-            let Some(input) = self.take(job)? else {
+            let Some(input) = self.input_for(job)? else {
                 return Ok(None);
             };
             self.inputs.push(input);
@@ -133,8 +136,8 @@ impl<D: Disk + Clone + 'static> Drive for Driver<D> {
 }
 
 impl<D: Disk + Clone + 'static> Driver<D> {
-    /// Turns a job into an input; none for [`ReplicaJob::Stop`].
-    fn take(&mut self, job: ReplicaJob) -> Result<Option<Input>, ServerFailure> {
+    /// Turns a job into an input for the replica. Returns `None` for [`ReplicaJob::Stop`].
+    fn input_for(&mut self, job: ReplicaJob) -> Result<Option<Input>, ServerFailure> {
         let requests = &mut self.requests;
         Ok(Some(match job {
             ReplicaJob::Write(command, write, origin, responder) => {
@@ -187,8 +190,8 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         }
     }
 
-    /// Carries out an effect. Returns the next input if the effect is complete at once, as without
-    /// a disk.
+    /// Carries out an effect. If the effect completes immediately, as an append does on a server
+    /// without a disk, returns the input that reports its completion.
     fn carry_out(&mut self, effect: Effect) -> Result<Option<Input>, ServerFailure> {
         match effect {
             Effect::Append(batch) => return Ok(self.append(batch)),
@@ -197,7 +200,11 @@ impl<D: Disk + Clone + 'static> Driver<D> {
             Effect::Connect(members) => self.connections.connect(&members),
             Effect::Members(MemberNames { voters, learners }) => {
                 let voters = voters.join(", ");
-                let learners = (!learners.is_empty()).then(|| learners.join(", "));
+                let learners = if learners.is_empty() {
+                    None
+                } else {
+                    Some(learners.join(", "))
+                };
                 tracing::info!(voters, learners, "the members of the cluster changed");
             }
             Effect::Cluster(cluster) => self.shared.set_cluster(cluster),
@@ -212,7 +219,8 @@ impl<D: Disk + Clone + 'static> Driver<D> {
             Effect::ReadReady { request, result } => {
                 respond(&mut self.requests.reads, request, result);
             }
-            // The other server asks again, or its own state becomes current.
+            // An overloaded server drops the query. The other server then asks again, or answers it
+            // itself once it has caught up.
             Effect::AnswerQuery(_) if self.sender.admit(Priority::Read).is_err() => {}
             Effect::AnswerQuery(query) => {
                 let shared = self.shared.clone();
@@ -234,20 +242,16 @@ impl<D: Disk + Clone + 'static> Driver<D> {
             }
             Effect::Role(role) => {
                 let before = self.shared.set_role(role);
-                match (before.is_leader, role.is_leader) {
-                    (false, true) => {
-                        tracing::info!(term = role.term, "this server is now the leader")
-                    }
-                    (true, false) => {
-                        tracing::warn!(
-                            term = role.term,
-                            "another server is now the leader, or there is none"
-                        );
-                    }
-                    _ => {}
+                if role.is_leader && !before.is_leader {
+                    tracing::info!(term = role.term, "this server is now the leader");
+                } else if before.is_leader && !role.is_leader {
+                    tracing::warn!(
+                        term = role.term,
+                        "another server is now the leader, or there is none"
+                    );
                 }
                 requests::role_changed(&*self.shared, &before, |waker, woken| {
-                    // The client may have disconnected.
+                    // Sending fails only if the client has disconnected, which needs no handling.
                     let _ = waker.send(woken);
                 });
                 self.meter.role(&before, &role);
@@ -259,15 +263,17 @@ impl<D: Disk + Clone + 'static> Driver<D> {
 
     fn publish(&mut self, published: StateUpdate) {
         let previous = self.shared.view();
-        let restore = |view: &View| view.restore_progress().map(|progress| progress.id);
+        let restore_id = |view: &View| view.restore_progress().map(|progress| progress.id);
         let is_replaced = published.events.contains(&Event::Reset)
-            || restore(&previous) != restore(&published.view);
+            || restore_id(&previous) != restore_id(&published.view);
         if published.events.contains(&Event::Restored) {
             tracing::info!("restored a backup");
         }
         let is_withdrawn = |view: &View| view.mode() == Some(Mode::Withdrawn);
         let withdraws = is_withdrawn(&published.view) && !is_withdrawn(&previous);
-        if requests::publish(&*self.shared, published) {
+
+        let should_notify = requests::publish(&*self.shared, published);
+        if should_notify {
             let _ = self.notifier.send(());
         }
         if withdraws {
@@ -275,7 +281,8 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         }
         self.meter.published(self.clock.now());
         if is_replaced {
-            // To free a whole state may take longer than followers wait for a heartbeat.
+            // Freeing a whole state may take longer than followers wait for a heartbeat, so another
+            // thread does it.
             let _ = background::spawn("free", move || drop(previous));
         }
     }
@@ -284,7 +291,8 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         self.meter
             .dispatched(&batch, self.disk.is_some(), self.clock.now());
         match &self.disk {
-            // If the disk's thread has ended, it has sent the reason.
+            // A failed send is ignored: if the disk thread has stopped, it has already reported
+            // why.
             Some((_, disk)) => {
                 let _ = disk.send(DiskJob::Log(LogJob::Append(batch)));
                 None
@@ -354,12 +362,15 @@ impl<D: Disk + Clone + 'static> Driver<D> {
 
 fn report(notice: Notice) {
     match notice {
-        Notice::Refused { server, why } => {
+        Notice::Refused {
+            server,
+            why: reason,
+        } => {
             let name = &server.name;
             let address = &server.address;
-            tracing::warn!(%name, address, "refused a server: {why}");
+            tracing::warn!(%name, address, "refused a server: {reason}");
         }
-        Notice::CannotJoin(why) => tracing::error!("the cluster refuses this server: {why}"),
+        Notice::CannotJoin(reason) => tracing::error!("the cluster refuses this server: {reason}"),
         Notice::NoLeader(cause) => tracing::warn!("no cluster leader: {cause}"),
         Notice::Failed(server) => tracing::warn!(
             name = %server.name,
@@ -378,7 +389,7 @@ fn report(notice: Notice) {
                 _ => "the disk of a server is full or almost full: free some space there",
             }
         ),
-        Notice::HandsOver(why) => report_hand_over(why),
+        Notice::HandsOver(reason) => report_hand_over(reason),
         Notice::ClockJumped { by_ms } => report_clock_jump(by_ms),
         Notice::ClockDiffers { ahead_ms } => report_clock_skew(ahead_ms),
         Notice::Returned(server) => {
@@ -405,8 +416,8 @@ fn report_clock_skew(ahead_ms: i64) {
     );
 }
 
-fn report_hand_over(why: HandOver) {
-    match why {
+fn report_hand_over(reason: HandOver) {
+    match reason {
         HandOver::Requested => {
             tracing::info!("transferring leadership: an operator asked for it")
         }

@@ -1,6 +1,7 @@
-//! Decides which thread runs the replica. Waking a thread costs more than most steps, so the
-//! threads for the disk and for other servers take a turn themselves when they have an input. The
-//! replica's own thread runs the timers and all other jobs.
+//! Decides which thread runs the replica. A *turn* is one run of the replica over its queued jobs.
+//! Waking a thread costs more than most steps, so the disk thread and the thread for other servers
+//! take a turn themselves when they have an input. The replica's own thread runs the timers and all
+//! other jobs.
 //!
 //! Invariant: no thread waits for the disk or the network during its turn.
 
@@ -10,14 +11,15 @@ use std::time::{Duration, Instant};
 
 use crate::fatal_errors::ServerFailure;
 
-/// Once a job of the disk has taken this long, writes wake the replica's thread: a stalled disk
-/// must not keep them from the other servers. Earlier ones go with the next message or tick.
+/// Once a disk job has run this long, new writes also wake the replica's thread, so that a stalled
+/// disk does not keep them from the other servers. Writes queued before that are handled with the
+/// next message or tick.
 const DISK_WAIT_MAX: Duration = Duration::from_millis(5);
 
 pub(crate) const REPLICA_THREAD: &str = "replica";
 
 pub(crate) trait Drive: Send {
-    /// Processes the queued jobs. Returns the time until the next turn is due; none to stop.
+    /// Processes the queued jobs. Returns the time until the next turn is due, or `None` to stop.
     fn turn(&mut self) -> Result<Option<Duration>, ServerFailure>;
 }
 
@@ -31,7 +33,7 @@ pub(crate) struct Turns {
 
 #[derive(Default)]
 struct DiskActivity {
-    /// True if its thread was asked for a turn that it has not begun.
+    /// True if the disk thread was asked to take a turn and has not started it yet.
     is_asked: bool,
     busy_since: Option<Instant>,
 }
@@ -39,12 +41,12 @@ struct DiskActivity {
 #[derive(Default)]
 struct State {
     driver: Option<Box<dyn Drive>>,
-    /// Once this is set, nobody takes a turn.
+    /// The result with which the replica has stopped. Once this is set, no thread takes a turn.
     end: Option<Result<(), ServerFailure>>,
 }
 
 impl Turns {
-    /// Makes the calling thread the replica's, until the server stops or fails.
+    /// Runs the replica on the calling thread, until the server stops or fails.
     pub(crate) fn run(&self, driver: Box<dyn Drive>) -> Result<(), ServerFailure> {
         let state = || self.state.lock().unwrap_or_else(PoisonError::into_inner);
         self.thread.get_or_init(thread::current);
@@ -58,13 +60,14 @@ impl Turns {
         end.unwrap_or(Err(ServerFailure::Thread(REPLICA_THREAD)))
     }
 
-    /// `wake` must make the disk's thread call [`Turns::take_on_disk_thread`].
+    /// Sets the function that wakes the disk thread. `wake` must make that thread call
+    /// [`Turns::take_on_disk_thread`].
     pub(crate) fn set_disk(&self, wake: impl Fn() + Send + Sync + 'static) {
         self.wake_disk.get_or_init(|| Box::new(wake));
     }
 
-    /// Processes the queued jobs on the calling thread. If another thread is taking a turn, the
-    /// replica's thread waits for it instead.
+    /// Processes the queued jobs on the calling thread. If another thread is taking a turn, this
+    /// does not wait, but wakes the replica's thread to process the jobs afterwards.
     pub fn take(&self) {
         let wait = self
             .state
@@ -91,7 +94,8 @@ impl Turns {
         }
     }
 
-    /// A write needs the disk's thread anyway. While that is busy, writes gather for one batch.
+    /// Wakes the disk thread to run the replica, because a write needs that thread anyway. While
+    /// the disk thread is busy, writes accumulate into one batch.
     pub(crate) fn wake_for_write(&self) {
         let Some(wake_disk) = self.wake_disk.get() else {
             return self.wake();
@@ -117,7 +121,10 @@ impl Turns {
 
 impl State {
     fn turn(&mut self) -> Option<Duration> {
-        let result = self.driver.as_mut().filter(|_| self.end.is_none())?.turn();
+        if self.end.is_some() {
+            return None;
+        }
+        let result = self.driver.as_mut()?.turn();
         if let Ok(Some(wait)) = result {
             return Some(wait);
         }

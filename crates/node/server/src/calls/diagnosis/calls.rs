@@ -1,4 +1,5 @@
-//! Adds to the leader's counts of calls what the configuration of the mesh says about their pairs.
+//! Combines the leader's counts of calls between services with what the mesh's configuration says
+//! about each pair of services.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use tribune_ordering::CollectOrdered as _;
 use tribune_state::View;
 use tribune_state::connect::PairCalls;
 
-/// The pairs are sorted by destination.
+/// Picks out the calls that fail or are denied. `pairs` must be sorted by destination.
 pub(super) fn troubled(view: &View, pairs: &[PairCalls]) -> TroubledCalls {
     let mut failing_calls = Vec::new();
     for callers in pairs.chunk_by(|one, next| one.destination == next.destination) {
@@ -22,7 +23,7 @@ pub(super) fn troubled(view: &View, pairs: &[PairCalls]) -> TroubledCalls {
     }
 }
 
-/// All `callers` have the same destination.
+/// Picks out the failing calls to one service. All `callers` must have the same destination.
 fn failing(view: &View, callers: &[PairCalls]) -> Vec<FailingCalls> {
     let Some(first) = callers.iter().find(|pair| pair.failing.is_some()) else {
         return Vec::new();
@@ -30,9 +31,12 @@ fn failing(view: &View, callers: &[PairCalls]) -> Vec<FailingCalls> {
     let service = first.destination.as_str().into();
     let proxies = view.catalog().endpoints(&service).map(|row| &**row);
     let is_tcp = speaks_tcp(view.entries(), &first.destination, proxies);
-    let of_pair = |pair: &PairCalls| {
-        let failing = pair.failing?;
-        Some(FailingCalls {
+    let mut failing_calls = Vec::new();
+    for pair in callers {
+        let Some(failing) = pair.failing else {
+            continue;
+        };
+        failing_calls.push(FailingCalls {
             source: pair.source.clone(),
             destination: pair.destination.clone(),
             datacenter: pair.datacenter.clone(),
@@ -41,13 +45,16 @@ fn failing(view: &View, callers: &[PairCalls]) -> Vec<FailingCalls> {
             since_ms: failing.since_ms,
             cause: failing.cause,
             is_tcp: is_tcp && pair.may_be_tcp(),
-        })
-    };
-    callers.iter().filter_map(of_pair).collect()
+        });
+    }
+    failing_calls
 }
 
 fn denied(pair: &PairCalls) -> Option<DeniedCalls> {
-    (pair.minute.denied > 0).then(|| DeniedCalls {
+    if pair.minute.denied == 0 {
+        return None;
+    }
+    Some(DeniedCalls {
         source: pair.source.clone(),
         destination: pair.destination.clone(),
         allowed: pair.minute.requests,
@@ -55,7 +62,8 @@ fn denied(pair: &PairCalls) -> Option<DeniedCalls> {
     })
 }
 
-/// What the intentions say now about these calls, which an earlier leader may have counted.
+/// Looks up what the current intentions decide for each pair of services in `calls`. The calls may
+/// have been counted by an earlier leader.
 pub(super) fn decisions(
     view: &View,
     calls: &TroubledCalls,
@@ -64,20 +72,18 @@ pub(super) fn decisions(
     let failing = calls.failing.iter().map(FailingCalls::pair);
     let pairs = failing.chain(calls.denied.iter().map(DeniedCalls::pair));
     let mut intentions = IntentionIndex::new(view.entries());
-    let decide = |pair: ServicePair| {
-        let call = Call {
-            source: &pair.source,
-            destination: &pair.destination,
-        };
-        let intention = intentions.find(call);
-        let verdict = intention.map_or(default, Intention::verdict);
-        (
-            pair,
-            Decision {
-                verdict,
+    pairs
+        .map(|pair| {
+            let call = Call {
+                source: &pair.source,
+                destination: &pair.destination,
+            };
+            let intention = intentions.find(call);
+            let decision = Decision {
+                verdict: intention.map_or(default, Intention::verdict),
                 has_intention: intention.is_some(),
-            },
-        )
-    };
-    pairs.map(decide).collect_map()
+            };
+            (pair, decision)
+        })
+        .collect_map()
 }

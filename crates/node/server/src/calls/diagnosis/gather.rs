@@ -1,9 +1,11 @@
 //! Collects the facts of a diagnosis from this server's state, its gossip pools and the leader.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use tribune_api::operator::mode::ModeServer;
 use tribune_base::clock::{now_s, wall_ms};
 use tribune_cluster::{ClusterError, ClusterStatus as _, MemberStatus, Signal, SignalOutcome};
 use tribune_diagnosis::facts::{
@@ -12,7 +14,7 @@ use tribune_diagnosis::facts::{
 };
 use tribune_diagnosis::report::UncheckedReason;
 use tribune_diagnosis::{failed_rollouts, next_clock_offset_s, notable_checks};
-use tribune_gossip::Member;
+use tribune_gossip::{Member, Members};
 use tribune_mesh_model::intention::Verdict;
 use tribune_ordering::CollectOrdered as _;
 use tribune_replica::agents::{
@@ -31,22 +33,24 @@ use super::{calls, probes};
 use crate::calls::mode;
 use crate::{Server, copies, mesh};
 
-/// Followers elect another leader within this time.
+/// How long a round waits for the leader's answer. Within this time, followers replace a leader
+/// that is silent.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Enough for a second attempt after a split vote.
+/// How long a round waits for an election. This allows for a second attempt after a split vote.
 const ELECTION_WAIT_MAX: Duration = Duration::from_millis(1500);
 
-/// An election is no problem, so the first round that finds no leader waits for one.
-pub(super) async fn of_leader(server: &Server, was_leaderless: bool) -> LeaderFacts {
-    let facts = of_current_leader(server).await;
+/// Gathers the facts that only the leader has. A normal election is not a problem, so the first
+/// round that finds no leader waits for one to be elected.
+pub(super) async fn leader_facts(server: &Server, was_leaderless: bool) -> LeaderFacts {
+    let facts = current_leader_facts(server).await;
     if facts.absence.is_none() || was_leaderless {
         return facts;
     }
     drop(timeout(ELECTION_WAIT_MAX, server.await_writable()).await);
-    of_current_leader(server).await
+    current_leader_facts(server).await
 }
 
-async fn of_current_leader(server: &Server) -> LeaderFacts {
+async fn current_leader_facts(server: &Server) -> LeaderFacts {
     if server.contact().known_leader {
         let facts = ask_leader(server).await;
         if server.contact().known_leader {
@@ -95,7 +99,7 @@ fn compare_clocks(server: &Server, own_s: &RangeInclusive<i64>, leader_s: i64) {
 }
 
 async fn ask(server: &Server, signal: Signal) -> Result<SignalOutcome, UncheckedReason> {
-    // Not `signal`: the request metrics count only clients.
+    // Use `signal_here` instead of `signal`, because the request metrics count only clients.
     let outcome = Box::pin(server.signal_here(signal, Caller::Server));
     match timeout(LEADER_WAIT_MAX, outcome).await {
         Ok(Ok(outcome)) => Ok(outcome),
@@ -106,17 +110,20 @@ async fn ask(server: &Server, signal: Signal) -> Result<SignalOutcome, Unchecked
 
 fn health_of(members: &[MemberStatus]) -> Vec<ServerHealth> {
     let last = members.iter().map(|member| member.last).max().unwrap_or(0);
-    let health = |member: &MemberStatus| ServerHealth {
-        name: member.server.name.to_string(),
-        is_voter: member.is_voter,
-        is_alive: member.is_alive,
-        is_healthy: member.stable_ms.is_some(),
-        missing_entries: last - member.last,
-    };
-    members.iter().map(health).collect()
+    members
+        .iter()
+        .map(|member| ServerHealth {
+            name: member.server.name.to_string(),
+            is_voter: member.is_voter,
+            is_alive: member.is_alive,
+            is_healthy: member.stable_ms.is_some(),
+            missing_entries: last - member.last,
+        })
+        .collect()
 }
 
-/// This may visit every check and every agent, so it is for a thread that may block.
+/// Gathers all facts for a round. This may visit every check and every agent, so call it on a
+/// thread that may block.
 pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableChecks) -> Facts {
     let view = server.view();
     let role = server.shared.role();
@@ -132,7 +139,7 @@ pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableCh
     let decisions = leader
         .calls
         .as_ref()
-        .map(|all| calls::decisions(&view, all, default));
+        .map(|troubled| calls::decisions(&view, troubled, default));
     Facts {
         now_ms,
         datacenter: server.profile.datacenter.clone(),
@@ -151,21 +158,33 @@ pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableCh
     }
 }
 
+/// Describes Tribune's running agents in this datacenter. Without gossip, that is only this server.
 fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
     let Some(pool) = &server.profile.calls.lan else {
         let name = view
             .server(server.profile.raft_id)
             .map(|row| row.name.to_string());
-        let own_end = server.profile.calls.diagnosis.own_certificate_end.as_ref();
+        let certificate_expiry = server.profile.calls.diagnosis.certificate_expiry.as_ref();
         return vec![RunningAgent {
             name: name.unwrap_or_else(|| server.profile.rpc_address.clone()),
             disk: disk_fault(server.shared.role().disk),
-            certificate_end: own_end.and_then(|end| end()),
+            certificate_end: certificate_expiry.and_then(|expiry_date| expiry_date()),
             ..RunningAgent::default()
         }];
     };
     let own_cluster = view.system().cluster_id;
-    let agent = |member: &Member| RunningAgent {
+    let members = pool.members_in(&server.profile.datacenter);
+    members
+        .iter()
+        .filter(|member| member.status == tribune_gossip::MemberStatus::Alive)
+        .filter(|member| !is_consul(member))
+        .map(|member| running_agent(member, own_cluster))
+        .collect()
+}
+
+/// Reads what an agent reports about itself in its gossip tags.
+fn running_agent(member: &Member, own_cluster: uuid::Uuid) -> RunningAgent {
+    RunningAgent {
         name: member.name.to_string(),
         build: member.tags.get("build").unwrap_or_default().to_owned(),
         disk: disk_fault(DiskHealth::of(member))
@@ -183,20 +202,12 @@ fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
         is_of_other_cluster: !own_cluster.is_nil()
             && ClusterTag::of(member)
                 .cluster()
-                .is_some_and(|of| of.id != own_cluster),
+                .is_some_and(|cluster| cluster.id != own_cluster),
         expected_servers: member
             .tags
             .get("expect")
             .and_then(|number| number.parse().ok()),
-    };
-    let members = pool.members_in(&server.profile.datacenter);
-    let running = members
-        .iter()
-        .filter(|member| member.status == tribune_gossip::MemberStatus::Alive);
-    running
-        .filter(|member| !is_consul(member))
-        .map(agent)
-        .collect()
+    }
 }
 
 fn consul(server: &Server) -> ConsulFacts {
@@ -208,19 +219,6 @@ fn consul(server: &Server) -> ConsulFacts {
     let census = Census::of(&members, &server.profile.datacenter);
     let servers = mode::servers(&members);
     let others = OtherServers::of(&members, &server.profile.datacenter, pool.name());
-    let with_setting = |is_set: bool| {
-        let found = servers
-            .iter()
-            .filter(|own| own.alive && own.serves_consul_agents == is_set);
-        found.map(|own| own.name.clone()).collect_set()
-    };
-    let running = members
-        .values()
-        .filter(|member| member.status == tribune_gossip::MemberStatus::Alive);
-    let named_by = |tag: &str| {
-        let lists = running.clone().filter_map(|member| member.tags.get(tag));
-        lists.flat_map(str::lines).map(str::to_owned).collect_set()
-    };
     ConsulFacts {
         living_servers: census.living_servers().map(str::to_owned).collect_set(),
         could_elect: census.rivals == Rivals::Electable,
@@ -228,12 +226,32 @@ fn consul(server: &Server) -> ConsulFacts {
             || census.consul_servers.iter().any(|server| !server.is_alive),
         preferred_servers: others.preferred,
         has_clients: !census.consul_clients.is_empty(),
-        serving: with_setting(true),
-        not_serving: with_setting(false),
-        streaming: named_by(STREAMING_AGENT),
-        uncertified: named_by(UNCERTIFIED_AGENT),
+        serving: living_server_names(&servers, true),
+        not_serving: living_server_names(&servers, false),
+        streaming: names_in_tag(&members, STREAMING_AGENT),
+        uncertified: names_in_tag(&members, UNCERTIFIED_AGENT),
         ..ConsulFacts::default()
     }
+}
+
+/// The names of the living servers that have this value of the setting `serve_consul_agents`.
+fn living_server_names(servers: &[ModeServer], serves_consul_agents: bool) -> BTreeSet<String> {
+    servers
+        .iter()
+        .filter(|server| server.alive && server.serves_consul_agents == serves_consul_agents)
+        .map(|server| server.name.clone())
+        .collect_set()
+}
+
+/// Collects the names that the living members list in a gossip tag, which has one name per line.
+fn names_in_tag(members: &Members, tag: &str) -> BTreeSet<String> {
+    members
+        .values()
+        .filter(|member| member.status == tribune_gossip::MemberStatus::Alive)
+        .filter_map(|member| member.tags.get(tag))
+        .flat_map(str::lines)
+        .map(str::to_owned)
+        .collect_set()
 }
 
 fn disk_fault(health: DiskHealth) -> Option<DiskFault> {
@@ -258,7 +276,7 @@ fn federation(server: &Server) -> FederationFacts {
             .map(other)
             .collect(),
         shared_names: conflicts
-            .map(|name| (name.datacenter.clone(), name.to_string()))
+            .map(|conflict| (conflict.datacenter.clone(), conflict.to_string()))
             .collect(),
         is_primary_disputed: copies::status::is_primary_disputed(server),
         copies: copies::status::states(server),

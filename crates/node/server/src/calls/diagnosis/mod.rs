@@ -1,7 +1,8 @@
-//! Answers the call for what is wrong, and keeps the gauge `problems` current. See ADR 36.
+//! Answers the call that asks what is wrong with the cluster, and keeps the gauge `problems` up to
+//! date. See ADR 36.
 //!
-//! All callers share one round of facts, and those with equal permissions share the answer. No
-//! round waits for another datacenter, and none waits long for the leader.
+//! Facts are gathered in rounds. All callers share one round, and callers with equal permissions
+//! share the answer. A round never waits for another datacenter, and only briefly for the leader.
 
 mod calls;
 mod gather;
@@ -25,17 +26,19 @@ use tribune_state::Rights;
 use self::state::{Basis, DiagnosisState, Memory, Round, lock};
 use crate::Server;
 
-/// A round serves all callers for this long.
+/// The longest time for which a round of facts is reused.
 const ROUND_AGE_MAX: Duration = Duration::from_millis(500);
-/// After a change, it serves only for so many times the time that it took. So a small cluster shows
-/// a write at once, and a large one spends little of its time on rounds.
+/// After the cluster has changed, a round is reused only for this multiple of the time that it took
+/// to gather. So a small cluster shows a write at once, and a large one spends little time on
+/// rounds.
 const OUTDATED_ROUND_FACTOR: u32 = 20;
-/// Without callers, rounds are this far apart. They time problems, and set the gauge.
+/// The interval between rounds when nobody asks for a diagnosis. These rounds track how long
+/// problems have lasted, and update the gauge.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// A round keeps the answers for so many different permissions.
+/// The maximum number of answers that a round caches, one for each set of permissions and audience.
 const ANSWERS_MAX: usize = 16;
 
-/// The diagnosis as JSON.
+/// Returns the diagnosis that a caller with these permissions may see, as JSON.
 pub(super) async fn answer(
     server: &Server,
     audience: Audience,
@@ -64,43 +67,45 @@ pub(super) async fn answer(
         .map_err(|_| ClusterError::Stopping)
 }
 
+/// Returns the last round if it is still fresh, and otherwise gathers a new one.
 async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
-    let mut memory = shared(server).memory.lock().await;
-    if let Some(round) = memory.round.clone().filter(|round| is_fresh(round, server)) {
-        return Ok(round);
+    let mut memory = diagnosis_state(server).memory.lock().await;
+    if let Some(round) = &memory.round
+        && is_fresh(round, server)
+    {
+        return Ok(round.clone());
     }
+
     let began = Instant::now();
     let basis = basis(server);
     let before = server.shared.role().term;
-    let mut leader = gather::of_leader(server, memory.was_leaderless).await;
+    let mut leader = gather::leader_facts(server, memory.was_leaderless).await;
     let terms = Terms {
         before,
         after: server.shared.role().term,
     };
     memory.handover.complete(&mut leader, terms, wall_ms());
     let was_leaderless = leader.absence.is_some();
+
     let server = server.clone();
     let mut checks = memory.checks.clone();
     let mut history = memory.history.clone();
     let work = move || {
         let facts = gather::facts(&server, leader, &mut checks);
         Arc::make_mut(&mut history).observe(&facts);
-        shared(&server)
-            .whole
-            .store(Some(diagnose(&facts, &history, Viewer::unlimited()).into()));
-        let made_at = Instant::now();
-        let took = began.elapsed();
-        (
-            Round {
-                made_at,
-                took,
-                basis,
-                facts,
-                history,
-                answers: Mutex::default(),
-            },
-            checks,
-        )
+        let diagnosis = diagnose(&facts, &history, Viewer::unlimited());
+        diagnosis_state(&server)
+            .unfiltered
+            .store(Some(diagnosis.into()));
+        let round = Round {
+            made_at: Instant::now(),
+            took: began.elapsed(),
+            basis,
+            facts,
+            history,
+            answers: Mutex::default(),
+        };
+        (round, checks)
     };
     let (round, checks) = spawn_blocking(work)
         .await
@@ -116,29 +121,26 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     Ok(round)
 }
 
-/// Runs until it is dropped.
+/// Gathers rounds and probes other datacenters in the background, until the future is dropped.
 pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
     let state = server.profile.calls.diagnosis.clone();
     registry.compute(move |gauges| {
-        if let Some(diagnosis) = &*state.whole.load() {
+        if let Some(diagnosis) = &*state.unfiltered.load() {
             gauges.extend(gauges_of(diagnosis));
         }
     });
     let make_rounds = async {
         let mut leader_changes = server.watch_leader();
         loop {
-            // Nothing is left to diagnose on a server that stops.
+            // A round fails only if the server is stopping, so the error can be ignored.
             drop(fresh_round(server).await);
             sleep(ROUND_AGE_MAX).await;
-            // Its view would keep deleted rows in memory.
-            drop(
-                shared(server)
-                    .memory
-                    .lock()
-                    .await
-                    .round
-                    .take_if(|round| !is_fresh(round, server)),
-            );
+
+            // Drop an outdated round, because its view of the state keeps deleted rows in memory.
+            let mut memory = diagnosis_state(server).memory.lock().await;
+            drop(memory.round.take_if(|round| !is_fresh(round, server)));
+            drop(memory);
+
             drop(timeout(IDLE_INTERVAL - ROUND_AGE_MAX, leader_changes.changed()).await);
         }
     };
@@ -169,10 +171,11 @@ fn gauges_of(diagnosis: &Diagnosis) -> Vec<ComputedGauge> {
 
 fn is_fresh(round: &Round, server: &Server) -> bool {
     let age = round.made_at.elapsed();
-    let now = basis(server);
-    age < ROUND_AGE_MAX
-        && round.basis.mode == now.mode
-        && (age < round.took * OUTDATED_ROUND_FACTOR || round.basis == now)
+    let current = basis(server);
+    if age >= ROUND_AGE_MAX || round.basis.mode != current.mode {
+        return false;
+    }
+    age < round.took * OUTDATED_ROUND_FACTOR || round.basis == current
 }
 
 fn basis(server: &Server) -> Basis {
@@ -188,6 +191,6 @@ fn basis(server: &Server) -> Basis {
     }
 }
 
-fn shared(server: &Server) -> &DiagnosisState {
+fn diagnosis_state(server: &Server) -> &DiagnosisState {
     &server.profile.calls.diagnosis
 }

@@ -1,5 +1,5 @@
-//! Asks the other datacenters whether they are there. Gossip between datacenters needs most of a
-//! minute to notice that one is not, and says nothing of its leader or its server port.
+//! Probes whether the other datacenters answer requests. Gossip between datacenters takes most of a
+//! minute to notice an outage, and says nothing about a datacenter's leader or its server port.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,11 +16,11 @@ use tribune_state::Caller;
 use super::state::lock;
 use crate::{Server, copies};
 
-/// Each datacenter is asked this often, and has that long to answer: enough for the link to
-/// replace a server that hangs.
+/// How often each datacenter is probed, and also how long it has to answer. This is long enough for
+/// the link to that datacenter to switch away from a server that hangs.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Runs until it is dropped. It sleeps while there is no other datacenter.
+/// Probes the other datacenters until the future is dropped. Sleeps while there are none.
 pub(super) async fn run(server: &Server) {
     let Some((pool, _)) = &server.profile.calls.wan else {
         return;
@@ -42,7 +42,7 @@ pub(super) async fn run(server: &Server) {
     }
 }
 
-/// Those with a server that has not left.
+/// The names of the other datacenters that have at least one server that has not left the WAN pool.
 pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {
     let Some((pool, _)) = &server.profile.calls.wan else {
         return BTreeSet::new();
@@ -63,7 +63,7 @@ async fn probe(server: &Server, name: String) {
     };
     let outcome = match timeout(PROBE_INTERVAL, Box::pin(report)).await {
         Ok(Ok(CallOutcome::Report(report))) if !report.has_leader => ProbeOutcome::NoLeader,
-        // A refusal is an answer too.
+        // A refusal also proves that the datacenter is reachable.
         Ok(Ok(_) | Err(ClusterError::UnknownRequest | ClusterError::Denied(_))) => {
             ProbeOutcome::Answered
         }

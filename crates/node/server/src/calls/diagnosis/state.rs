@@ -18,27 +18,29 @@ use tribune_state::acl::RightsId;
 use tribune_state::catalog::CheckRow;
 use tribune_state::system::Mode;
 
-/// The day on which a certificate of this agent expires, while that is soon.
-type CertificateEnd = Box<dyn Fn() -> Option<String> + Send + Sync>;
+/// Returns the date on which a certificate of this agent expires, if that date is near.
+type CertificateExpiry = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 #[derive(Default)]
 pub struct DiagnosisState {
-    /// A server without gossip has no tag that says this.
-    pub(super) own_certificate_end: Option<CertificateEnd>,
-    /// Locked while a round is made.
+    /// Reports this server's expiring certificate when there is no gossip pool whose tags would.
+    pub(super) certificate_expiry: Option<CertificateExpiry>,
+    /// The data that carries over from one round to the next. It is locked while a round is
+    /// gathered.
     pub(super) memory: tokio::sync::Mutex<Memory>,
-    /// By the name of the other datacenter.
+    /// The result of the last probe of each other datacenter, by its name.
     pub(super) probes: Mutex<HashMap<String, Probe>>,
-    /// How far the clock was ahead of the leader's when that last answered; 0 if they agreed.
+    /// How many seconds this server's clock was ahead of the leader's when the leader last
+    /// answered; 0 if they agreed.
     pub(crate) clock_offset_s: watch::Sender<i64>,
-    /// That of the last round, with nothing hidden.
-    pub(super) whole: ArcSwapOption<Diagnosis>,
+    /// The diagnosis of the last round, not filtered by any caller's permissions.
+    pub(super) unfiltered: ArcSwapOption<Diagnosis>,
 }
 
 impl DiagnosisState {
-    pub fn new(own_certificate_end: CertificateEnd) -> DiagnosisState {
+    pub fn new(certificate_expiry: CertificateExpiry) -> DiagnosisState {
         DiagnosisState {
-            own_certificate_end: Some(own_certificate_end),
+            certificate_expiry: Some(certificate_expiry),
             ..Default::default()
         }
     }
@@ -60,18 +62,19 @@ pub(super) struct Memory {
     pub was_leaderless: bool,
 }
 
-/// The facts of one moment, and the answers that were made of them.
+/// The facts that were gathered at one moment, and the answers that were computed from them.
 pub(super) struct Round {
     pub made_at: Instant,
     pub took: Duration,
     pub basis: Basis,
     pub facts: Facts,
     pub history: Arc<History>,
-    /// Callers with the same rights and audience share an answer.
+    /// The cached answers. Callers with the same permissions and audience share one.
     pub answers: Mutex<SortedMap<(RightsId, Audience), Bytes>>,
 }
 
-/// What callers can see change by other routes.
+/// The state on which a round is based. Callers can observe these values through other endpoints,
+/// so a change in them makes the round outdated.
 #[derive(PartialEq)]
 pub(super) struct Basis {
     pub leader: u64,
@@ -80,7 +83,8 @@ pub(super) struct Basis {
     pub mode: Option<Mode>,
 }
 
-/// The notable checks of the catalog at one index. An idle server does not look for them again.
+/// The checks that matter for the diagnosis, cached with the catalog index at which they were
+/// found, so that an idle server does not search the catalog again.
 #[derive(Clone, Default)]
 pub(super) struct NotableChecks {
     pub index: Option<Index>,
