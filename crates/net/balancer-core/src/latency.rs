@@ -1,21 +1,21 @@
-//! How long an instance took to answer in the last minutes, as quantiles. Threads add times without
-//! a lock.
+//! Estimates quantiles of an instance's response times over the last two minutes. Threads record
+//! samples without taking a lock.
 
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 
-/// The times of the current minute and of the one before it. They take 1.6 kB, but only from the
-/// first request on.
+/// Histograms of the response times in the current and the previous minute. The histograms take
+/// 1.6 kB, so they are only allocated when the first sample arrives.
 #[derive(Debug, Default)]
 pub struct Latencies(OnceLock<Box<[Minute; 2]>>);
 
 #[derive(Debug)]
 struct Minute {
-    /// Its number since the start of the balancer.
+    /// The minute that this histogram covers, counted from the start of the balancer.
     number: AtomicU64,
-    /// How many times fall into each bucket.
+    /// The number of samples in each bucket.
     buckets: [AtomicU32; BUCKETS],
 }
 
@@ -29,25 +29,28 @@ impl Default for Minute {
 }
 
 impl Latencies {
-    /// Adds a time. `now` is the time since the start of the balancer.
+    /// Records one response time. `now` is the time since the balancer started.
     pub fn add(&self, time: Duration, now: Duration) {
         let number = now.as_secs() / 60;
         let [even, odd] = &**self.0.get_or_init(Box::default);
         let minute = if number.is_multiple_of(2) { even } else { odd };
-        // At the change of the minute, a time of another thread may be lost.
-        if minute.number.load(Relaxed) != number && minute.number.swap(number, Relaxed) != number {
-            minute
-                .buckets
-                .iter()
-                .for_each(|bucket| bucket.store(0, Relaxed));
+        // The first thread to see a new minute clears the histogram. A sample that another thread
+        // records at the same moment may be lost.
+        if minute.number.load(Relaxed) != number {
+            let previous_number = minute.number.swap(number, Relaxed);
+            if previous_number != number {
+                for bucket in &minute.buckets {
+                    bucket.store(0, Relaxed);
+                }
+            }
         }
         if let Some(bucket) = minute.buckets.get(bucket_of(time)) {
             bucket.fetch_add(1, Relaxed);
         }
     }
 
-    /// The times that half and 99 % of the requests did not exceed, or up to an eighth more. Zero
-    /// without a request.
+    /// Returns the median and the 99th percentile of the response times. Each may be up to an
+    /// eighth too high, and both are zero if there are no recent samples.
     pub fn p50_and_p99(&self, now: Duration) -> [Duration; 2] {
         let is_recent = |minute: &&Minute| minute.number.load(Relaxed) + 1 >= now.as_secs() / 60;
         let mut counts = [0_u64; BUCKETS];
@@ -57,20 +60,28 @@ impl Latencies {
                 *count += u64::from(bucket.load(Relaxed));
             }
         }
-        let all: u64 = counts.iter().sum();
-        [50, 99].map(|percent| {
-            let mut left = (all * percent).div_ceil(100);
-            let is_reached = |count: &u64| {
-                left = left.saturating_sub(*count);
-                left == 0
-            };
-            let bucket = counts.iter().position(is_reached).filter(|_| all > 0);
-            bucket.map_or(Duration::ZERO, end_of)
-        })
+        [50, 99].map(|percent| percentile(&counts, percent))
     }
 }
 
-/// Up to 8 µs, each microsecond has a bucket. Above, each doubling has eight.
+/// Returns the upper bound of the bucket that contains a percentile, or zero without samples.
+fn percentile(counts: &[u64; BUCKETS], percent: u64) -> Duration {
+    let total: u64 = counts.iter().sum();
+    if total == 0 {
+        return Duration::ZERO;
+    }
+    let mut remaining = (total * percent).div_ceil(100);
+    for (bucket, count) in counts.iter().enumerate() {
+        remaining = remaining.saturating_sub(*count);
+        if remaining == 0 {
+            return end_of(bucket);
+        }
+    }
+    Duration::ZERO
+}
+
+/// Returns the histogram bucket for a response time. Up to 8 µs, each microsecond has its own
+/// bucket. Above that, each doubling of the time is divided into eight buckets.
 fn bucket_of(time: Duration) -> usize {
     let us = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     let doublings = us.max(8).ilog2() - 3;
@@ -78,14 +89,14 @@ fn bucket_of(time: Duration) -> usize {
     usize::try_from(bucket).unwrap_or(BUCKETS).min(BUCKETS - 1)
 }
 
-/// The first time above a bucket.
+/// Returns the exclusive upper bound of a histogram bucket.
 fn end_of(bucket: usize) -> Duration {
     let bucket = u64::try_from(bucket).unwrap_or_default() + 1;
     let doublings = (bucket / 8).saturating_sub(1);
     Duration::from_micros((bucket - doublings * 8) << doublings)
 }
 
-/// Up to two minutes.
+/// This many histogram buckets cover response times of up to two minutes.
 const BUCKETS: usize = 200;
 
 #[cfg(test)]

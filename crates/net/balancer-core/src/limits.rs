@@ -1,5 +1,5 @@
-//! The timeouts and limits of a proxy's connections. A balancer and a proxy of the mesh have the
-//! same ones, under the same names.
+//! The timeouts and limits of a proxy's connections. Load balancers and mesh proxies share these
+//! settings, and use the same names for them.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -11,33 +11,34 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Limits {
-    /// A client's connection without a request ends after this time.
+    /// The proxy closes a client connection that has carried no request for this long.
     pub idle_timeout: Duration,
-    /// The same for one to an instance with HTTP/1.1.
+    /// The proxy closes an HTTP/1.1 connection to an instance that has been idle for this long.
     pub instance_idle_timeout: Duration,
-    /// A peer is gone if its system acknowledges nothing for this time.
+    /// A peer counts as dead if its operating system acknowledges nothing for this long.
     pub dead_peer_timeout: Duration,
-    /// How long a client may read nothing; zero for no limit.
+    /// How long a client may go without reading its response. Zero means no limit.
     pub send_timeout: Duration,
-    /// How long a client that has closed its side waits for the next part of its response.
+    /// How long a client that has half-closed its connection may wait for the next part of its
+    /// response.
     pub half_close_timeout: Duration,
-    /// If an instance ignores `Expect` for this time, the proxy asks for the body itself.
+    /// If an instance ignores `Expect` for this long, the proxy sends `100 Continue` itself.
     pub continue_timeout: Duration,
-    /// For the TLS of a client, and for the start of HTTP/2 at an instance.
+    /// Limits a client's TLS handshake, and the HTTP/2 handshake with an instance.
     pub handshake_timeout: Duration,
-    /// How long a client may go on to send a request that has its response.
+    /// How long a client may keep sending a request body after the response has been sent.
     pub discard_timeout: Duration,
-    /// The connections of clients and the requests of HTTP/2, together.
+    /// Limits the sum of open client connections and HTTP/2 requests in progress.
     pub max_connections: u32,
-    /// The requests on one connection with HTTP/2.
+    /// Limits the concurrent requests on one HTTP/2 connection.
     pub max_streams: u32,
-    /// The fields in a head of HTTP/1.1.
+    /// Limits the number of header fields in an HTTP/1.1 message.
     pub max_headers: u32,
-    /// The head of a request, and that of a response.
+    /// Limits the size of the head of a request or a response.
     pub max_header_bytes: u32,
-    /// A longer body is not kept, so its request is not sent again.
+    /// The proxy buffers request bodies up to this size. Larger requests cannot be retried.
     pub max_retry_bytes: u32,
-    /// How far the sender of a stream of HTTP/2 may be ahead of its reader.
+    /// The HTTP/2 flow-control window: how far the sender of a stream may be ahead of its reader.
     pub stream_window_bytes: u32,
 }
 
@@ -60,7 +61,7 @@ pub struct InvalidNetwork(String);
 
 type Field<T> = fn(&mut Limits) -> &mut T;
 
-/// Each with whether it may be zero.
+/// The timeout settings. Each row has the name, the field, and whether the value may be zero.
 const TIMES: [(&str, Field<Duration>, bool); 8] = [
     ("idle_timeout", |limits| &mut limits.idle_timeout, false),
     (
@@ -96,6 +97,7 @@ const TIMES: [(&str, Field<Duration>, bool); 8] = [
     ),
 ];
 
+/// The numeric settings. Each row has the name, the field, and the range of valid values.
 const COUNTS: [(&str, Field<u32>, RangeInclusive<u32>); 6] = [
     (
         "max_connections",
@@ -121,16 +123,18 @@ const COUNTS: [(&str, Field<u32>, RangeInclusive<u32>); 6] = [
     ),
 ];
 
-/// Source: RFC 9113, section 6.9.1.
+/// The largest flow-control window that HTTP/2 allows. Source: RFC 9113, section 6.9.1.
 const WINDOW_BYTES_MAX: u32 = (1 << 31) - 1;
 const TIME_MAX: Duration = Duration::from_secs(366 * 86_400);
 
 impl Default for Limits {
     fn default() -> Limits {
         Limits {
-            // Clients close an idle connection after 30 to 120 s, and should be the first.
+            // Clients close an idle connection after 30 to 120 s. They should close it before the
+            // proxy does.
             idle_timeout: Duration::from_secs(125),
-            // Many servers close one after 5 s. A request just then could be lost.
+            // Many servers close an idle connection after 5 s, and a request that is sent at that
+            // moment could be lost.
             instance_idle_timeout: Duration::from_secs(4),
             dead_peer_timeout: Duration::from_secs(60),
             send_timeout: Duration::ZERO,
@@ -157,26 +161,27 @@ impl Limits {
         COUNTS.into_iter().map(|(name, ..)| name)
     }
 
-    /// `time` is none if the setting's value is not a duration.
+    /// Sets a timeout by name. Pass `None` if the configured value is not a duration.
     ///
     /// # Errors
-    /// If there is no such timeout, or it cannot have this value.
+    /// Fails if there is no timeout with this name, or if the value is not valid for it.
     pub fn set_time(&mut self, name: &str, time: Option<Duration>) -> Result<(), LimitError> {
         let found = TIMES.into_iter().find(|(known, ..)| *known == name);
         let (_, field, may_be_zero) = found.ok_or(LimitError::Unknown)?;
         let time = time
             .filter(|time| *time <= TIME_MAX)
             .ok_or(LimitError::Time)?;
-        *field(self) = Some(time)
-            .filter(|time| may_be_zero || !time.is_zero())
-            .ok_or(LimitError::Zero)?;
+        if time.is_zero() && !may_be_zero {
+            return Err(LimitError::Zero);
+        }
+        *field(self) = time;
         Ok(())
     }
 
-    /// `count` is none if the setting's value is not a number.
+    /// Sets a numeric limit by name. Pass `None` if the configured value is not a number.
     ///
     /// # Errors
-    /// If there is no such limit, or it cannot have this value.
+    /// Fails if there is no limit with this name, or if the value is not valid for it.
     pub fn set_count(&mut self, name: &str, count: Option<u64>) -> Result<(), LimitError> {
         let found = COUNTS.into_iter().find(|(known, ..)| *known == name);
         let (_, field, range) = found.ok_or(LimitError::Unknown)?;
@@ -191,26 +196,30 @@ impl Limits {
         *self == Limits::default()
     }
 
-    /// The streams on one connection. Their windows must all fit into that of the connection.
+    /// Returns the effective limit on streams per HTTP/2 connection. It can be lower than
+    /// `max_streams`, because the windows of all streams must fit into the connection's window.
     pub fn streams_max(&self) -> u32 {
         self.max_streams
             .min(WINDOW_BYTES_MAX / self.stream_window_bytes.max(1))
     }
 
-    /// Says so if another value than the given one counts.
+    /// Returns a warning for the operator if the effective stream limit is below `max_streams`.
     pub fn warning(&self) -> Option<String> {
         let given = self.max_streams;
         let used = self.streams_max();
-        (used < given).then(|| {
-            format!("max_streams is {given}, but this stream_window_bytes allows only {used}")
-        })
+        if used >= given {
+            return None;
+        }
+        Some(format!(
+            "max_streams is {given}, but this stream_window_bytes allows only {used}"
+        ))
     }
 }
 
-/// Reads a network, or an address as the network that contains only it.
+/// Parses a network in CIDR notation. A plain IP address becomes a network of that one address.
 ///
 /// # Errors
-/// If the text is neither.
+/// Fails if the string is neither a network nor an IP address.
 pub fn parse_network(text: &str) -> Result<IpNet, InvalidNetwork> {
     let network = text
         .parse()

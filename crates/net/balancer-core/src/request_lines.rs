@@ -1,48 +1,50 @@
-//! Follows the requests in what a client with HTTP/1.1 sends, and encodes the characters in their
-//! targets that hyper refuses and other servers accept, such as the quotes of JSON in a query.
+//! Tracks the request boundaries in the bytes that an HTTP/1.1 client sends, and percent-encodes
+//! those characters in request targets that hyper rejects but other servers accept, such as the
+//! quotes of JSON in a query.
 //!
-//! Invariant: no body changes. If it is not clear where a request ends, nothing changes any more.
+//! Invariant: bodies are never modified. Once it is unclear where a request ends, the rest of the
+//! connection passes through unchanged.
 
 use std::io::BufRead;
 
-/// Where the next byte belongs.
+/// The part of a request that the next byte belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Place {
+enum ParserState {
     #[default]
     RequestLine,
     Headers,
-    /// So many bytes of a body are left.
+    /// Inside a body of known length, with this many bytes remaining.
     Body(u64),
     ChunkSize,
-    /// So many bytes of a chunk are left, with its end.
+    /// Inside a chunk, with this many bytes remaining, including the CRLF that ends the chunk.
     Chunk(u64),
     Trailers,
-    /// Something unclear.
+    /// The framing could not be understood, so the request boundaries are lost.
     Unknown,
-    /// Another protocol.
+    /// The client may have switched to another protocol, such as HTTP/2 or WebSocket.
     Other,
 }
 
-/// Who reads the requests.
+/// The kind of server that receives the requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reader {
-    /// It passes targets on, and lets an instance decide on `Expect`.
+    /// A proxy, which forwards request targets and lets the instance respond to `Expect`.
     #[default]
     Proxy,
-    /// It decodes targets as Go does, and never changes to another protocol.
+    /// The HTTP API, which decodes request targets as Go does and never switches protocols.
     Api,
 }
 
-/// The requests of one connection.
+/// Tracks the requests on one connection, and encodes their request lines.
 #[derive(Debug, Default)]
 pub struct RequestLines {
     reader: Reader,
-    /// True after a line that makes hyper send `100 Continue` by itself.
+    /// True right after an `Expect` header that would make hyper send `100 Continue` by itself.
     has_expect: bool,
-    place: Place,
-    /// What comes after the headers.
-    next: Place,
-    /// The beginning of a line whose end has not come yet.
+    state: ParserState,
+    /// The state to enter at the end of the current request's headers.
+    next: ParserState,
+    /// The start of a line whose end has not arrived yet.
     line: Vec<u8>,
 }
 
@@ -54,31 +56,38 @@ impl RequestLines {
         }
     }
 
-    /// What hyper is to read instead of the next bytes. None if it can read them as they are.
+    /// Processes the next bytes from the client. Returns the bytes that hyper should read in their
+    /// place, or `None` if they need no change.
     pub fn encode(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
         let mut encoded = None::<Vec<u8>>;
         let mut rest = bytes;
         while !rest.is_empty() {
-            let length = match self.place {
-                Place::Unknown | Place::Other => rest.len(),
-                Place::Body(left) | Place::Chunk(left) => {
+            let length = match self.state {
+                ParserState::Unknown | ParserState::Other => rest.len(),
+                ParserState::Body(left) | ParserState::Chunk(left) => {
                     usize::try_from(left).unwrap_or(usize::MAX).min(rest.len())
                 }
-                // Reading from memory does not fail.
+                // Take one line. `skip_until` cannot fail on a byte slice.
                 _ => (&mut &*rest).skip_until(b'\n').unwrap_or(rest.len()),
             };
             let (part, after) = rest.split_at(length);
             let reader = self.reader;
             let before = bytes.len() - rest.len();
-            if self.place == Place::RequestLine && part.iter().any(|byte| reader.encodes(*byte)) {
+            if self.state == ParserState::RequestLine
+                && part.iter().any(|byte| reader.encodes(*byte))
+            {
                 let encoded = encoded.get_or_insert_with(|| bytes.split_at(before).0.to_vec());
-                part.iter().for_each(|byte| encode(*byte, reader, encoded));
+                for byte in part {
+                    encode(*byte, reader, encoded);
+                }
             } else if let Some(encoded) = &mut encoded {
                 encoded.extend(part);
             }
-            self.pass(part);
-            if std::mem::take(&mut self.has_expect) {
-                // hyper looks only at the last one.
+            self.advance(part);
+            if self.has_expect {
+                self.has_expect = false;
+                // hyper only looks at the last `Expect` header, so adding an empty one stops it
+                // from sending `100 Continue` by itself.
                 let passed = || bytes.split_at(before + length).0.to_vec();
                 encoded.get_or_insert_with(passed).extend(b"expect:\r\n");
             }
@@ -87,113 +96,115 @@ impl RequestLines {
         encoded
     }
 
-    /// True if the client has more to send of a request, or may have.
+    /// Returns true if the client is, or may be, in the middle of sending a request.
     pub fn is_inside(&self) -> bool {
-        match self.place {
-            Place::RequestLine => !self.line.is_empty(),
-            place => place != Place::Other,
+        match self.state {
+            ParserState::RequestLine => !self.line.is_empty(),
+            state => state != ParserState::Other,
         }
     }
 
-    /// Goes on after a line, or after a part of a line or a body.
-    fn pass(&mut self, part: &[u8]) {
+    /// Advances the parser past `part`, which is a whole line, or a piece of a line or a body.
+    fn advance(&mut self, part: &[u8]) {
         let length = u64::try_from(part.len()).unwrap_or(u64::MAX);
-        self.place = match self.place {
-            Place::Unknown | Place::Other => self.place,
-            Place::Body(left) if left > length => Place::Body(left - length),
-            Place::Body(_) => Place::RequestLine,
-            Place::Chunk(left) if left > length => Place::Chunk(left - length),
-            Place::Chunk(_) => Place::ChunkSize,
+        self.state = match self.state {
+            ParserState::Unknown | ParserState::Other => self.state,
+            ParserState::Body(left) if left > length => ParserState::Body(left - length),
+            ParserState::Body(_) => ParserState::RequestLine,
+            ParserState::Chunk(left) if left > length => ParserState::Chunk(left - length),
+            ParserState::Chunk(_) => ParserState::ChunkSize,
             _ if part.ends_with(b"\n") && self.line.is_empty() => self.after_line(part),
-            place => {
-                let room = LINE_BYTES_MAX.saturating_sub(self.line.len());
-                self.line.extend(part.iter().take(room));
+            state => {
+                let free_bytes = LINE_BYTES_MAX.saturating_sub(self.line.len());
+                self.line.extend(part.iter().take(free_bytes));
                 if part.ends_with(b"\n") {
                     let line = std::mem::take(&mut self.line);
                     self.after_line(&line)
                 } else {
-                    place
+                    state
                 }
             }
         };
     }
 
-    fn after_line(&mut self, line: &[u8]) -> Place {
+    /// Returns the state that follows a line. A line without a line feed has been truncated to
+    /// `LINE_BYTES_MAX`.
+    fn after_line(&mut self, line: &[u8]) -> ParserState {
         let is_cut = !line.ends_with(b"\n");
         let line = line.trim_ascii_end();
-        match self.place {
+        match self.state {
             // Some clients send an empty line after a body.
-            Place::RequestLine if line.is_empty() => Place::RequestLine,
-            // The beginning of HTTP/2, or of a tunnel.
-            Place::RequestLine if line.starts_with(b"PRI ") || line.starts_with(b"CONNECT ") => {
-                Place::Other
+            ParserState::RequestLine if line.is_empty() => ParserState::RequestLine,
+            // `PRI` starts the HTTP/2 preface, and `CONNECT` starts a tunnel.
+            ParserState::RequestLine
+                if line.starts_with(b"PRI ") || line.starts_with(b"CONNECT ") =>
+            {
+                ParserState::Other
             }
-            Place::RequestLine => {
-                self.next = Place::RequestLine;
-                Place::Headers
+            ParserState::RequestLine => {
+                self.next = ParserState::RequestLine;
+                ParserState::Headers
             }
-            Place::Headers if line.is_empty() => self.next,
-            Place::Headers => {
+            ParserState::Headers if line.is_empty() => self.next,
+            ParserState::Headers => {
                 self.after_header(line, is_cut);
-                Place::Headers
+                ParserState::Headers
             }
-            Place::ChunkSize if is_cut && !line.contains(&b';') => Place::Unknown,
-            Place::ChunkSize => after_chunk_size(line),
-            Place::Trailers if line.is_empty() => Place::RequestLine,
-            Place::Trailers => Place::Trailers,
-            _ => Place::Unknown,
+            ParserState::ChunkSize if is_cut && !line.contains(&b';') => ParserState::Unknown,
+            ParserState::ChunkSize => after_chunk_size(line),
+            ParserState::Trailers if line.is_empty() => ParserState::RequestLine,
+            ParserState::Trailers => ParserState::Trailers,
+            _ => ParserState::Unknown,
         }
     }
 
-    /// Works out what comes after the headers.
+    /// Inspects one header line, and updates the state that will follow the headers.
     fn after_header(&mut self, line: &[u8], is_cut: bool) {
-        // Most headers are none of these.
+        // Only `Content-Length`, `Expect`, `Transfer-Encoding` and `Upgrade` matter, so the first
+        // letter rules out most headers.
         if !matches!(
             line.first().map(u8::to_ascii_lowercase),
             Some(b'c' | b'e' | b't' | b'u')
         ) {
             return;
         }
-        let value_of = |name: &[u8]| {
-            let (line_name, value) = line.split_at_checked(name.len())?;
-            line_name
-                .eq_ignore_ascii_case(name)
-                .then(|| if is_cut { b"?" } else { value.trim_ascii() })
-        };
+        let value_of = |name: &[u8]| header_value(line, name, is_cut);
         let is_proxy = self.reader == Reader::Proxy;
-        let expects = |value: &[u8]| value.eq_ignore_ascii_case(b"100-continue");
-        self.has_expect = is_proxy && value_of(b"expect:").is_some_and(expects);
-        self.next = match self.next {
-            Place::Other => Place::Other,
-            next => match (
-                value_of(b"content-length:"),
-                value_of(b"transfer-encoding:"),
-            ) {
-                (Some(length), _) if next == Place::RequestLine => match number(length, 10) {
-                    Some(0) => Place::RequestLine,
-                    length => length.map_or(Place::Unknown, Place::Body),
-                },
-                (_, Some(coding))
-                    if next != Place::Unknown && coding.eq_ignore_ascii_case(b"chunked") =>
-                {
-                    Place::ChunkSize
-                }
-                (_, Some(_)) => Place::Unknown,
-                _ if is_proxy
-                    && value_of(b"upgrade:").is_some_and(|it| !is_ignored_upgrade(it)) =>
-                {
-                    Place::Other
-                }
-                // Chunks count more than a length.
-                _ => next,
-            },
-        };
+        self.has_expect = is_proxy
+            && value_of(b"expect:")
+                .is_some_and(|value| value.eq_ignore_ascii_case(b"100-continue"));
+        if self.next == ParserState::Other {
+            return;
+        }
+
+        if let Some(length) = value_of(b"content-length:") {
+            // An earlier header that has set the framing, such as chunked coding, takes precedence.
+            if self.next == ParserState::RequestLine {
+                self.next = match parse_number(length, 10) {
+                    Some(0) => ParserState::RequestLine,
+                    Some(length) => ParserState::Body(length),
+                    None => ParserState::Unknown,
+                };
+            }
+        } else if let Some(coding) = value_of(b"transfer-encoding:") {
+            self.next =
+                if self.next != ParserState::Unknown && coding.eq_ignore_ascii_case(b"chunked") {
+                    ParserState::ChunkSize
+                } else {
+                    ParserState::Unknown
+                };
+        } else if is_proxy
+            && let Some(protocols) = value_of(b"upgrade:")
+            && !is_ignored_upgrade(protocols)
+        {
+            self.next = ParserState::Other;
+        }
     }
 }
 
 impl Reader {
-    /// True for characters that are invalid in a URI, but that other servers accept. For Go, `#` is
-    /// an ordinary one, because clients send no fragments.
+    /// Returns true for a byte that is invalid in a URI but that other servers accept. Go treats
+    /// `#` as an ordinary character, because clients do not send fragments.
     fn encodes(self, byte: u8) -> bool {
         let table = match self {
             Reader::Proxy => &ENCODED_FOR_PROXY,
@@ -203,11 +214,12 @@ impl Reader {
     }
 }
 
-/// Each byte of each request line is looked up in one of these.
+/// The bytes that need encoding. These are lookup tables because every byte of every request line
+/// is checked.
 static ENCODED_FOR_PROXY: [bool; 256] = non_ascii_and(br#""<>`"#);
 static ENCODED_FOR_API: [bool; 256] = non_ascii_and(br#""<>`#\^{|}"#);
 
-/// A table that is true for all bytes beyond ASCII, and for these symbols.
+/// Builds a lookup table that is true for the given symbols and for all non-ASCII bytes.
 #[expect(clippy::indexing_slicing, reason = "it runs at compile time")]
 const fn non_ascii_and(mut symbols: &[u8]) -> [bool; 256] {
     let mut table = [false; 256];
@@ -223,27 +235,45 @@ const fn non_ascii_and(mut symbols: &[u8]) -> [bool; 256] {
     table
 }
 
-/// True if `Upgrade` offers HTTP/2 or TLS. A proxy declines, since it would not see later requests.
+/// Returns true if an `Upgrade` header offers HTTP/2 or TLS. A proxy declines these upgrades,
+/// because it could not inspect the requests that follow.
 pub fn is_ignored_upgrade(protocols: &[u8]) -> bool {
-    let mut names = protocols.split(|byte| *byte == b',');
-    let begins = |name: &[u8], start: &[u8]| {
-        name.get(..start.len())
-            .is_some_and(|it| it.eq_ignore_ascii_case(start))
-    };
-    names.any(|name| begins(name.trim_ascii(), b"h2") || begins(name.trim_ascii(), b"tls/"))
+    protocols
+        .split(|byte| *byte == b',')
+        .map(<[u8]>::trim_ascii)
+        .any(|name| starts_with_ignore_case(name, b"h2") || starts_with_ignore_case(name, b"tls/"))
 }
 
-fn after_chunk_size(line: &[u8]) -> Place {
+fn starts_with_ignore_case(bytes: &[u8], prefix: &[u8]) -> bool {
+    bytes
+        .get(..prefix.len())
+        .is_some_and(|start| start.eq_ignore_ascii_case(prefix))
+}
+
+/// Returns the value in a header line if the line starts with `name`, which includes the colon.
+/// The value of a truncated line is unknown, and is returned as `?`.
+#[inline]
+fn header_value<'a>(line: &'a [u8], name: &[u8], is_cut: bool) -> Option<&'a [u8]> {
+    let (line_name, value) = line.split_at_checked(name.len())?;
+    if !line_name.eq_ignore_ascii_case(name) {
+        return None;
+    }
+    Some(if is_cut { b"?" } else { value.trim_ascii() })
+}
+
+fn after_chunk_size(line: &[u8]) -> ParserState {
     let size = line.split(|byte| *byte == b';').next().unwrap_or_default();
-    match number(size.trim_ascii(), 16) {
-        Some(0) => Place::Trailers,
-        // A line ends each chunk.
-        Some(size) => size.checked_add(2).map_or(Place::Unknown, Place::Chunk),
-        None => Place::Unknown,
+    match parse_number(size.trim_ascii(), 16) {
+        Some(0) => ParserState::Trailers,
+        // The data of each chunk is followed by a CRLF, which takes two more bytes.
+        Some(size) => size
+            .checked_add(2)
+            .map_or(ParserState::Unknown, ParserState::Chunk),
+        None => ParserState::Unknown,
     }
 }
 
-fn number(text: &[u8], radix: u32) -> Option<u64> {
+fn parse_number(text: &[u8], radix: u32) -> Option<u64> {
     let text = std::str::from_utf8(text)
         .ok()
         .filter(|text| !text.starts_with('+'))?;
@@ -261,7 +291,8 @@ fn encode(byte: u8, reader: Reader, encoded: &mut Vec<u8>) {
     }
 }
 
-/// Enough for the headers that say how long a request is.
+/// The parser buffers this much of an incomplete line, which is enough for the headers that
+/// determine the length of a request.
 const LINE_BYTES_MAX: usize = 256;
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
-//! Limits repeated requests, so that they do not bring down instances that are overloaded already.
+//! Limits retries, so that they do not bring down instances that are already overloaded.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Each request earns a part of a repetition, up to a limit.
+/// A token bucket for retries. Each request earns a fraction of a retry, up to a limit.
 #[derive(Debug)]
 pub struct RetryBudget {
-    /// In hundredths of a repetition.
+    /// The available budget, in hundredths of a retry.
     saved: AtomicU64,
 }
 
@@ -19,25 +19,27 @@ impl Default for RetryBudget {
 }
 
 impl RetryBudget {
-    /// Counts a new request.
+    /// Adds the share of a retry that a new request earns.
     pub fn earn(&self) {
         let saved = self.saved.load(Relaxed);
         if saved < SAVED_MAX {
-            // A race between threads loses a part of a repetition.
+            // The load and the store are not one atomic step, so a race between threads can lose a
+            // small update to the budget.
             self.saved.store(saved + EARNED, Relaxed);
         }
     }
 
-    /// True if a request may be repeated now.
+    /// Takes one retry from the budget. Returns false if the budget is exhausted.
     pub fn spend(&self) -> bool {
         let spent = |saved: u64| saved.checked_sub(100);
         self.saved.fetch_update(Relaxed, Relaxed, spent).is_ok()
     }
 }
 
-/// One of five requests may be repeated.
+/// Each request earns this many hundredths of a retry, so one request in five may be retried.
 const EARNED: u64 = 20;
-/// So many requests can be repeated at once: those that an instance had when it died.
+/// A full budget allows a burst of 1,000 retries, for the requests that were in progress at an
+/// instance when it died.
 const SAVED_MAX: u64 = 100 * 1000;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Which service a request is for, by its host and its path.
+//! Finds the service for a request from its host and its path.
 
 use std::borrow::Cow;
 
@@ -7,39 +7,40 @@ use serde::Deserialize;
 use crate::matcher::{host, path};
 use crate::settings::LoadBalancer;
 
-/// Requests with a host or a path, or both, that go to a service.
+/// A rule that sends requests to a service if they match a host, a path, or both.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Route {
-    /// The whole name, without a port, or `*.` and the end of names. Empty for any.
+    /// A full host name without a port, or `*.` followed by a suffix. Empty matches any host.
     pub host: String,
-    /// What the path begins with. Empty for any.
+    /// The prefix that the request's path must have. Empty matches any path.
     pub path: String,
     pub service: String,
 }
 
-/// Instead of a service: the one that the host names.
+/// The value of the `service` setting that selects the service by the host name in each request.
 pub const BY_HOST: &str = "*";
 
 /// Where a request goes.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Destination<'a> {
     pub service: Cow<'a, str>,
-    /// What the instance gets instead of the request's path, if it could misread that.
+    /// The normalized path to forward, if the instance could misinterpret the original one.
     pub path: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RouteError {
     NoService,
-    /// An instance might read the path as that of another route.
+    /// The path is ambiguous: an instance might interpret it as a path of a different route.
     Ambiguous,
 }
 
-/// The routes must have [canonical](path::canonical) paths.
+/// Finds the service for a request with this host and the path `sent`. The routes in `settings`
+/// must have [canonical](path::canonical) paths.
 ///
 /// # Errors
-/// If no service, or more than one, is for the request.
+/// Fails if no service matches the request, or if its path could belong to several services.
 pub fn destination<'a>(
     settings: &'a LoadBalancer,
     host: &str,
@@ -50,8 +51,16 @@ pub fn destination<'a>(
     let (service, path) = if settings.routes.iter().any(tests_path) {
         let normal = path::normalized(sent);
         let service = path::in_all_readings(&normal, service_of).ok_or(RouteError::Ambiguous)?;
-        let may_stay = normal == sent || !path::has_dots(sent) && service_of(sent) == service;
-        (service, (!may_stay).then(|| normal.into_owned()))
+        let can_keep_path = if normal == sent {
+            true
+        } else {
+            !path::has_dots(sent) && service_of(sent) == service
+        };
+        if can_keep_path {
+            (service, None)
+        } else {
+            (service, Some(normal.into_owned()))
+        }
     } else {
         (service_of(sent), None)
     };
@@ -65,8 +74,8 @@ fn is_for(route: &Route, host: &str) -> bool {
     route.host.is_empty() || host::matches(&route.host, host)
 }
 
-/// The name of the service for a request: the first route that fits, or else that of the balancer.
-/// None if there is none.
+/// Returns the service of the first route that matches a request, or else the balancer's default
+/// service, if it has one.
 fn service_of<'a>(settings: &'a LoadBalancer, host: &str, path: &str) -> Option<Cow<'a, str>> {
     let fits = |route: &&Route| is_for(route, host) && is_below(path, &route.path);
     if let Some(route) = settings.routes.iter().find(fits) {
@@ -79,7 +88,8 @@ fn service_of<'a>(settings: &'a LoadBalancer, host: &str, path: &str) -> Option<
     }
 }
 
-/// True if a path is the prefix or below it: `/api` has `/api/x`, but not `/apis`.
+/// Returns true if a path equals the prefix or lies below it. For example, `/api` covers `/api/x`
+/// but not `/apis`.
 fn is_below(path: &str, prefix: &str) -> bool {
     let rest = path.strip_prefix(prefix.trim_end_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']))

@@ -14,76 +14,81 @@ use crate::route::{BY_HOST, Route};
 use crate::selection::{Policy, Prefer, SelectionSettings, hash_of};
 use crate::target::Instance;
 
-/// A load balancer for one service at one address.
+/// The settings of a load balancer that listens on one address.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LoadBalancer {
     /// Where clients connect, such as `:8080` or `127.0.0.1:8080`.
     pub listen: String,
-    /// The name of the service. `*` for the one that the host of a request names.
+    /// The name of the service, or `*` to select the service by the host name in each request.
     pub service: String,
-    /// The datacenter of all its services; empty for the agent's own.
+    /// The datacenter of all services of this balancer. Empty means the agent's own datacenter.
     pub datacenter: String,
-    /// Other services, by host and path.
+    /// Rules that send requests to other services, by host and path.
     pub routes: Vec<Route>,
-    /// Only instances with all these tags. This and `filter` do not apply to `routes`.
+    /// Selects only instances that have all of these tags. Neither `tags` nor `filter` applies to
+    /// the services of `routes`.
     pub tags: Vec<String>,
-    /// Only instances that match this expression.
+    /// Selects only instances that match this filter expression.
     pub filter: String,
     pub protocol: Protocol,
     pub policy: Policy,
-    /// What requests with the same instance have in common, for [`Policy::Hash`].
+    /// The part of a request that [`Policy::Hash`] hashes to select an instance.
     pub hash_on: HashKey,
     pub prefer: Prefer,
     pub connect_timeout: GoDuration,
-    /// From the end of the request to the head of the answer.
+    /// Limits the time from the end of the request to the head of the response.
     pub response_timeout: GoDuration,
-    /// From the end of the request to the end of the answer, with all retries; zero for no limit.
+    /// Limits the time from the end of the request to the end of the response, including all
+    /// retries. Zero means no limit.
     pub request_timeout: GoDuration,
-    /// In a block, these stand next to the other settings.
+    /// A configuration block lists the limits next to the other settings, so `parse` extracts them
+    /// before serde reads the block.
     #[serde(skip)]
     pub limits: Limits,
-    /// How often a request is repeated at other instances, if that is safe.
+    /// How many times a failed request is retried on other instances, if retrying is safe.
     pub retries: u32,
-    /// An instance with this many requests under way gets no more.
+    /// An instance with this many requests in progress receives no more.
     pub max_requests: u32,
-    /// A new instance gets its whole share only after this time.
+    /// A new instance receives its full share of requests only after this time.
     pub slow_start: GoDuration,
-    /// At the end, requests under way get this time.
+    /// How long requests in progress may take to finish when the balancer shuts down.
     pub drain_timeout: GoDuration,
-    /// Clients whose `X-Forwarded-For` and `Forwarded` count: networks or addresses.
+    /// The networks or addresses of clients whose `X-Forwarded-For` and `Forwarded` are trusted.
     #[serde(deserialize_with = "networks")]
     pub trusted_proxies: Vec<IpNet>,
-    /// The certificate for clients and its key, as PEM files. Without them, there is no TLS.
+    /// The PEM files with the certificate that clients see and with its key. If they are not set,
+    /// clients connect without TLS.
     pub cert_file: String,
     pub key_file: String,
-    /// Whether instances are reached by TLS.
+    /// Whether the balancer connects to instances over TLS.
     pub instance_tls: bool,
-    /// The roots that sign the certificates of instances. Without it, the system's roots.
+    /// The root certificates for verifying instances. The default is the system's roots.
     pub instance_ca_file: String,
-    /// The name in the certificates of instances. Without it, the host of their address.
+    /// The name expected in an instance's certificate. The default is the host of its address.
     pub instance_server_name: String,
-    /// Whether the certificates of instances are not verified.
+    /// Whether to skip verifying the certificates of instances.
     pub instance_skip_verify: bool,
-    /// Whether a server may run it, although it takes time and memory that the cluster needs.
+    /// Whether a server agent may run this balancer, even though the balancer takes CPU time and
+    /// memory that the cluster needs.
     pub allow_on_server: bool,
-    /// True if the agent works without it, should its port be in use.
+    /// True if the agent should carry on without this balancer when its port is already in use.
     #[serde(skip)]
     pub is_optional: bool,
 }
 
-/// What the balancer understands of the traffic.
+/// The protocol at which the balancer handles traffic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Protocol {
-    /// HTTP/1.1 and HTTP/2, with WebSocket and gRPC. Each request has its own instance.
+    /// HTTP/1.1 and HTTP/2, including WebSocket and gRPC. Each request is balanced separately.
     #[default]
     Http,
-    /// Each connection has its own instance.
+    /// Plain TCP. The balancer selects one instance for each connection.
     Tcp,
 }
 
-/// What a request has in common with others that go to the same instance.
+/// The part of a request that is hashed, so that requests with equal values reach one instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub enum HashKey {
@@ -156,8 +161,8 @@ impl Default for LoadBalancer {
 }
 
 impl LoadBalancer {
-    /// The entrance of an agent: it balances the requests for all services whose metadata has
-    /// `load-balanced`, by the name in the request.
+    /// Returns the settings of an agent's built-in balancer. It serves every service that has
+    /// `load-balanced` in its metadata, and selects the service by the host name in the request.
     pub fn entrance(listen: SocketAddr) -> LoadBalancer {
         LoadBalancer {
             listen: listen.to_string(),
@@ -168,66 +173,45 @@ impl LoadBalancer {
         }
     }
 
-    /// Reads a block of the configuration.
+    /// Parses and validates a `load_balancer` block of the configuration.
     ///
     /// # Errors
-    /// The first setting that cannot be used.
+    /// Reports the first invalid setting.
     pub fn parse(block: &Value) -> Result<LoadBalancer, SettingsError> {
         let mut block = block.clone();
-        let mut limits = Limits::default();
-        let mut take = |name| {
-            block
-                .as_object_mut()?
-                .shift_remove(name)
-                .map(|value| (name, value))
-        };
-        for (name, value) in Limits::time_names().filter_map(&mut take) {
-            let set = limits.set_time(name, with_unit(&value).map(GoDuration::to_std));
-            set.map_err(|why| SettingsError::Limit(name, why))?;
-        }
-        for (name, value) in Limits::count_names().filter_map(&mut take) {
-            limits
-                .set_count(name, value.as_u64())
-                .map_err(|why| SettingsError::Limit(name, why))?;
-        }
+        let limits = take_limits(&mut block)?;
+
         if block
             .get("request_timeout")
             .is_some_and(|time| with_unit(time).is_none())
         {
             return Err(SettingsError::Limit("request_timeout", LimitError::Time));
         }
-        // These may be numbers of nanoseconds, but such a short one was meant as seconds.
+        // These two timeouts accept a bare number of nanoseconds, but a value below a millisecond
+        // was almost certainly meant as seconds.
         for name in ["connect_timeout", "response_timeout"] {
             let nanos = block.get(name).and_then(Value::as_u64);
             if nanos.is_some_and(|nanos| (1..1_000_000).contains(&nanos)) {
                 return Err(SettingsError::Limit(name, LimitError::Time));
             }
         }
-        let settings = LoadBalancer::deserialize(block).map_err(|error| {
-            let names = Limits::time_names().chain(Limits::count_names());
-            let names = String::from_iter(names.map(|name| format!("`{name}`, ")));
-            SettingsError::Block(
-                error
-                    .to_string()
-                    .replace("one of `listen`", &format!("one of {names}`listen`")),
-            )
-        })?;
-        settings
-            .check()
-            .map(|_| LoadBalancer { limits, ..settings })
+
+        let settings = LoadBalancer::deserialize(block).map_err(|error| block_error(&error))?;
+        settings.check()?;
+        Ok(LoadBalancer { limits, ..settings })
     }
 
     /// Checks the settings, and returns the address to listen on.
     ///
     /// # Errors
-    /// The first setting that cannot be used.
+    /// Reports the first invalid setting.
     pub fn check(&self) -> Result<SocketAddr, SettingsError> {
-        if self.service.is_empty() && self.routes.is_empty()
-            || self.routes.iter().any(|route| route.service.is_empty())
-        {
+        let has_no_destination = self.service.is_empty() && self.routes.is_empty();
+        if has_no_destination || self.routes.iter().any(|route| route.service.is_empty()) {
             return Err(SettingsError::NoService);
         }
-        if self.protocol == Protocol::Tcp && (self.service == BY_HOST || !self.routes.is_empty()) {
+        let routes_by_request = self.service == BY_HOST || !self.routes.is_empty();
+        if self.protocol == Protocol::Tcp && routes_by_request {
             return Err(SettingsError::TcpRoutes);
         }
         if self.hash_on != HashKey::Client && self.policy != Policy::Hash {
@@ -260,17 +244,20 @@ impl LoadBalancer {
                 return Err(SettingsError::Zero(name));
             }
         }
-        let every = self
+
+        // A port without an address means all addresses of this machine.
+        let wildcard = self
             .listen
             .strip_prefix(':')
             .map(|port| format!("[::]:{port}"));
-        let address = every.as_ref().unwrap_or(&self.listen);
+        let address = wildcard.as_ref().unwrap_or(&self.listen);
         address
             .parse()
             .map_err(|_| SettingsError::Listen(self.listen.clone()))
     }
 
-    /// The settings for selecting an instance. `own_place` says where this machine is.
+    /// Returns the settings for selecting an instance. `own_place` gives the node, the zone and the
+    /// region of this machine.
     pub fn selection(&self, own_place: Instance) -> SelectionSettings {
         SelectionSettings {
             policy: self.policy,
@@ -281,7 +268,8 @@ impl LoadBalancer {
         }
     }
 
-    /// The tags and the filter for a service.
+    /// Returns the tags and the filter that select the instances of a service. Both are empty for
+    /// a service that only a route refers to.
     pub fn selected(&self, service: &str) -> (&[String], &str) {
         let is_of_route = service != self.service && self.service != BY_HOST;
         if is_of_route {
@@ -291,7 +279,7 @@ impl LoadBalancer {
         }
     }
 
-    /// The watch that follows the instances of a service, as the keys of a block `watches`.
+    /// Returns the keys of a `watches` block that follows the instances of a service.
     #[deprecated(note = "build the query from `selected` and `datacenter`")]
     pub fn watch(&self, service: &str) -> Map<String, Value> {
         let (tags, filter) = self.selected(service);
@@ -311,19 +299,59 @@ impl LoadBalancer {
     }
 }
 
-/// A bare number would count as nanoseconds.
-fn with_unit(time: &Value) -> Option<GoDuration> {
-    let time = if *time == 0 {
-        GoDuration::ZERO
-    } else {
-        time.as_str()?.parse().ok()?
+/// Removes the keys that belong to `Limits` from a configuration block, and parses them.
+fn take_limits(block: &mut Value) -> Result<Limits, SettingsError> {
+    let mut limits = Limits::default();
+    let Some(keys) = block.as_object_mut() else {
+        return Ok(limits);
     };
-    (time >= GoDuration::ZERO).then_some(time)
+    for name in Limits::time_names() {
+        if let Some(value) = keys.shift_remove(name) {
+            let time = with_unit(&value).map(GoDuration::to_std);
+            limits
+                .set_time(name, time)
+                .map_err(|error| SettingsError::Limit(name, error))?;
+        }
+    }
+    for name in Limits::count_names() {
+        if let Some(value) = keys.shift_remove(name) {
+            limits
+                .set_count(name, value.as_u64())
+                .map_err(|error| SettingsError::Limit(name, error))?;
+        }
+    }
+    Ok(limits)
+}
+
+/// Converts serde's error for a configuration block. serde does not know the keys of `Limits`, so
+/// they are added to the list of valid keys that it prints for an unknown key.
+fn block_error(error: &serde_json::Error) -> SettingsError {
+    let names: String = Limits::time_names()
+        .chain(Limits::count_names())
+        .map(|name| format!("`{name}`, "))
+        .collect();
+    let message = error
+        .to_string()
+        .replace("one of `listen`", &format!("one of {names}`listen`"));
+    SettingsError::Block(message)
+}
+
+/// Parses a non-negative duration that has a unit, or the number 0. Other bare numbers are
+/// rejected, because they would be read as nanoseconds.
+fn with_unit(time: &Value) -> Option<GoDuration> {
+    if *time == 0 {
+        return Some(GoDuration::ZERO);
+    }
+    let time: GoDuration = time.as_str()?.parse().ok()?;
+    if time < GoDuration::ZERO {
+        return None;
+    }
+    Some(time)
 }
 
 fn networks<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<IpNet>, D::Error> {
     let read = |text: String| {
-        parse_network(&text).map_err(|why| D::Error::custom(format!("trusted_proxies: {why}")))
+        parse_network(&text).map_err(|error| D::Error::custom(format!("trusted_proxies: {error}")))
     };
     Vec::<String>::deserialize(input)?
         .into_iter()
@@ -332,8 +360,8 @@ fn networks<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<IpNet>, D::Error>
 }
 
 impl HashKey {
-    /// The hash for a request from its client and its headers. Without the header or the cookie,
-    /// the client decides.
+    /// Hashes a request, whose headers `header` looks up by name. If the request lacks the
+    /// configured header or cookie, the client's address is hashed instead.
     pub fn hash(&self, client: IpAddr, header: impl Fn(&str) -> Option<String>) -> u64 {
         let value = match self {
             HashKey::Client => None,

@@ -1,7 +1,7 @@
-//! One instance of a service with what the balancer knows of it: how many requests it has, how they
-//! end, and whether it is ejected.
+//! One instance of a service, and what the balancer has learned about it: how many requests are in
+//! progress, how they turn out, and whether the instance is ejected.
 //!
-//! All threads of a balancer share it, so that each learns from the requests of the others.
+//! All threads of a balancer share this state, so each one learns from the requests of the others.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
@@ -16,48 +16,54 @@ use tribune_api::service::Weights;
 use crate::latency::Latencies;
 use crate::selection::hash_of;
 
-/// The check that the agent of a node answers.
+/// The id of the check that reports whether a node's agent is alive.
 const AGENT_CHECK: &str = "serfHealth";
 
-/// An instance, as the catalog has it.
+/// An instance of a service, as the catalog describes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Instance {
-    /// The name of its node and the id of the service. No two instances have the same.
+    /// Identifies the instance uniquely, in the form `node/service-id`.
     pub id: String,
     pub node: String,
     /// A host and a port.
     pub address: String,
-    /// Its share of the requests, relative to the others. With 0 it gets some only if nobody else
-    /// can.
+    /// The instance's share of the requests, relative to the others. An instance with weight 0
+    /// receives requests only if no other instance can take them.
     pub weight: u32,
-    /// True if it gets requests only while no other instance can take them, however far that is.
+    /// A drained instance receives requests only while no other instance can take them, however
+    /// far away the others are.
     pub is_drained: bool,
     pub region: String,
     pub zone: String,
 }
 
 impl Instance {
-    /// Reads a row of `health/service`. None if a check is critical. With a warning the instance
-    /// has another weight.
+    /// Converts a row of a `health/service` response. Returns `None` if a check is critical. If a
+    /// check has a warning, the instance gets its warning weight.
     pub fn of(row: &CheckServiceNode) -> Option<Instance> {
         let is_critical = row
             .checks
             .iter()
             .any(|check| check.status == STATUS_CRITICAL);
-        (!is_critical).then(|| Instance::of_any(row))
+        if is_critical {
+            return None;
+        }
+        Some(Instance::of_any(row))
     }
 
-    /// A number that stands for it on every balancer, and does not show its name or its address.
+    /// Returns a number that identifies this instance on every balancer, without revealing its name
+    /// or its address.
     pub fn pin(&self) -> u64 {
         hash_of(self.id.as_bytes(), 0)
     }
 
-    /// True if a row is about this instance.
+    /// Returns true if a catalog row describes this instance.
     pub fn has_row(&self, row: &CheckServiceNode) -> bool {
         self.id == id_of(row)
     }
 
-    /// An instance with a critical check, and why it gets no requests. None if it has no such one.
+    /// If a row has a critical check, returns its instance and the reason why that instance
+    /// receives no requests.
     pub fn critical(row: &CheckServiceNode) -> Option<(Instance, String)> {
         let check = row
             .checks
@@ -69,23 +75,27 @@ impl Instance {
         ))
     }
 
-    /// True if the instance may work well, though a check is critical: only its agent does not
-    /// answer, or has just started and not run the check yet.
+    /// Returns true if the instance may be healthy despite its critical checks, because its agent
+    /// is merely unreachable, or has just started and not run the checks yet.
     pub fn is_unchecked(row: &CheckServiceNode) -> bool {
         let mut critical = row
             .checks
             .iter()
             .filter(|check| check.status == STATUS_CRITICAL);
         critical.all(|check| {
+            if check.check_id == AGENT_CHECK {
+                return true;
+            }
             let is_maintenance = check.check_id.starts_with('_');
-            // Somebody has set this one to critical, and given no reason.
+            // A check that the agent does not run itself, and that has changed since it was
+            // registered, was set to critical on purpose, even if its output is empty.
             let was_set =
                 ["", "ttl"].contains(&&*check.kind) && check.modify_index > check.create_index;
-            check.check_id == AGENT_CHECK
-                || (check.output.is_empty() && !is_maintenance && !was_set)
+            check.output.is_empty() && !is_maintenance && !was_set
         })
     }
 
+    /// Converts a catalog row, even if one of its checks is critical.
     pub(crate) fn of_any(row: &CheckServiceNode) -> Instance {
         let node = &row.node;
         let service = &row.service;
@@ -138,7 +148,7 @@ impl Instance {
     }
 }
 
-/// True if the node of a row has an agent, and that answers.
+/// Returns true if the row's node has an agent, and that agent is alive.
 pub(crate) fn has_running_agent(row: &CheckServiceNode) -> bool {
     row.checks
         .iter()
@@ -149,7 +159,7 @@ pub(crate) fn id_of(row: &CheckServiceNode) -> String {
     format!("{}/{}", row.node.node, row.service.id)
 }
 
-/// An instance and what the balancer knows of it.
+/// An instance together with the balancer's statistics about it. Clones share the statistics.
 #[derive(Clone, Debug)]
 pub struct Target {
     pub instance: Instance,
@@ -157,7 +167,7 @@ pub struct Target {
     outcomes: Arc<Outcomes>,
 }
 
-/// What the last answer of the catalog has said of an instance's agent.
+/// The state of an instance's agent, according to the latest response from the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AgentState {
     /// The node has no agent, or its agent has failed.
@@ -169,44 +179,45 @@ pub(crate) enum AgentState {
 
 #[derive(Debug, Default)]
 struct Outcomes {
-    /// When it began to get requests, the first time or after its checks were critical.
+    /// When the instance began to receive requests, at first or after its checks had recovered.
     since_ms: AtomicU64,
-    /// The requests or connections under way.
+    /// The number of requests or connections in progress.
     open: AtomicU32,
     requests: AtomicU64,
     errors: AtomicU64,
     /// The failures since the last success.
     failures_in_a_row: AtomicU32,
-    /// How often it was ejected since it last worked.
+    /// How many times the instance has been ejected since its last successful request.
     ejections: AtomicU32,
     ejected_until_ms: AtomicU64,
-    /// When it was first ejected since it last worked, became critical, or was drained.
+    /// When the instance stopped receiving requests: its first ejection since the last success, or
+    /// the moment when it became critical or was drained.
     out_since_ms: AtomicU64,
     latencies: Latencies,
-    /// Whether it has ever worked by each protocol.
+    /// Whether a request to the instance has ever succeeded over HTTP/1.1, and over HTTP/2.
     has_http1: AtomicBool,
     has_http2: AtomicBool,
-    /// Why it was ejected last.
+    /// The reason for the instance's latest ejection.
     reason: Mutex<String>,
 }
 
-/// How a request ended, as far as the instance is to blame.
+/// What the outcome of a request says about the health of its instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestResult {
-    /// It answered, with any status below 500.
+    /// The instance responded, and its status does not say that it is unavailable.
     Good,
-    /// It did not answer in time, broke off, or answered with a status that says it cannot work.
+    /// The instance timed out, aborted the request, or responded that it is unavailable.
     Failed,
-    /// It accepts no connections.
+    /// The instance does not accept connections.
     Unreachable,
 }
 
 impl Target {
     pub fn new(instance: Instance, since: Duration) -> Target {
-        let [since_ms, out_since_ms] = [to_ms(since); 2].map(AtomicU64::new);
+        let since_ms = to_ms(since);
         let outcomes = Outcomes {
-            since_ms,
-            out_since_ms,
+            since_ms: AtomicU64::new(since_ms),
+            out_since_ms: AtomicU64::new(since_ms),
             ..Outcomes::default()
         };
         Target {
@@ -216,7 +227,8 @@ impl Target {
         }
     }
 
-    /// The same instance with a new weight or place. If it has moved, it is a new one.
+    /// Returns this target with updated catalog data, such as a new weight or locality. If the
+    /// address has changed, the statistics start from scratch.
     pub(crate) fn renewed(&self, instance: Instance, now: Duration) -> Target {
         if instance.address != self.instance.address {
             return Target::new(instance, now);
@@ -231,37 +243,38 @@ impl Target {
         }
     }
 
-    /// Shares what is known of another target from now on, if that has the same address.
+    /// Makes this target share the statistics of `other`, if both have the same address.
     pub(crate) fn join(&mut self, other: &Target) {
         if self.instance.address == other.instance.address {
             self.outcomes = other.outcomes.clone();
         }
     }
 
-    /// It gets requests again, and warms up first.
+    /// Records that the instance receives requests again, which restarts its slow start.
     pub(crate) fn restart(&self, now: Duration) {
         self.outcomes.since_ms.store(to_ms(now), Relaxed);
     }
 
-    /// It gets no requests from now on.
+    /// Records that the instance stops receiving requests now.
     pub(crate) fn mark_out(&self, now: Duration) {
         self.outcomes.out_since_ms.store(to_ms(now), Relaxed);
     }
 
-    /// How long it has got no requests, if it gets none.
+    /// Returns how long ago the instance stopped receiving requests. The result is meaningless for
+    /// an instance that still receives them.
     pub(crate) fn out_for(&self, now: Duration) -> Duration {
         Duration::from_millis(to_ms(now).saturating_sub(self.outcomes.out_since_ms.load(Relaxed)))
     }
 
-    /// Begins a request. It ends when the result is dropped.
+    /// Counts a request as in progress until the returned guard is dropped.
     pub fn begin(&self) -> OpenRequest {
         self.outcomes.open.fetch_add(1, Relaxed);
         self.outcomes.requests.fetch_add(1, Relaxed);
         OpenRequest(self.outcomes.clone())
     }
 
-    /// Learns from the outcome of a request. Returns how long the instance gets no requests, if
-    /// that begins now.
+    /// Records the outcome of a request. If this outcome ejects the instance, returns how long the
+    /// ejection lasts.
     pub fn learn(&self, result: RequestResult, now: Duration) -> Option<Duration> {
         let outcomes = &self.outcomes;
         if result == RequestResult::Good {
@@ -273,30 +286,31 @@ impl Target {
         }
         outcomes.errors.fetch_add(1, Relaxed);
         let failures = outcomes.failures_in_a_row.fetch_add(1, Relaxed) + 1;
-        let is_over = result == RequestResult::Unreachable || failures >= FAILURES_MAX;
-        if !is_over || self.is_ejected(now) {
+        let should_eject = result == RequestResult::Unreachable || failures >= FAILURES_MAX;
+        if !should_eject || self.is_ejected(now) {
             return None;
         }
         if !self.is_on_trial() {
             self.mark_out(now);
         }
-        let doubled = 1 << outcomes.ejections.fetch_add(1, Relaxed).min(10);
-        let time = (EJECTED_FIRST * doubled).min(EJECTED_MAX);
+        let earlier_ejections = outcomes.ejections.fetch_add(1, Relaxed);
+        let factor = 1 << earlier_ejections.min(10);
+        let time = (EJECTED_FIRST * factor).min(EJECTED_MAX);
         outcomes.ejected_until_ms.store(to_ms(now + time), Relaxed);
         Some(time)
     }
 
-    /// True if it gets no requests for a while, because it failed.
+    /// Returns true while the instance is excluded from requests because it has failed.
     pub fn is_ejected(&self, now: Duration) -> bool {
         self.outcomes.ejected_until_ms.load(Relaxed) > to_ms(now)
     }
 
-    /// True from an ejection to the next success.
+    /// Returns true if the instance has been ejected and no request has succeeded since.
     pub fn is_on_trial(&self) -> bool {
         self.outcomes.ejections.load(Relaxed) > 0
     }
 
-    /// The requests or connections under way.
+    /// Returns the number of requests or connections in progress.
     pub fn open(&self) -> u32 {
         self.outcomes.open.load(Relaxed)
     }
@@ -306,7 +320,7 @@ impl Target {
         self.outcomes.latencies.add(time, now);
     }
 
-    /// Remembers by which protocol it has worked.
+    /// Records that a request to the instance has succeeded over HTTP/2, or else over HTTP/1.1.
     pub fn add_protocol(&self, is_http2: bool) {
         let known = if is_http2 {
             &self.outcomes.has_http2
@@ -318,14 +332,18 @@ impl Target {
         }
     }
 
-    /// True if it has never worked by this protocol, but by the other one.
+    /// Returns true if requests to the instance have succeeded only over the other HTTP version.
     pub fn lacks_protocol(&self, is_http2: bool) -> bool {
-        let known =
-            [&self.outcomes.has_http1, &self.outcomes.has_http2].map(|has| has.load(Relaxed));
-        known == [is_http2, !is_http2]
+        let has_http1 = self.outcomes.has_http1.load(Relaxed);
+        let has_http2 = self.outcomes.has_http2.load(Relaxed);
+        if is_http2 {
+            has_http1 && !has_http2
+        } else {
+            has_http2 && !has_http1
+        }
     }
 
-    /// Remembers why it is ejected.
+    /// Records why the instance is ejected, for its status report.
     pub fn set_reason(&self, reason: &str) {
         let reason = reason.chars().take(REASON_CHARS_MAX).collect();
         *self
@@ -335,8 +353,8 @@ impl Target {
             .unwrap_or_else(PoisonError::into_inner) = reason;
     }
 
-    /// What the balancer knows of the instance. `out` is why it gets no requests, if that does not
-    /// follow from its own state.
+    /// Reports the state and the statistics of the instance. `out` is the caller's reason why the
+    /// instance receives no requests, if any. An ejection or reaching `open_max` overrides it.
     pub fn status(&self, open_max: u32, now: Duration, out: &str) -> BalancedInstance {
         let outcomes = &self.outcomes;
         let left_ms = outcomes
@@ -358,15 +376,15 @@ impl Target {
             out.to_owned()
         };
         let [p50, p99] = outcomes.latencies.p50_and_p99(now).map(Into::into);
-        let has_start = left_ms > 0 || self.instance.is_drained && !out.is_empty();
+        let is_drained_out = self.instance.is_drained && !out.is_empty();
+        let out_for = if left_ms > 0 || is_drained_out {
+            self.out_for(now)
+        } else {
+            Duration::ZERO
+        };
         BalancedInstance {
             out,
-            out_for: if has_start {
-                self.out_for(now)
-            } else {
-                Duration::ZERO
-            }
-            .into(),
+            out_for: out_for.into(),
             retry_in: Duration::from_millis(left_ms).into(),
             open: self.open(),
             requests: outcomes.requests.load(Relaxed),
@@ -377,7 +395,8 @@ impl Target {
         }
     }
 
-    /// The share of its weight that it gets now, in percent: a new instance first warms up.
+    /// Returns the percentage of its weight that the instance has now. The percentage grows to 100
+    /// during `slow_start`.
     pub fn warmth(&self, slow_start: Duration, now: Duration) -> u64 {
         let since = Duration::from_millis(self.outcomes.since_ms.load(Relaxed));
         let age = now.saturating_sub(since);
@@ -388,7 +407,7 @@ impl Target {
     }
 }
 
-/// A request that is under way at an instance.
+/// Counts a request as in progress at an instance, until this guard is dropped.
 #[derive(Debug)]
 pub struct OpenRequest(Arc<Outcomes>);
 
@@ -402,14 +421,15 @@ fn to_ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// One failure may be that of the request.
+/// An instance is ejected after this many consecutive failures. A single failure may be the fault
+/// of the request.
 const FAILURES_MAX: u32 = 5;
-/// An ejected instance is tried again after this time, which doubles each time.
+/// The first ejection of an instance lasts this long, and each further one twice as long.
 const EJECTED_FIRST: Duration = Duration::from_secs(1);
 const EJECTED_MAX: Duration = Duration::from_secs(60);
-/// A new instance gets this share at first, in percent.
+/// The percentage of its weight that an instance has at the beginning of its slow start.
 const WARMTH_MIN: u64 = 10;
-/// An instance decides how long its errors are.
+/// The reason for an ejection is truncated, because an instance controls the length of its errors.
 const REASON_CHARS_MAX: usize = 200;
 
 #[cfg(test)]

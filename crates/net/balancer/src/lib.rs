@@ -1,12 +1,12 @@
 //! Load balancing: selects an instance of a service for each request, learns from the outcome, and
-//! passes requests on by HTTP or TCP.
+//! forwards requests over HTTP or TCP.
 //!
 //! The instances come from the caller, which follows the catalog. `selection` decides and has no
 //! clock, socket or randomness of its own; `proxy` carries requests. Without the feature `proxy`,
 //! the crate only decides, for programs that send their requests themselves.
 //!
-//! Everything that decides is in `tribune-balancer-core`. Crates that run no proxy import that one,
-//! so that a change here does not rebuild them.
+//! All decision logic lives in `tribune-balancer-core`. Crates that run no proxy depend on that
+//! crate directly, so that a change in this one does not rebuild them.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 

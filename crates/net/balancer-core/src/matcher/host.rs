@@ -1,8 +1,8 @@
-//! The host of a request: whether it is one, and whether a route is for it.
+//! Validates the host of a request, and matches it against the host pattern of a route.
 
 use std::net::Ipv6Addr;
 
-/// True for a name or an address, with or without a port.
+/// Returns true for a valid host name or IP address, with or without a port.
 ///
 /// Source: RFC 9110, section 7.2; RFC 3986, section 3.2.2.
 pub fn is_valid(host: &[u8]) -> bool {
@@ -16,42 +16,48 @@ pub fn is_valid(host: &[u8]) -> bool {
         .0
         .strip_suffix(b":")
         .unwrap_or(host);
-    let is_of_name = |byte: &u8| {
-        matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'$'..=b'.' | b'A'..=b'Z')
-            || b"_~!;=".contains(byte)
-    };
     match name {
-        [b'[', address @ .., b']'] => {
-            let mut parts = str::from_utf8(address).unwrap_or_default().splitn(2, '%');
-            parts
-                .next()
-                .is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
-                && parts.all(|zone| zone.as_bytes().iter().all(is_of_name))
-        }
-        name => name.iter().all(is_of_name),
+        [b'[', address @ .., b']'] => is_ipv6_literal(address),
+        name => name.iter().all(is_name_byte),
     }
 }
 
-/// True if a host fits a pattern, with or without its port. A `*` there stands for any text,
-/// but as the first or last label it does not stand for none.
-pub fn matches(pattern: &str, host: &str) -> bool {
-    let is_same =
-        |part: Option<&str>, text| part.is_some_and(|part| part.eq_ignore_ascii_case(text));
-    [name(host), host]
-        .into_iter()
-        .any(|host| match pattern.split_once('*') {
-            None => host.eq_ignore_ascii_case(pattern),
-            Some((start, end)) => {
-                let is_label = start.is_empty() && end.starts_with('.')
-                    || start.ends_with('.') && end.is_empty();
-                host.len() >= start.len() + usize::from(is_label) + end.len()
-                    && is_same(host.get(..start.len()), start)
-                    && is_same(host.get(host.len() - end.len()..), end)
-            }
-        })
+fn is_name_byte(byte: &u8) -> bool {
+    matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'$'..=b'.' | b'A'..=b'Z') || b"_~!;=".contains(byte)
 }
 
-/// The host without its port and its last dot.
+/// Returns true for an IPv6 address, optionally followed by `%` and a zone.
+fn is_ipv6_literal(literal: &[u8]) -> bool {
+    let Ok(literal) = str::from_utf8(literal) else {
+        return false;
+    };
+    let (address, zone) = literal.split_once('%').unwrap_or((literal, ""));
+    address.parse::<Ipv6Addr>().is_ok() && zone.as_bytes().iter().all(is_name_byte)
+}
+
+/// Returns true if a host, with or without its port, matches a pattern. A `*` in the pattern
+/// matches any string, but must match at least one character if it is the first or last label.
+pub fn matches(pattern: &str, host: &str) -> bool {
+    matches_whole(pattern, name(host)) || matches_whole(pattern, host)
+}
+
+fn matches_whole(pattern: &str, host: &str) -> bool {
+    let Some((prefix, suffix)) = pattern.split_once('*') else {
+        return host.eq_ignore_ascii_case(pattern);
+    };
+    let is_first_label = prefix.is_empty() && suffix.starts_with('.');
+    let is_last_label = prefix.ends_with('.') && suffix.is_empty();
+    let wildcard_bytes_min = usize::from(is_first_label || is_last_label);
+    if host.len() < prefix.len() + wildcard_bytes_min + suffix.len() {
+        return false;
+    }
+    let equals =
+        |part: Option<&str>, text| part.is_some_and(|part| part.eq_ignore_ascii_case(text));
+    equals(host.get(..prefix.len()), prefix)
+        && equals(host.get(host.len() - suffix.len()..), suffix)
+}
+
+/// Returns the host without its port and without trailing dots.
 pub fn name(host: &str) -> &str {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
@@ -60,8 +66,8 @@ pub fn name(host: &str) -> &str {
     name.trim_end_matches('.')
 }
 
-/// The service in `web` or `web.service.consul`. None for one of another datacenter, such as
-/// `web.service.dc2.consul`.
+/// Extracts the service name from a host such as `web` or `web.service.consul`. Returns `None` if
+/// the host specifies a datacenter, as `web.service.dc2.consul` does.
 pub fn named_service(host: &str) -> Option<String> {
     let mut labels = name(host).split('.');
     let name = labels
@@ -74,12 +80,15 @@ pub fn named_service(host: &str) -> Option<String> {
         && labels
             .next_back()
             .is_some_and(|last| last.eq_ignore_ascii_case("consul"));
-    // The servers themselves are not a service for clients of a balancer.
+    // The service `consul` consists of the cluster's servers, which a balancer must not expose.
     let is_allowed = name.len() <= NAME_BYTES_MAX && !name.eq_ignore_ascii_case("consul");
-    (is_service && !names_datacenter && is_allowed).then(|| name.to_ascii_lowercase())
+    if !is_service || names_datacenter || !is_allowed {
+        return None;
+    }
+    Some(name.to_ascii_lowercase())
 }
 
-/// Longer names are not host names. Source: RFC 1035, section 2.3.4.
+/// The maximum length of a host name. Source: RFC 1035, section 2.3.4.
 const NAME_BYTES_MAX: usize = 255;
 
 #[cfg(test)]

@@ -1,11 +1,12 @@
-//! The spellings of a path, so that none of them gets past a rule.
+//! Normalizes the different spellings of a URL path, so that none of them can bypass a rule.
 //!
 //! Source: RFC 3986, sections 2.3, 5.2.4 and 6.2.2.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-/// The path without needless escapes, backslashes, `.` and `..`. It still has each `//`.
+/// Decodes unnecessary escapes, turns backslashes into slashes, and resolves `.` and `..`.
+/// Repeated slashes are kept.
 pub fn normalized(path: &str) -> Cow<'_, str> {
     if is_plain(path) {
         path.into()
@@ -14,65 +15,76 @@ pub fn normalized(path: &str) -> Cow<'_, str> {
     }
 }
 
-/// True if [`normalized`] changes more than escapes.
+/// Returns true if [`normalized`] changes more than the escapes of a path, for example its `..`.
 pub fn has_dots(path: &str) -> bool {
     !is_plain(path) && normalized(path) != unescaped(path, is_unreserved)
 }
 
-/// The form in which rules and requests are compared: normalized, with escapes in upper case.
+/// Returns the form in which paths are compared: normalized, with escapes in upper case.
 pub fn canonical(path: &str) -> String {
-    let mut digits_left = 0_u8;
-    let upper = |letter: char| {
-        let is_digit = digits_left > 0;
-        digits_left = if letter == '%' {
-            2
+    let normal = normalized(path);
+    let mut canonical = String::with_capacity(normal.len());
+    let mut hex_digits_left = 0_u8;
+    for character in normal.chars() {
+        if hex_digits_left > 0 {
+            canonical.push(character.to_ascii_uppercase());
+            hex_digits_left -= 1;
         } else {
-            digits_left.saturating_sub(1)
-        };
-        if is_digit {
-            letter.to_ascii_uppercase()
-        } else {
-            letter
+            canonical.push(character);
         }
-    };
-    normalized(path).chars().map(upper).collect()
+        if character == '%' {
+            hex_digits_left = 2;
+        }
+    }
+    canonical
 }
 
-/// The same for the start of a path, whose last segment is incomplete: `/.` stands for `/.git`.
+/// Returns the canonical form of a path prefix. Its last segment may be incomplete, so `/.` is not
+/// resolved: it has to match `/.git`.
 pub fn canonical_prefix(prefix: &str) -> String {
     let mut prefix = canonical(&format!("{prefix}x"));
     prefix.pop();
     prefix
 }
 
-/// The path with one slash in place of several.
+/// Replaces each run of slashes in a path with a single slash.
 pub fn merged(path: &str) -> String {
-    let mut last = ' ';
-    path.chars()
-        .filter(|&next| std::mem::replace(&mut last, next) != '/' || next != '/')
-        .collect()
+    let mut merged = String::new();
+    for character in path.chars() {
+        let is_repeated_slash = character == '/' && merged.ends_with('/');
+        if !is_repeated_slash {
+            merged.push(character);
+        }
+    }
+    merged
 }
 
-/// The path with `%2F` and `%5C` decoded; none if it has neither.
+/// Decodes `%2F` and `%5C` in a path. Returns `None` if the path contains neither.
 pub fn with_slashes(path: &str) -> Option<String> {
     let decoded = unescaped(path, |byte| b"/\\".contains(&byte));
-    (decoded.matches(['/', '\\']).count() > path.matches(['/', '\\']).count()).then_some(decoded)
+    if decoded.matches(['/', '\\']).count() > path.matches(['/', '\\']).count() {
+        Some(decoded)
+    } else {
+        None
+    }
 }
 
-/// What `decide` says of a normalized path, whatever an application makes of that. None if the
-/// readings disagree.
+/// Calls `decide` for each way in which an application might interpret a normalized path. Returns
+/// the common result, or `None` if the results differ.
 pub fn in_all_readings<T: PartialEq>(path: &str, decide: impl Fn(&str) -> T) -> Option<T> {
     if is_plain(path) {
         return Some(decide(path));
     }
     let mut decisions = readings(path).into_iter().map(|reading| decide(&reading));
-    decisions
-        .next()
-        .filter(|first| decisions.all(|other| other == *first))
+    let first = decisions.next()?;
+    if decisions.any(|other| other != first) {
+        return None;
+    }
+    Some(first)
 }
 
-/// Applications drop `;parameters`, decode `%2F`, merge slashes and resolve dots, each in its own
-/// order.
+/// Returns the ways in which an application might interpret a path. Applications drop
+/// `;parameters`, decode `%2F`, merge slashes and resolve dots, and each does so in its own order.
 fn readings(path: &str) -> BTreeSet<String> {
     let steps: [fn(&str) -> String; 6] = [
         |path| without_dots(&merged(&without_parameters(path))),
@@ -84,37 +96,40 @@ fn readings(path: &str) -> BTreeSet<String> {
     ];
     let mut all = BTreeSet::from([canonical(path)]);
     for step in steps {
-        all.extend(all.iter().map(|reading| step(reading)).collect::<Vec<_>>());
+        let derived: Vec<String> = all.iter().map(|reading| step(reading)).collect();
+        all.extend(derived);
     }
     all
 }
 
+/// Returns true if a path needs no normalization, and every application interprets it alike.
 fn is_plain(path: &str) -> bool {
     let is_usual = |byte: &u8| byte.is_ascii_graphic() && !matches!(byte, b'%' | b'\\' | b';');
     let bytes = path.as_bytes();
     // The target of `OPTIONS *` has no other spelling.
-    path == "*"
-        || path.starts_with('/')
-            && bytes.iter().all(is_usual)
-            && !bytes.windows(2).any(|pair| matches!(pair, b"//" | b"/."))
+    if path == "*" {
+        return true;
+    }
+    path.starts_with('/')
+        && bytes.iter().all(is_usual)
+        && !bytes.windows(2).any(|pair| matches!(pair, b"//" | b"/."))
 }
 
 fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
 }
 
-/// What may not stand in a path is escaped. So is a stray `%`, so that decoding cannot complete a
-/// new escape.
+/// Decodes the escapes whose byte `decodes` accepts, and escapes the bytes that are not allowed in
+/// a path. A stray `%` is escaped too, so that decoding cannot produce a new escape.
 fn unescaped(path: &str, decodes: fn(u8) -> bool) -> String {
     let mut text = String::new();
     let mut rest = path.as_bytes();
-    let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
     while let [byte, after @ ..] = rest {
         if let [b'%', high, low, after @ ..] = rest
-            && let Some(value) = digit(high)
-                .zip(digit(low))
-                .map(|(high, low)| high << 4 | low)
+            && let Some(high_bits) = hex_value(*high)
+            && let Some(low_bits) = hex_value(*low)
         {
+            let value = high_bits << 4 | low_bits;
             if decodes(value) {
                 text.push(value.into())
             } else {
@@ -133,11 +148,16 @@ fn unescaped(path: &str, decodes: fn(u8) -> bool) -> String {
     text
 }
 
+fn hex_value(digit: u8) -> Option<u8> {
+    u8::try_from(char::from(digit).to_digit(16)?).ok()
+}
+
 fn without_parameters(path: &str) -> String {
-    let names = path
+    let names: Vec<&str> = path
         .split(['/', '\\'])
-        .filter_map(|segment| segment.split(';').next());
-    Vec::from_iter(names).join("/")
+        .filter_map(|segment| segment.split(';').next())
+        .collect();
+    names.join("/")
 }
 
 fn without_dots(path: &str) -> String {
@@ -151,11 +171,16 @@ fn without_dots(path: &str) -> String {
         ends_with_dots = matches!(segment, "." | "..");
         match segment {
             "." => {}
-            ".." => drop(kept.pop()),
+            ".." => {
+                kept.pop();
+            }
             name => kept.push(name),
         }
     }
-    kept.extend(ends_with_dots.then_some(""));
+    // A path that ends in `.` or `..` refers to a directory, so it keeps a trailing slash.
+    if ends_with_dots {
+        kept.push("");
+    }
     format!("/{}", kept.join("/"))
 }
 

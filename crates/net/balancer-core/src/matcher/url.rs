@@ -6,21 +6,22 @@ use std::borrow::Cow;
 
 use super::host;
 
-/// A missing part is empty. It has no `Debug`, since the login is secret.
+/// The parts of a URL. A missing part is an empty string. The type does not implement `Debug`,
+/// because the login is secret.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct Url<'a> {
     pub scheme: &'a str,
     /// The user and the password.
     pub login: Option<&'a str>,
-    /// With its port.
+    /// The host, including the port if the URL has one.
     pub host: &'a str,
     pub path: &'a str,
     pub query: &'a str,
 }
 
 impl<'a> Url<'a> {
-    /// Any string splits. Without a scheme, it starts with the host.
+    /// Splits any string, without validating it. A string with no scheme starts with the host.
     pub fn split(text: &'a str) -> Url<'a> {
         let (scheme, rest) = split_scheme(text).unwrap_or(("", text));
         let (rest, _fragment) = rest.split_once('#').unwrap_or((rest, ""));
@@ -36,12 +37,17 @@ impl<'a> Url<'a> {
         }
     }
 
-    /// The URL of an HTTP server that Tribune calls. None if its scheme, host or port is invalid.
+    /// Parses the URL of an HTTP server that Tribune calls. Returns `None` if the scheme, the host
+    /// or the port is invalid.
     pub fn of_server(text: &'a str) -> Option<Url<'a>> {
         let url = Url::split(text);
-        // With a raw `#` or `?` in a password, its start must not be taken for a port.
+        // An unescaped `#` or `?` in a password cuts the login short. The start of the password
+        // must not be mistaken for a port then.
         let is_cut = url.path.is_empty() && query_and_fragment(text).contains('@');
-        (url.port().is_some() && url.has_valid_host() && !is_cut).then_some(url)
+        if url.port().is_none() || !url.has_valid_host() || is_cut {
+            return None;
+        }
+        Some(url)
     }
 
     pub fn has_valid_host(&self) -> bool {
@@ -56,16 +62,20 @@ impl<'a> Url<'a> {
         self.scheme.eq_ignore_ascii_case("https")
     }
 
-    /// The port that an HTTP client connects to. None for another scheme or an invalid port.
+    /// Returns the port that an HTTP client connects to, or `None` if the scheme is not HTTP or
+    /// HTTPS, or the port is invalid.
     pub fn port(&self) -> Option<u16> {
-        (self.is_https() || self.scheme.eq_ignore_ascii_case("http")).then_some(())?;
-        match self.host.rsplit_once(':').filter(|_| self.has_port()) {
-            Some((_, port)) => port.parse().ok(),
-            None => Some(if self.is_https() { 443 } else { 80 }),
+        if !self.is_https() && !self.scheme.eq_ignore_ascii_case("http") {
+            return None;
         }
+        if !self.has_port() {
+            return Some(if self.is_https() { 443 } else { 80 });
+        }
+        let (_, port) = self.host.rsplit_once(':')?;
+        port.parse().ok()
     }
 
-    /// The path and the query, as a request names them.
+    /// Returns the path and the query, as they appear in an HTTP request line.
     pub fn target(&self) -> String {
         let path = if self.path.is_empty() { "/" } else { self.path };
         if self.query.is_empty() {

@@ -3,11 +3,11 @@
 use super::hash::{GOLDEN_RATIO, hash_of, next};
 use crate::target::Target;
 
-/// The instances at one distance.
+/// The instances that are at the same distance from the balancer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Group {
     pub targets: Vec<Target>,
-    /// The sum of the weights up to each target.
+    /// The cumulative weights: each entry is the sum up to and including the target at its index.
     weights: Vec<u64>,
     has_equal_weights: bool,
 }
@@ -15,33 +15,35 @@ pub(super) struct Group {
 impl Group {
     pub fn add(&mut self, target: Target) {
         let weight = target.instance.weight;
-        let first = self.targets.first().map(|first| first.instance.weight);
-        self.has_equal_weights =
-            first.is_none_or(|first| self.has_equal_weights && first == weight);
+        self.has_equal_weights = match self.targets.first() {
+            Some(first) => self.has_equal_weights && first.instance.weight == weight,
+            None => true,
+        };
         let sum = self.weights.last().copied().unwrap_or_default();
         self.weights.push(sum + u64::from(weight));
         self.targets.push(target);
     }
 
-    /// Many services have only one instance.
+    /// Frees spare capacity, which matters because many services have only one instance.
     pub fn shrink_to_fit(&mut self) {
         self.targets.shrink_to_fit();
         self.weights.shrink_to_fit();
     }
 
-    /// The target at a place in the sum of all weights; `place` is scaled to it.
-    fn at(&self, place: u64) -> Option<&Target> {
+    /// Scales `point` from the range of `u64` to the total weight, and returns the target whose
+    /// share of the total contains it.
+    fn at(&self, point: u64) -> Option<&Target> {
         let sum = u128::from(*self.weights.last()?);
-        let place = u64::try_from((u128::from(place) * sum) >> 64).ok()?;
+        let point = u64::try_from((u128::from(point) * sum) >> 64).ok()?;
         self.targets
-            .get(self.weights.partition_point(|end| *end <= place))
+            .get(self.weights.partition_point(|end| *end <= point))
     }
 
-    /// Of two random targets, the one with fewer requests in proportion to its weight.
+    /// Picks two random targets, and returns the one with fewer open requests per unit of weight.
     pub fn less_busy(&self, random: &mut u64) -> Option<&Target> {
         let one = self.at(next(random))?;
         let other = self.at(next(random))?;
-        // In proportion to the weight, without a division.
+        // Cross-multiplying compares the ratios of open requests to weight without a division.
         let load = |target: &Target, other: &Target| {
             u64::from(target.open()) * u64::from(other.instance.weight)
         };
@@ -52,12 +54,12 @@ impl Group {
         })
     }
 
-    /// Equal targets follow each other. With weights, each turn is as far as possible from the
-    /// last ones, so that shares are right after few requests.
+    /// Selects a target by round robin. If the weights differ, each turn lands as far as possible
+    /// from the previous ones, so that the shares match the weights after only a few requests.
     pub fn in_turn(&self, turn: u64) -> Option<&Target> {
         if self.has_equal_weights {
-            let place = usize::try_from(turn).unwrap_or_default();
-            return self.targets.get(place.checked_rem(self.targets.len())?);
+            let index = usize::try_from(turn).unwrap_or_default();
+            return self.targets.get(index.checked_rem(self.targets.len())?);
         }
         self.at(turn.wrapping_mul(GOLDEN_RATIO))
     }
@@ -66,24 +68,23 @@ impl Group {
     ///
     /// Source: Thaler, Ravishankar, "Using name-based mappings to increase hit rates", 1998.
     pub fn by_key(&self, key: u64, can_take: impl Fn(&&Target) -> bool) -> Option<&Target> {
-        let score = |target: &Target| {
-            let hash = hash_of(target.instance.id.as_bytes(), key);
-            // A number above 0 and below 1.
-            let part = (f64::from(u32::try_from(hash >> 32).unwrap_or_default()) + 0.5) / RANGE;
-            -f64::from(target.instance.weight) / part.ln()
-        };
         let usable = self
             .targets
             .iter()
             .filter(can_take)
-            .map(|target| (score(target), target));
+            .map(|target| (rendezvous_score(target, key), target));
         usable
             .max_by(|one, other| one.0.total_cmp(&other.0))
             .map(|(_, target)| target)
     }
 
-    /// The first target after a random place that satisfies a condition.
-    pub fn from(&self, random: u64, is_wanted: impl Fn(&&Target) -> bool) -> Option<&Target> {
+    /// Returns the first target that satisfies a condition, starting at a random index and wrapping
+    /// around.
+    pub fn find_from_random(
+        &self,
+        random: u64,
+        is_wanted: impl Fn(&&Target) -> bool,
+    ) -> Option<&Target> {
         let count = u64::try_from(self.targets.len()).unwrap_or_default().max(1);
         let start = usize::try_from(random % count).unwrap_or_default();
         let (before, after) = self.targets.split_at(start.min(self.targets.len()));
@@ -91,5 +92,13 @@ impl Group {
     }
 }
 
-/// The numbers of 32 bits.
+#[inline]
+fn rendezvous_score(target: &Target, key: u64) -> f64 {
+    let hash = hash_of(target.instance.id.as_bytes(), key);
+    // The fraction lies strictly between 0 and 1, so its logarithm is finite and negative.
+    let fraction = (f64::from(u32::try_from(hash >> 32).unwrap_or_default()) + 0.5) / RANGE;
+    -f64::from(target.instance.weight) / fraction.ln()
+}
+
+/// The number of distinct `u32` values, 2^32.
 const RANGE: f64 = 4_294_967_296.0;

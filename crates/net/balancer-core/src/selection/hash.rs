@@ -1,7 +1,7 @@
-//! Hashes and random numbers for the selection. It has no source of randomness of its own.
+//! Hashes and pseudo-random numbers for selecting instances. The caller supplies every seed.
 
-/// A hash that all balancers compute alike, so that they agree on the instance for a key. FNV-1a,
-/// and a last step that spreads the bits.
+/// Computes a hash that is the same on all balancers, so that they agree on the instance for a key.
+/// The algorithm is FNV-1a, followed by a step that mixes the bits.
 pub fn hash_of(bytes: &[u8], seed: u64) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325 ^ seed;
     for byte in bytes {
@@ -10,18 +10,21 @@ pub fn hash_of(bytes: &[u8], seed: u64) -> u64 {
     next(&mut hash)
 }
 
-/// The position that a random number or a hash chooses, in proportion to the weights. None if all
-/// are zero.
+/// Maps a random number or a hash to the index of one of the weights, with a probability in
+/// proportion to that weight. Returns `None` if all weights are zero.
 pub fn by_weight<I: Iterator<Item = u64>>(random: u64, weights: impl Fn() -> I) -> Option<usize> {
     let point = random.checked_rem(weights().sum())?;
     let mut end = 0;
-    weights().position(|weight| {
+    for (index, weight) in weights().enumerate() {
         end += weight;
-        point < end
-    })
+        if point < end {
+            return Some(index);
+        }
+    }
+    None
 }
 
-/// The next number of a sequence (SplitMix64).
+/// Advances a SplitMix64 generator, and returns its next pseudo-random number.
 pub(super) fn next(state: &mut u64) -> u64 {
     *state = state.wrapping_add(GOLDEN_RATIO);
     let mut mixed = *state;

@@ -1,12 +1,12 @@
 //! Selects the instance for a request.
 //!
-//! The closest instances that can take a request get it. If there is none, others do, and if all
-//! are ejected, one of them: most likely the fault is elsewhere.
+//! A request goes to the closest instances that can take it, and otherwise to more distant ones. If
+//! all instances are ejected, one of them is used anyway, because the fault is probably elsewhere.
 //!
-//! Nobody checks an instance while its agent restarts. If that would leave a service without any
-//! instance, the last ones stay for some time. An instance that is missing from the catalog stays
-//! only if its agent was running and has then left the cluster. In any other case, somebody has
-//! deregistered the instance.
+//! An instance is not checked while its agent restarts. If that would leave a service without any
+//! instance, the last known ones stay in use for a while, and are called "away". An instance that
+//! is missing from the catalog stays only if its agent was running and has then left the cluster.
+//! In any other case, somebody has deregistered the instance.
 
 mod group;
 mod hash;
@@ -29,32 +29,32 @@ pub use self::hash::{by_weight, hash_of};
 pub use self::settings::{Policy, Prefer, SelectionSettings};
 use crate::target::{AgentState, Instance, Target, has_running_agent, id_of};
 
-/// The instances of a service at a time.
+/// A snapshot of a service's instances, from which one is selected for each request.
 #[derive(Debug, Default)]
 pub struct Selection {
     settings: SelectionSettings,
-    /// The closest first.
+    /// The usable instances, grouped by distance, with the closest group first.
     groups: Vec<Group>,
-    /// Those that get no requests, with the reason.
+    /// The instances that are excluded from requests, each with the reason.
     out: Vec<(Target, String)>,
     turn: AtomicU64,
-    /// Set if the instances are only used because their agents are away: the end of that.
+    /// If the instances are only kept because their agents are away, the time when they expire.
     away_until: Option<Duration>,
-    /// False until the first update.
+    /// True once the instances have been read from the catalog for the first time.
     pub is_known: bool,
     /// True if the token of the balancer may not read the instances.
     pub is_hidden: bool,
 }
 
-/// A request, as far as it matters.
+/// The properties of a request that affect which instance is selected.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Request<'a> {
     pub now: Duration,
     /// A random number.
     pub random: u64,
-    /// The hash of its key; only [`Policy::Hash`] needs it.
+    /// The hash of the request's key, which only [`Policy::Hash`] uses.
     pub key: u64,
-    /// The ids of the instances that have failed already.
+    /// The ids of the instances that have already failed this request.
     pub tried: &'a [String],
 }
 
@@ -66,9 +66,9 @@ impl Selection {
         }
     }
 
-    /// The nodes to look up in the catalog before [`Selection::follow`] with these rows: the nodes
-    /// of the instances that the rows lack, if no other instance is left. They have left the
-    /// cluster if the catalog does not have them either.
+    /// Returns the nodes to look up in the catalog before calling [`Selection::follow`] with these
+    /// rows. If no healthy instance remains, these are the nodes that had a running agent and are
+    /// absent from the rows. A node that the catalog does not list either has left the cluster.
     pub fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         if rows.iter().any(|row| Instance::of(row).is_some()) {
             return BTreeSet::new();
@@ -85,8 +85,8 @@ impl Selection {
             .collect()
     }
 
-    /// The selection after an answer of `health/service`. `left` has the nodes that have left the
-    /// cluster: their agents stop, perhaps for a restart.
+    /// Returns the selection that results from a `health/service` response. `left` contains the
+    /// nodes that have left the cluster because their agents stopped, perhaps for a restart.
     #[must_use]
     pub fn follow(
         &self,
@@ -94,10 +94,11 @@ impl Selection {
         left: &BTreeSet<String>,
         now: Duration,
     ) -> Selection {
-        self.follow_borrowed(&Vec::from_iter(rows), left, now)
+        let rows: Vec<&CheckServiceNode> = rows.iter().collect();
+        self.follow_borrowed(&rows, left, now)
     }
 
-    /// As [`Selection::follow`], for rows that are not in one slice.
+    /// Works like [`Selection::follow`], for rows that are not stored in one slice.
     #[must_use]
     pub fn follow_borrowed(
         &self,
@@ -122,13 +123,15 @@ impl Selection {
         next
     }
 
-    /// The healthy instances of these rows, or else the known ones whose agents are away.
+    /// Builds a selection from the healthy instances in `rows`. If there are none, it keeps the
+    /// known instances whose agents are away.
     fn select_rows(
         &self,
         rows: &[&CheckServiceNode],
         left: &BTreeSet<String>,
         now: Duration,
     ) -> Selection {
+        // When too many instances fail at once, the checks are ignored, except for maintenance.
         let ignores_checks = mass_failure(rows).is_some();
         let (kept, checked): (Vec<_>, Vec<_>) = rows
             .iter()
@@ -143,6 +146,7 @@ impl Selection {
         if !healthy.is_empty() || now >= until {
             return self.update_all(healthy, out, now);
         }
+
         let mut by_id = BTreeMap::new();
         for row in rows {
             by_id.insert(id_of(row), *row);
@@ -151,7 +155,8 @@ impl Selection {
             (Some(row), _) => Instance::is_unchecked(row),
             (None, AgentState::NoneOrFailed) => false,
             (None, AgentState::Running) => left.contains(&target.instance.node),
-            // An agent that is back registers its services a moment after its node.
+            // Keep the instance, because a restarted agent registers its services shortly after
+            // its node.
             (None, AgentState::LeftGracefully) => true,
         };
         let away: Vec<Instance> = self
@@ -162,6 +167,7 @@ impl Selection {
         if away.is_empty() {
             return self.update_all(healthy, out, now);
         }
+
         let mut used = BTreeSet::<&str>::new();
         used.extend(away.iter().map(|instance| instance.id.as_str()));
         let out = out
@@ -174,14 +180,14 @@ impl Selection {
         }
     }
 
-    /// The selection after a change of the instances. What is known of those that stay is kept.
+    /// Returns a selection with these instances. Known instances keep their statistics.
     #[must_use]
     pub fn update(&self, instances: Vec<Instance>, now: Duration) -> Selection {
         self.update_all(instances, Vec::new(), now)
     }
 
-    /// As [`Selection::update`]. What is known of the instances in `out`, which get no requests, is
-    /// kept too.
+    /// Works like [`Selection::update`], and also keeps the statistics of the instances in `out`,
+    /// which receive no requests. Each of those comes with the reason for its exclusion.
     #[must_use]
     pub fn update_all(
         &self,
@@ -189,47 +195,54 @@ impl Selection {
         out: Vec<(Instance, String)>,
         now: Duration,
     ) -> Selection {
-        let known = self.targets().map(|target| (target, false));
-        let known = known.chain(self.out.iter().map(|(target, _)| (target, true)));
-        // With whether it got no requests.
-        let known: BTreeMap<&str, (&Target, bool)> = known
-            .map(|(target, was_out)| (&*target.instance.id, (target, was_out)))
-            .collect();
-        let renew = |instance: Instance| match known.get(&*instance.id) {
-            Some((target, _)) => target.renewed(instance, now),
-            None => Target::new(instance, now),
-        };
+        // Maps each id to its current target, and to whether that target is excluded.
+        let mut known: BTreeMap<&str, (&Target, bool)> = BTreeMap::new();
+        for target in self.targets() {
+            known.insert(&target.instance.id, (target, false));
+        }
+        for (target, _) in &self.out {
+            known.insert(&target.instance.id, (target, true));
+        }
+
         let mut groups: BTreeMap<u8, Group> = BTreeMap::new();
         for instance in instances {
             let group = groups.entry(self.settings.distance(&instance)).or_default();
-            let was_out = known
-                .get(&*instance.id)
-                .is_some_and(|(_, was_out)| *was_out);
-            let target = renew(instance);
+            let Some(&(old, was_out)) = known.get(&*instance.id) else {
+                group.add(Target::new(instance, now));
+                continue;
+            };
+            let target = old.renewed(instance, now);
             if was_out {
                 target.restart(now);
             }
             group.add(target);
         }
-        let take_out = |(instance, reason): (Instance, String)| {
-            let was_out = known
-                .get(&*instance.id)
-                .is_some_and(|(old, was_out)| *was_out && old.instance.address == instance.address);
-            let target = renew(instance);
+
+        let mut excluded = Vec::with_capacity(out.len());
+        for (instance, reason) in out {
+            let (target, was_out) = match known.get(&*instance.id) {
+                Some(&(old, was_out)) => {
+                    let has_same_address = old.instance.address == instance.address;
+                    (old.renewed(instance, now), was_out && has_same_address)
+                }
+                None => (Target::new(instance, now), false),
+            };
             if !was_out {
                 target.mark_out(now);
             }
-            (target, reason)
-        };
-        let out = out.into_iter().map(take_out).collect();
+            excluded.push((target, reason));
+        }
+
         let turn = AtomicU64::new(self.turn.load(Relaxed));
         let mut groups: Vec<_> = groups.into_values().collect();
-        groups.iter_mut().for_each(Group::shrink_to_fit);
+        for group in &mut groups {
+            group.shrink_to_fit();
+        }
         groups.shrink_to_fit();
         Selection {
             settings: self.settings.clone(),
             groups,
-            out,
+            out: excluded,
             turn,
             away_until: None,
             is_known: true,
@@ -237,7 +250,7 @@ impl Selection {
         }
     }
 
-    /// The instances of another selection, with the settings of this one.
+    /// Returns a selection with the instances of `earlier` and the settings of `self`.
     #[must_use]
     pub fn take_over(&self, earlier: &Selection, now: Duration) -> Selection {
         let settings = self.settings.clone();
@@ -257,35 +270,37 @@ impl Selection {
         }
     }
 
-    /// Makes the selections of one service count requests and failures together. `known` has the
-    /// targets of the others by id, and gets the new ones of this selection.
+    /// Makes several selections of one service count requests and failures together. `known`
+    /// contains the targets of the other selections by id, and this selection's are added to it.
     pub fn share(&mut self, known: &mut BTreeMap<String, Target>) {
         let used = self.groups.iter_mut().flat_map(|group| &mut group.targets);
         for target in used.chain(self.out.iter_mut().map(|(target, _)| target)) {
-            known
-                .get(&target.instance.id)
-                .inspect(|other| target.join(other));
+            if let Some(other) = known.get(&target.instance.id) {
+                target.join(other);
+            }
             known.insert(target.instance.id.clone(), target.clone());
         }
     }
 
-    /// Also those that get no requests because of their checks.
+    /// Returns all instances, including those that are excluded because of their checks.
     pub fn all_targets(&self) -> impl Iterator<Item = &Target> {
         self.targets()
             .chain(self.out.iter().map(|(target, _)| target))
     }
 
-    /// True if its instances have left the catalog.
+    /// Returns true if the instances are no longer healthy in the catalog, and are only kept
+    /// because their agents may be restarting.
     pub fn is_away(&self) -> bool {
         self.away_until.is_some()
     }
 
-    /// When such instances stop getting requests.
+    /// If the instances are only kept because their agents are away, returns when they expire.
     pub fn away_until(&self) -> Option<Duration> {
         self.away_until
     }
 
-    /// True if its instances have been away for too long, and get no more requests.
+    /// Returns true if the agents of the instances have been away for so long that the instances
+    /// receive no more requests.
     pub fn has_expired(&self, now: Duration) -> bool {
         self.away_until.is_some_and(|until| now >= until)
     }
@@ -300,51 +315,57 @@ impl Selection {
         self.groups.iter().flat_map(|group| &group.targets)
     }
 
-    /// What is known of each instance, the closest first.
+    /// Reports the state of each instance, the closest first and the excluded ones last.
     pub fn status(&self, now: Duration) -> Vec<BalancedInstance> {
         let open_max = self.settings.open_max;
         let mut has_closer = false;
         let mut instances = Vec::new();
         for group in &self.groups {
-            let out = |target: &Target| match (has_closer, target.instance.is_drained) {
-                (true, true) => "it is drained",
-                (true, false) => "closer instances get the requests",
-                (false, _) => "",
-            };
-            let group = group
-                .targets
-                .iter()
-                .map(|target| target.status(open_max, now, out(target)));
-            instances.extend(group);
+            for target in &group.targets {
+                let reason = if !has_closer {
+                    ""
+                } else if target.instance.is_drained {
+                    "it is drained"
+                } else {
+                    "closer instances get the requests"
+                };
+                instances.push(target.status(open_max, now, reason));
+            }
             has_closer |= instances.iter().any(|instance| instance.out.is_empty());
         }
-        let out = self.out.iter();
-        instances.extend(out.map(|(target, why)| BalancedInstance {
-            out: why.clone(),
-            out_for: target.out_for(now).into(),
-            // The end of an ejection does not bring it back.
-            retry_in: Duration::ZERO.into(),
-            ..target.status(open_max, now, "")
-        }));
+        for (target, reason) in &self.out {
+            instances.push(BalancedInstance {
+                out: reason.clone(),
+                out_for: target.out_for(now).into(),
+                // An instance that its checks exclude stays excluded when its ejection expires.
+                retry_in: Duration::ZERO.into(),
+                ..target.status(open_max, now, "")
+            });
+        }
         instances
     }
 
-    /// The instance for a request. None if there is no other than those that were tried.
+    /// Selects the instance for a request. Returns `None` if no untried instance can take it.
     pub fn select(&self, request: &Request<'_>) -> Option<&Target> {
         self.select_by(self.settings.policy, request)
     }
 
-    /// The instance with this [pin](Instance::pin), however far it is, if it can take the request.
+    /// Returns the instance with this [pin](Instance::pin), regardless of its distance, if it can
+    /// take the request.
     pub fn select_pinned(&self, pin: u64, request: &Request<'_>) -> Option<&Target> {
-        let has_expired = self.has_expired(request.now);
-        let found = self.targets().find(|target| target.instance.pin() == pin)?;
-        (!has_expired && !found.instance.is_drained && self.can_take(found, request))
-            .then_some(found)
+        if self.has_expired(request.now) {
+            return None;
+        }
+        let target = self.targets().find(|target| target.instance.pin() == pin)?;
+        if target.instance.is_drained || !self.can_take(target, request) {
+            return None;
+        }
+        Some(target)
     }
 
     #[inline]
     fn can_take(&self, target: &Target, request: &Request<'_>) -> bool {
-        // After a failure, one request shows whether it works again.
+        // After an ejection, an instance gets one request at a time until one of them succeeds.
         let open_max = if target.is_on_trial() {
             1
         } else {
@@ -355,12 +376,11 @@ impl Selection {
             && target.open() < open_max
     }
 
-    /// As [`Selection::select`], with another policy for this request.
+    /// Works like [`Selection::select`], but overrides the policy for this request.
     pub fn select_by(&self, policy: Policy, request: &Request<'_>) -> Option<&Target> {
         if self.has_expired(request.now) {
             return None;
         }
-        let is_new = |target: &&Target| !request.tried.contains(&target.instance.id);
         let can_take = |target: &&Target| self.can_take(target, request);
         for group in &self.groups {
             if policy == Policy::Hash {
@@ -369,54 +389,60 @@ impl Selection {
                     found => return found,
                 }
             }
+
             let mut random = request.random;
             for _ in 0..ATTEMPTS {
                 let target = match policy {
                     Policy::LeastRequests => group.less_busy(&mut random),
                     _ => group.in_turn(self.turn.fetch_add(1, Relaxed)),
                 };
-                let is_warm = |target: &&Target| {
-                    let warmth = target.warmth(self.settings.slow_start, request.now);
-                    warmth == 100 || next(&mut random) % 100 < warmth
+                let Some(target) = target.filter(can_take) else {
+                    continue;
                 };
-                if let Some(target) = target.filter(can_take).filter(is_warm) {
+                // During its slow start, an instance accepts only a share of its turns.
+                let warmth = target.warmth(self.settings.slow_start, request.now);
+                if warmth == 100 || next(&mut random) % 100 < warmth {
                     return Some(target);
                 }
             }
+
             let has_weight = |target: &&Target| target.instance.weight > 0 && can_take(target);
             let found = group
-                .from(random, has_weight)
-                .or_else(|| group.from(random, can_take));
+                .find_from_random(random, has_weight)
+                .or_else(|| group.find_from_random(random, can_take));
             if found.is_some() {
                 return found;
             }
         }
-        // More requests do not help an instance that has too many.
-        let is_last_resort =
-            |target: &&Target| is_new(target) && target.open() < self.settings.open_max;
+
+        // As a last resort, an ejected instance gets the request. The limit on open requests still
+        // applies, because more requests do not help an overloaded instance.
+        let is_last_resort = |target: &&Target| {
+            !request.tried.contains(&target.instance.id) && target.open() < self.settings.open_max
+        };
         self.groups.iter().find_map(|group| match policy {
             Policy::Hash => group.by_key(request.key, is_last_resort),
-            _ => group.from(request.random, is_last_resort),
+            _ => group.find_from_random(request.random, is_last_resort),
         })
     }
 }
 
+/// Detects whether enough instances are critical to cross the service's panic threshold. Instances
+/// in maintenance do not count.
 fn mass_failure(rows: &[&CheckServiceNode]) -> Option<MassFailure> {
-    MassFailure::of(
-        rows.iter()
-            .filter(|row| !is_in_maintenance(row))
-            .map(|row| {
-                let threshold = row
-                    .service
-                    .meta
-                    .as_ref()
-                    .and_then(|meta| meta.get(PANIC_THRESHOLD));
-                (
-                    row.checks.iter().all(|it| it.status != STATUS_CRITICAL),
-                    threshold.map(String::as_str),
-                )
-            }),
-    )
+    let instances = rows
+        .iter()
+        .filter(|row| !is_in_maintenance(row))
+        .map(|row| {
+            let is_healthy = row
+                .checks
+                .iter()
+                .all(|check| check.status != STATUS_CRITICAL);
+            let meta = row.service.meta.as_ref();
+            let threshold = meta.and_then(|meta| meta.get(PANIC_THRESHOLD));
+            (is_healthy, threshold.map(String::as_str))
+        });
+    MassFailure::of(instances)
 }
 
 fn is_in_maintenance(row: &CheckServiceNode) -> bool {
@@ -425,9 +451,11 @@ fn is_in_maintenance(row: &CheckServiceNode) -> bool {
         .any(|check| is_maintenance(&check.check_id))
 }
 
-/// How long an instance gets requests while its agent is away: a machine may restart meanwhile.
+/// How long an instance stays in use while its agent is away. This allows for a machine's reboot.
 const AWAY_TIME_MAX: Duration = Duration::from_secs(120);
-/// One node that has left is enough to keep a service alive.
+/// Limits how many missing nodes are looked up in the catalog. Finding one node that has left the
+/// cluster is enough to keep a service available.
 const LOOKUPS_MAX: usize = 16;
-/// So many proposals of the policy can be refused before any other instance gets the request.
+/// The policy proposes up to this many candidates in a group. If none of them can take the
+/// request, any usable instance of the group gets it.
 const ATTEMPTS: usize = 4;

@@ -1,4 +1,4 @@
-//! What decides which instance gets a request, besides the instances.
+//! The settings that control which instance receives a request.
 
 use std::time::Duration;
 
@@ -10,45 +10,47 @@ use crate::target::Instance;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Policy {
-    /// In turn.
+    /// The instances take turns.
     #[default]
     RoundRobin,
-    /// Of two random instances, the one with fewer requests under way.
+    /// Picks two random instances, and uses the one with fewer requests in progress.
     LeastRequests,
-    /// Requests with the same key go to the same instance. If it fails, only its keys move.
+    /// Requests with the same key go to the same instance. If an instance fails, only its own keys
+    /// move to other instances.
     Hash,
 }
 
-/// Which instances come first.
+/// Which instances the balancer prefers because they are close to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Prefer {
-    /// All are equal.
+    /// Treats all instances alike, wherever they are.
     #[default]
     Any,
-    /// Those in the same region.
+    /// Prefers instances in the balancer's region.
     Region,
-    /// Those in the same zone, then the region.
+    /// Prefers instances in the balancer's zone, and then those in its region.
     Zone,
-    /// Those on the same node, then the zone, then the region.
+    /// Prefers instances on the balancer's node, then those in its zone, then those in its region.
     Node,
 }
 
-/// What decides, besides the instances.
+/// The settings that control which instance receives a request.
 #[derive(Clone, Debug, Default)]
 pub struct SelectionSettings {
     pub policy: Policy,
     pub prefer: Prefer,
     /// The node, zone and region of the balancer itself.
     pub own: Instance,
-    /// An instance with this many requests under way gets no more.
+    /// An instance with this many requests in progress receives no more.
     pub open_max: u32,
-    /// A new instance gets its whole share only after this time.
+    /// A new instance receives its full share of requests only after this time.
     pub slow_start: Duration,
 }
 
 impl SelectionSettings {
-    /// How far an instance is, from 0.
+    /// Ranks an instance by its distance from the balancer. Instances with a lower rank are
+    /// preferred, and drained instances come last.
     pub(super) fn distance(&self, instance: &Instance) -> u8 {
         let own_place = &self.own;
         let is_region = !own_place.region.is_empty() && own_place.region == instance.region;

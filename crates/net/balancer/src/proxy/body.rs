@@ -1,4 +1,4 @@
-//! The body of an answer, which passes the balancer piece by piece.
+//! The body of a response, which is streamed through the balancer to the client.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -11,7 +11,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode, Version};
 
-use super::head::headers::{has_other_coding, prepare_answer};
+use super::head::headers::{has_other_coding, prepare_response};
 use super::instance::errors::BoxError;
 use super::instance::login::Logins;
 use super::instance::upstream::{InstanceBody, Upstreams};
@@ -28,45 +28,53 @@ pub const GRPC_UNAVAILABLE: &str = "14";
 const GRPC_DEADLINE_EXCEEDED: &str = "4";
 const GRPC_PERMISSION_DENIED: &str = "7";
 
-/// The body of an answer to a client.
-pub enum AnswerBody {
-    /// Text of the balancer.
+/// The body of a response to a client.
+pub enum ResponseBody {
+    /// A body that the balancer has produced itself. `None` if it is empty or has been sent.
     Text(Option<Bytes>),
-    /// It comes from an instance.
+    /// A body that is streamed from an instance.
     Instance {
         body: InstanceBody,
         lease: Lease,
-        /// True if the client of gRPC still waits for the status of its call.
+        /// True if this is a gRPC call whose client has not received a status yet.
         needs_status: bool,
     },
-    /// The next poll reports this.
+    /// The body has failed, and the next poll returns this error.
     Failed(BoxError),
 }
 
-/// What an answer needs until its end.
+/// The state that a response from an instance holds until its body is complete.
 pub struct Lease {
     pub owner: Owner,
     pub is_grpc: bool,
-    /// The request, if the instance has refused it. After a success it may still read the rest.
+    /// The request's body, if the response's status is not 2xx. An unfinished upload is then
+    /// aborted, whereas after a success the instance may still read the rest.
     pub refused: Option<RequestBody>,
-    /// Counts as a request under way until this is dropped.
+    /// Counts the request as in progress at its instance until the lease is dropped.
     pub open: OpenRequest,
 }
 
-/// Who gets a connection with HTTP/1.1 after its request.
+/// Who may reuse an HTTP/1.1 connection to an instance once its response is complete.
 pub enum Owner {
+    /// The connection returns to the pool that all clients of the thread share.
     Everybody(Rc<Upstreams>),
-    /// The one that is logged in.
+    /// Only the client that has authenticated the connection may reuse it.
     Client(Rc<Logins>, Arc<Service>),
+    /// The connection is closed.
     Nobody,
 }
 
-impl AnswerBody {
-    pub fn text(text: impl Into<Bytes>) -> AnswerBody {
-        AnswerBody::Text(Some(text.into()).filter(|text| !text.is_empty()))
+impl ResponseBody {
+    pub fn text(text: impl Into<Bytes>) -> ResponseBody {
+        let text: Bytes = text.into();
+        if text.is_empty() {
+            ResponseBody::Text(None)
+        } else {
+            ResponseBody::Text(Some(text))
+        }
     }
 
-    /// The whole body; none if it is longer than the limit.
+    /// Reads the whole body into memory. Returns `None` if it is longer than `bytes_max`.
     pub async fn collect(mut self, bytes_max: usize) -> Result<Option<Bytes>, BoxError> {
         let mut all = Vec::new();
         while let Some(frame) = poll_fn(|context| Pin::new(&mut self).poll_frame(context)).await {
@@ -78,15 +86,15 @@ impl AnswerBody {
         Ok(Some(all.into()))
     }
 
-    pub fn of_instance(body: InstanceBody, headers: &HeaderMap, lease: Lease) -> AnswerBody {
+    pub fn of_instance(body: InstanceBody, headers: &HeaderMap, lease: Lease) -> ResponseBody {
         let is_open = matches!(&body, InstanceBody::Http2(body) if !body.inflow.is_end_stream());
         let needs_status = is_open
             && lease.is_grpc
-            && headers
-                .get(CONTENT_TYPE)
-                .is_none_or(|it| it.as_bytes().starts_with(b"application/grpc"))
+            && headers.get(CONTENT_TYPE).is_none_or(|content_type| {
+                content_type.as_bytes().starts_with(b"application/grpc")
+            })
             && !headers.contains_key(GRPC_STATUS);
-        let mut body = AnswerBody::Instance {
+        let mut body = ResponseBody::Instance {
             body,
             lease,
             needs_status,
@@ -97,34 +105,38 @@ impl AnswerBody {
         body
     }
 
-    /// The trailers for a call of gRPC whose time is over. None for any other answer.
+    /// Returns the trailers that end a gRPC call at its deadline, or `None` if this response does
+    /// not need a gRPC status.
     pub fn status_of_timeout(&self) -> Option<HeaderMap> {
-        matches!(
-            self,
-            AnswerBody::Instance {
-                needs_status: true,
-                ..
-            }
-        )
-        .then(|| grpc_status(GRPC_DEADLINE_EXCEEDED, "the request timeout has expired"))
+        if !self.needs_grpc_status() {
+            return None;
+        }
+        Some(grpc_status(
+            GRPC_DEADLINE_EXCEEDED,
+            "the request timeout has expired",
+        ))
     }
 
-    /// The trailers for a call of gRPC that is no longer allowed. None for any other answer.
+    /// Returns the trailers that end a gRPC call whose permission was revoked, or `None` if this
+    /// response does not need a gRPC status.
     pub fn status_of_denial(&self) -> Option<HeaderMap> {
-        matches!(
-            self,
-            AnswerBody::Instance {
-                needs_status: true,
-                ..
-            }
-        )
-        .then(|| grpc_status(GRPC_PERMISSION_DENIED, REVOKED_TEXT))
+        if !self.needs_grpc_status() {
+            return None;
+        }
+        Some(grpc_status(GRPC_PERMISSION_DENIED, REVOKED_TEXT))
     }
 
-    /// The answer is complete: its connection can carry the next request, unless the instance has
-    /// refused a part of this one.
+    fn needs_grpc_status(&self) -> bool {
+        match self {
+            ResponseBody::Instance { needs_status, .. } => *needs_status,
+            ResponseBody::Text(_) | ResponseBody::Failed(_) => false,
+        }
+    }
+
+    /// Releases the connection of a complete response for the next request, unless the instance has
+    /// rejected this request before the client finished sending it.
     fn end(&mut self) {
-        let AnswerBody::Instance { body, lease, .. } = std::mem::take(self) else {
+        let ResponseBody::Instance { body, lease, .. } = std::mem::take(self) else {
             return;
         };
         let is_cut = lease.refused.is_some_and(|request| !request.is_complete());
@@ -140,17 +152,18 @@ impl AnswerBody {
     }
 }
 
-impl Default for AnswerBody {
-    fn default() -> AnswerBody {
-        AnswerBody::Text(None)
+impl Default for ResponseBody {
+    fn default() -> ResponseBody {
+        ResponseBody::Text(None)
     }
 }
 
-/// The body of an answer, which tells an exchange how it ends.
+/// Wraps a response body, and reports its size, its trailers and its failure to an `Exchange`.
 pub struct WatchedBody<'a> {
-    pub body: &'a mut AnswerBody,
+    pub body: &'a mut ResponseBody,
     pub exchange: Option<&'a dyn Exchange>,
-    /// An instance may break off its answer to a client that has closed its side.
+    /// True if the client has half-closed its connection. The instance may then abort its response,
+    /// which does not count as a failure.
     pub has_client_closed: bool,
 }
 
@@ -187,11 +200,11 @@ impl Body for WatchedBody<'_> {
     }
 }
 
-/// The answer of an instance, for the client.
+/// Converts an instance's response into the response for the client.
 pub(super) fn pass_on(
     mut answer: Response<InstanceBody>,
     lease: Lease,
-) -> Result<Response<AnswerBody>, Refusal> {
+) -> Result<Response<ResponseBody>, Refusal> {
     if has_other_coding(answer.headers(), &["chunked", "identity"]) {
         let text = "the instance's response uses a transfer coding other than chunked";
         return Err(Refusal::failed(
@@ -200,15 +213,17 @@ pub(super) fn pass_on(
             Failure::Broken,
         ));
     }
-    prepare_answer(answer.headers_mut());
-    // Clients with HTTP/2 would miss the body. Source: RFC 9110, section 8.6.
+    prepare_response(answer.headers_mut());
+    // An HTTP/2 client would wait for the body that a `Content-Length` in a 204 response announces.
+    // Source: RFC 9110, section 8.6.
     if answer.status() == StatusCode::NO_CONTENT {
         answer.headers_mut().remove(CONTENT_LENGTH);
     }
     let (mut parts, body) = answer.into_parts();
-    // An old instance makes no old client. hyper knows which clients need HTTP/1.0.
+    // An instance that uses HTTP/1.0 must not downgrade the client's connection. hyper knows which
+    // clients need HTTP/1.0.
     parts.version = Version::HTTP_11;
-    let body = AnswerBody::of_instance(body, &parts.headers, lease);
+    let body = ResponseBody::of_instance(body, &parts.headers, lease);
     Ok(Response::from_parts(parts, body))
 }
 
@@ -220,33 +235,40 @@ fn is_cancellation(error: &BoxError) -> bool {
 }
 
 fn grpc_status(code: &'static str, message: &'static str) -> HeaderMap {
-    let [code, message] = [code, message].map(HeaderValue::from_static);
-    HeaderMap::from_iter([(GRPC_STATUS, code), (GRPC_MESSAGE, message)])
+    HeaderMap::from_iter([
+        (GRPC_STATUS, HeaderValue::from_static(code)),
+        (GRPC_MESSAGE, HeaderValue::from_static(message)),
+    ])
 }
 
-/// True if the instance has ended only this call. The client gets the same reason.
+/// Returns true if the instance has reset only this HTTP/2 stream. The client's stream is then
+/// reset with the same reason.
 fn is_reset(error: &BoxError) -> bool {
     error
         .downcast_ref::<h2::Error>()
         .is_some_and(|cause| cause.is_reset() && cause.is_remote())
 }
 
-/// Adds the status of a gRPC call that ends without one. Clients may repeat such a call elsewhere.
+/// Supplies the status `UNAVAILABLE` for a gRPC call that ends without a status, so that the client
+/// may retry the call elsewhere.
 fn with_status(
     frame: Option<Result<Frame<Bytes>, BoxError>>,
     needs_status: &mut bool,
 ) -> Option<Result<Frame<Bytes>, BoxError>> {
     let is_broken = match &frame {
         Some(Ok(frame)) => {
-            *needs_status &= !frame.is_trailers();
+            if frame.is_trailers() {
+                *needs_status = false;
+            }
             false
         }
         Some(Err(error)) => !is_reset(error),
         None => true,
     };
-    if !is_broken || !std::mem::take(needs_status) {
+    if !is_broken || !*needs_status {
         return frame;
     }
+    *needs_status = false;
     let status = grpc_status(
         GRPC_UNAVAILABLE,
         "the instance ended the call without a status",
@@ -254,7 +276,7 @@ fn with_status(
     Some(Ok(Frame::trailers(status)))
 }
 
-impl Body for AnswerBody {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = BoxError;
 
@@ -263,19 +285,19 @@ impl Body for AnswerBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let frame = match &mut *self {
-            AnswerBody::Text(text) => text.take().map(Frame::data).map(Ok),
-            AnswerBody::Instance {
+            ResponseBody::Text(text) => text.take().map(Frame::data).map(Ok),
+            ResponseBody::Instance {
                 body: InstanceBody::Http1(connection),
                 ..
             } => {
                 ready!(connection.poll_frame(context).map_err(Into::into))
             }
-            AnswerBody::Instance {
+            ResponseBody::Instance {
                 body: InstanceBody::Http2(body),
                 needs_status,
                 ..
             } => with_status(ready!(body.inflow.poll_frame(context)), needs_status),
-            AnswerBody::Failed(error) => {
+            ResponseBody::Failed(error) => {
                 return Poll::Ready(Some(Err(std::mem::replace(error, "it has failed".into()))));
             }
         };
@@ -286,10 +308,10 @@ impl Body for AnswerBody {
                 }
                 Poll::Ready(frame.map(Ok))
             }
-            // What is buffered for the client is dropped when a body fails. A pause lets that leave
-            // first.
+            // Data that is buffered for the client is discarded when a body fails. Yielding once
+            // before reporting the error lets that data be sent first.
             Err(error) => {
-                *self = AnswerBody::Failed(error);
+                *self = ResponseBody::Failed(error);
                 context.waker().wake_by_ref();
                 Poll::Pending
             }
@@ -298,32 +320,32 @@ impl Body for AnswerBody {
 
     fn is_end_stream(&self) -> bool {
         match self {
-            AnswerBody::Text(text) => text.is_none(),
-            AnswerBody::Instance {
+            ResponseBody::Text(text) => text.is_none(),
+            ResponseBody::Instance {
                 body: InstanceBody::Http1(connection),
                 ..
             } => connection.bytes_left() == Some(0),
-            AnswerBody::Instance {
+            ResponseBody::Instance {
                 body: InstanceBody::Http2(body),
                 needs_status,
                 ..
             } => body.inflow.is_end_stream() && !needs_status,
-            AnswerBody::Failed(_) => false,
+            ResponseBody::Failed(_) => false,
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         let length = match self {
-            AnswerBody::Text(text) => Some(text.as_ref().map_or(0, |text| text.len() as u64)),
-            AnswerBody::Instance {
+            ResponseBody::Text(text) => Some(text.as_ref().map_or(0, |text| text.len() as u64)),
+            ResponseBody::Instance {
                 body: InstanceBody::Http1(connection),
                 ..
             } => connection.bytes_left(),
-            AnswerBody::Instance {
+            ResponseBody::Instance {
                 body: InstanceBody::Http2(body),
                 ..
             } => body.inflow.bytes_left(),
-            AnswerBody::Failed(_) => None,
+            ResponseBody::Failed(_) => None,
         };
         length.map_or_else(SizeHint::default, SizeHint::with_exact)
     }

@@ -1,4 +1,4 @@
-//! Passes requests of HTTP/1.1 and HTTP/2 on to instances.
+//! Forwards HTTP/1.1 and HTTP/2 requests to instances.
 
 use std::cell::{OnceCell, RefCell};
 use std::future::{pending, poll_fn};
@@ -16,12 +16,12 @@ use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 
 use super::Shared;
-use super::body::{AnswerBody, Lease, pass_on};
-use super::connection::{Client, Clients, Decider, Interim, Way};
-use super::head::hops::answer_as_last;
+use super::body::{Lease, ResponseBody, pass_on};
+use super::connection::{Client, Clients, Decider, Interim, InterimChannel};
+use super::head::hops::apply_max_forwards;
 use super::head::prepare::{Route, prepare};
 use super::instance::retries::Delivery;
-use super::instance::routed::{Current, RoutedUpstreams};
+use super::instance::routed::{RoutedUpstreams, RulesAndPools};
 use super::instance::upstream::InstanceBody;
 use super::refusal::{Failure, Refusal};
 use super::router::metered::MeteredClient;
@@ -30,32 +30,33 @@ use super::rules::Rules;
 use super::task::spawn_boxed;
 use super::upload::{Deadline, RequestBody};
 
-/// One thread's part of a balancer.
+/// The state of one of the balancer's threads.
 pub(super) struct Worker {
     pub shared: Arc<Shared>,
     pub clients: Clients,
-    /// Client connections, also with another protocol. All are to end as usual.
+    /// Tracks all client connections, including upgraded ones, so that shutdown can wait for them.
     pub connections: TaskTracker,
     changes: RefCell<watch::Receiver<Arc<Rules>>>,
-    current: RefCell<Rc<Current>>,
+    current: RefCell<Rc<RulesAndPools>>,
     routed: RoutedUpstreams,
 }
 
-/// What a client gets for a request.
+/// The response to a request, with what the client's connection needs to know to deliver it.
 pub(super) struct Answer {
-    pub response: Response<AnswerBody>,
-    /// It lasts until the end of the response.
+    pub response: Response<ResponseBody>,
+    /// The observer of the request, which must be kept until the end of the response.
     pub exchange: Option<Rc<dyn Exchange>>,
     /// When the response must be complete.
     pub deadline: Option<Box<Deadline>>,
-    /// True if the client may never send the rest of its request, so that no other can follow.
+    /// True if the client may never send the rest of its request, so that the connection cannot
+    /// carry another one.
     pub ends_connection: bool,
-    /// True if the instance has cancelled the request. A client with HTTP/2 gets the same.
+    /// True if the instance has cancelled the request. An HTTP/2 client's stream is cancelled too.
     pub is_cancelled: bool,
 }
 
 impl Answer {
-    fn new(response: Response<AnswerBody>) -> Answer {
+    fn new(response: Response<ResponseBody>) -> Answer {
         Answer {
             response,
             exchange: None,
@@ -69,7 +70,7 @@ impl Answer {
         let is_cancelled = refusal.is_cancelled;
         Answer {
             is_cancelled,
-            ..Answer::new(refusal.into_response().map(AnswerBody::text))
+            ..Answer::new(refusal.into_response().map(ResponseBody::text))
         }
     }
 }
@@ -77,7 +78,7 @@ impl Answer {
 impl Worker {
     pub fn new(shared: Arc<Shared>, connections: TaskTracker) -> Worker {
         let mut changes = shared.rules.subscribe();
-        let current = RefCell::new(Current::new(changes.borrow_and_update().clone()));
+        let current = RefCell::new(RulesAndPools::new(changes.borrow_and_update().clone()));
         let clients = Clients::default();
         let changes = RefCell::new(changes);
         Worker {
@@ -90,11 +91,12 @@ impl Worker {
         }
     }
 
-    fn current(&self) -> Rc<Current> {
+    /// Returns the current rules with this thread's connection pools. New rules get new pools.
+    fn current(&self) -> Rc<RulesAndPools> {
         let mut changes = self.changes.borrow_mut();
         if changes.has_changed().unwrap_or(false) {
             self.current
-                .replace(Current::new(changes.borrow_and_update().clone()));
+                .replace(RulesAndPools::new(changes.borrow_and_update().clone()));
         }
         self.current.borrow().clone()
     }
@@ -109,29 +111,30 @@ impl Worker {
         }
     }
 
-    /// Closes idle connections of clients while others wait.
-    pub async fn give_way(self: Rc<Self>) {
+    /// Closes idle client connections whenever other clients wait for the connection limit.
+    pub async fn evict_idle(self: Rc<Self>) {
         loop {
-            self.shared.room.wanted().await;
-            self.clients.give_way();
+            self.shared.limiter.wanted().await;
+            self.clients.evict_idle();
         }
     }
 
-    /// Answers a request of a client.
+    /// Forwards one request, and returns the instance's response or the balancer's own.
     pub async fn answer(
         &self,
         request: Request<RequestBody>,
         client: &Rc<Client>,
-        way: Way<'_>,
+        channel: InterimChannel<'_>,
     ) -> Answer {
         let (mut parts, body) = request.into_parts();
-        let interim = Interim::new(way, &mut parts);
+        let interim = Interim::new(channel, &mut parts);
         let is_connect = parts.method == hyper::Method::CONNECT;
         let is_http2 = parts.version == Version::HTTP_2;
         let exchange = OnceCell::new();
         let mut deadline = None;
         let request = Request::from_parts(parts, body.clone());
-        let asks_for_body = async {
+        // If the instance does not respond to `Expect` in time, the proxy asks for the body itself.
+        let send_continue = async {
             if interim.awaits_continue() {
                 Box::pin(sleep(client.limits.continue_timeout)).await;
                 if !body.has_begun() {
@@ -147,25 +150,24 @@ impl Worker {
         };
         let forwarded = tokio::select! {
             biased;
-            it = self.forward(request, client, &interim, &exchange, &mut deadline) => it,
+            result = self.forward(request, client, &interim, &exchange, &mut deadline) => result,
             () = revoked(&exchange), if is_http2 => Err(Refusal::revoked()),
-            never = asks_for_body => never,
+            never = send_continue => never,
             never = waiting.note_half_close(&interim) => never,
         };
         waiting.is_answered = true;
         drop(waiting);
+
         let exchange = exchange.into_inner();
         let (mut answer, problem) = match forwarded {
             Ok(response) => {
                 let ends_connection = interim.awaits_continue() && !body.has_begun();
-                (
-                    Answer {
-                        deadline,
-                        ends_connection,
-                        ..Answer::new(response)
-                    },
-                    String::new(),
-                )
+                let answer = Answer {
+                    deadline,
+                    ends_connection,
+                    ..Answer::new(response)
+                };
+                (answer, String::new())
             }
             Err(refusal) => {
                 let refusal = if body.is_too_long() {
@@ -178,13 +180,11 @@ impl Worker {
                 }
                 let problem = refusal.problem().to_owned();
                 let ends_connection = is_connect || !body.is_complete();
-                (
-                    Answer {
-                        ends_connection,
-                        ..Answer::of(refusal)
-                    },
-                    problem,
-                )
+                let answer = Answer {
+                    ends_connection,
+                    ..Answer::of(refusal)
+                };
+                (answer, problem)
             }
         };
         if let Some(exchange) = &exchange {
@@ -197,6 +197,8 @@ impl Worker {
         Answer { exchange, ..answer }
     }
 
+    /// Routes a request and sends it to an instance. The caller needs `exchange` and `deadline`
+    /// afterwards, so this function fills them in as it goes.
     async fn forward(
         &self,
         request: Request<RequestBody>,
@@ -204,22 +206,22 @@ impl Worker {
         interim: &Interim<'_>,
         exchange: &OnceCell<Rc<dyn Exchange>>,
         deadline: &mut Option<Box<Deadline>>,
-    ) -> Result<Response<AnswerBody>, Refusal> {
+    ) -> Result<Response<ResponseBody>, Refusal> {
         let (mut parts, body) = request.into_parts();
         let mut current = self.current();
         let route = match &client.decider {
-            Decider::Rules => match answer_as_last(&mut parts) {
-                Some(answer) => return Ok(answer.map(AnswerBody::text)),
+            Decider::Rules => match apply_max_forwards(&mut parts) {
+                Some(answer) => return Ok(answer.map(ResponseBody::text)),
                 None => prepare(&current.rules, &mut parts, client)?,
             },
             Decider::Session(session) => {
                 let settings = &current.rules.settings;
                 let (backend, route) =
                     requests::prepare(session.clone(), settings, &mut parts, client)?;
-                current = self.routed.of_backend(&backend, &client.own_upstreams);
+                current = self.routed.of_backend(&backend, &client.private_upstreams);
                 route
             }
-            Decider::Director(_, decides) => {
+            Decider::Director(_, request_director) => {
                 let settings = &current.rules.settings;
                 let routed = &self.routed;
                 let dispatch = Dispatch {
@@ -230,8 +232,8 @@ impl Worker {
                     body: &body,
                 };
                 let (backend, route) =
-                    director::prepare(decides, settings, &mut parts, dispatch).await?;
-                current = self.routed.of_backend(&backend, &client.own_upstreams);
+                    director::prepare(request_director, settings, &mut parts, dispatch).await?;
+                current = self.routed.of_backend(&backend, &client.private_upstreams);
                 route
             }
         };
@@ -240,15 +242,17 @@ impl Worker {
             body.report_to(routed);
         }
         route.service.retries.earn();
+
+        // Some HTTP/1 servers require a length, so wait briefly for the end of a body without one.
         if parts.version != Version::HTTP_2 && body.size_hint().exact().is_none() {
             let gathered = Box::pin(body.gather()).await;
             gathered.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string()))?;
-            // Even an empty body is announced.
-            let length = body.size_hint().exact();
-            parts
-                .headers
-                .extend(length.map(|length| (CONTENT_LENGTH, length.into())));
+            // Even an empty body gets a `Content-Length`, because the client has sent a body.
+            if let Some(length) = body.size_hint().exact() {
+                parts.headers.append(CONTENT_LENGTH, length.into());
+            }
         }
+
         let limit =
             Deadline::new(current.rules.settings.request_timeout.to_std(), &body).map(Box::new);
         let mut request = Request::from_parts(parts, body);
@@ -262,14 +266,14 @@ impl Worker {
         };
         let (answer, lease) = delivery.run(&mut request).await?;
         if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-            return self.switch(answer, route, client.clone(), lease);
+            return self.switch_protocols(answer, route, client.clone(), lease);
         }
         *deadline = limit;
         pass_on(answer, lease)
     }
 
-    /// Connects a client to an instance for another protocol.
-    fn switch(
+    /// Handles `101 Switching Protocols` by starting a tunnel between the client and the instance.
+    fn switch_protocols(
         &self,
         answer: Response<InstanceBody>,
         Route {
@@ -280,9 +284,9 @@ impl Worker {
         }: Route,
         client: Rc<Client>,
         lease: Lease,
-    ) -> Result<Response<AnswerBody>, Refusal> {
+    ) -> Result<Response<ResponseBody>, Refusal> {
         let (head, body) = answer.into_parts();
-        let (Some(of_client), InstanceBody::Http1(mut instance)) = (upgrade, body) else {
+        let (Some(client_upgrade), InstanceBody::Http1(mut instance)) = (upgrade, body) else {
             let text = format!(
                 "an instance of {} switched protocols without being asked",
                 service.name
@@ -297,7 +301,7 @@ impl Worker {
         let tunnel = async move {
             let revoked = client.revoked();
             let probe = client.probe.clone();
-            if let Ok(client) = of_client.await {
+            if let Ok(client) = client_upgrade.await {
                 let stream = TokioIo::new(client);
                 let exchange = exchange.as_deref();
                 tokio::select! {
@@ -308,12 +312,12 @@ impl Worker {
             drop((open, exchange));
         };
         spawn_boxed(self.connections.track_future(tunnel));
-        Ok(Response::from_parts(head, AnswerBody::default()))
+        Ok(Response::from_parts(head, ResponseBody::default()))
     }
 }
 
-/// Waits until the router denies a request that it has let pass. An empty cell needs no waker,
-/// because the task that polls this also fills the cell.
+/// Waits until the router revokes a request that it had allowed. No waker is needed while the cell
+/// is empty, because the task that polls this future also fills the cell.
 async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
     poll_fn(|context| match exchange.get() {
         Some(exchange) => exchange.poll_revoked(context),
@@ -322,7 +326,8 @@ async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
     .await;
 }
 
-/// Tells the exchange if the client leaves before its answer, which drops the future that has this.
+/// A guard that tells the exchange if the client disconnects before its response. The disconnect
+/// drops the request's future, and this guard with it.
 struct WaitingClient<'a> {
     exchange: &'a OnceCell<Rc<dyn Exchange>>,
     body: &'a RequestBody,
@@ -330,14 +335,16 @@ struct WaitingClient<'a> {
 }
 
 impl WaitingClient<'_> {
-    /// Never ends. It needs no waker, because the task that polls it also reads from the client.
+    /// Tells the exchange when the client half-closes its connection, and never completes. No waker
+    /// is needed, because the task that polls this future also reads from the client.
     async fn note_half_close<T>(&self, interim: &Interim<'_>) -> T {
         let closed = poll_fn(|_| {
-            let has_ended = || interim.link().is_some_and(|link| link.has_ended());
-            self.exchange
-                .get()
-                .filter(|_| has_ended())
-                .map_or(Poll::Pending, Poll::Ready)
+            if let Some(exchange) = self.exchange.get()
+                && interim.link().is_some_and(|link| link.has_ended())
+            {
+                return Poll::Ready(exchange);
+            }
+            Poll::Pending
         });
         closed.await.note_departure(self.body.time_since_upload());
         pending().await
@@ -346,7 +353,9 @@ impl WaitingClient<'_> {
 
 impl Drop for WaitingClient<'_> {
     fn drop(&mut self) {
-        if let Some(exchange) = self.exchange.get().filter(|_| !self.is_answered) {
+        if !self.is_answered
+            && let Some(exchange) = self.exchange.get()
+        {
             exchange.note_departure(self.body.time_since_upload());
         }
     }

@@ -1,7 +1,7 @@
 //! Ends a connection when its owner says so, such as at the expiry of a certificate.
 //!
 //! A connection is first retired: its open requests finish, and new ones take another connection.
-//! Invariant: after its end, no byte passes its socket, whatever protocol it carries.
+//! Invariant: once a lifetime has ended, no byte passes through its socket, whatever the protocol.
 
 use std::io;
 use std::pin::Pin;
@@ -70,8 +70,8 @@ impl LifetimeWatch {
     /// Fails if the lifetime of the connection has ended.
     pub fn check(&self) -> io::Result<()> {
         if self.stage.has_ended.load(Relaxed) {
-            let why = "a certificate of the connection has expired, or is no longer trusted";
-            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, why));
+            let reason = "a certificate of the connection has expired, or is no longer trusted";
+            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, reason));
         }
         Ok(())
     }
@@ -100,7 +100,12 @@ impl Stage {
         }
         self.has_ended.store(true, Relaxed);
         let WaitingTasks { reader, writer } = std::mem::take(&mut *self.waiting());
-        reader.into_iter().chain(writer).for_each(Waker::wake);
+        if let Some(reader) = reader {
+            reader.wake();
+        }
+        if let Some(writer) = writer {
+            writer.wake();
+        }
     }
 
     fn waiting(&self) -> MutexGuard<'_, WaitingTasks> {

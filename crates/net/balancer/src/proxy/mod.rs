@@ -1,7 +1,7 @@
-//! Accepts connections and passes their requests on to instances, on threads of its own.
+//! The proxy: accepts connections and forwards their requests to instances, on dedicated threads.
 //!
-//! Each thread has its own connections to the instances, and shares with the others only the
-//! selection. Memory is limited by the number of connections and by what each of them buffers.
+//! Each thread has its own connections to the instances, while all threads share the selection of
+//! instances. Memory use is bounded by the number of connections and the buffers of each one.
 
 mod body;
 mod connection;
@@ -48,7 +48,7 @@ use self::http::Worker;
 pub use self::http1::comparison;
 pub use self::http2::PacedFrames;
 pub use self::refusal::{Failure, Refusal};
-use self::room::{Permit, Room};
+use self::room::{ConnectionLimiter, Permit};
 use self::router::{Addresses, Admitted, Arrival};
 pub use self::rules::Rules;
 pub use self::services::{Instances, random};
@@ -57,14 +57,15 @@ use self::task::spawn_boxed;
 pub use self::tls::{TlsConfigs, http_protocols};
 use crate::settings::Protocol;
 
-/// A running load balancer. It ends when this is dropped, after its requests or `drain_timeout`.
+/// A running load balancer. Dropping it blocks until the requests in progress have finished, or
+/// until `drain_timeout` has expired.
 pub struct Proxy {
     address: SocketAddr,
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// Reads what a balancer does, as long as it runs.
+/// Reports the status of a balancer, without keeping that balancer alive.
 #[derive(Clone, Debug)]
 pub struct Observer {
     address: SocketAddr,
@@ -74,44 +75,33 @@ pub struct Observer {
 /// What the threads of a balancer share.
 struct Shared {
     rules: watch::Sender<Arc<Rules>>,
-    room: Arc<Room>,
-    /// Closes the port.
+    limiter: Arc<ConnectionLimiter>,
+    /// Cancelling this token closes the listening port.
     stop: CancellationToken,
-    /// Starts `drain_timeout`.
+    /// Cancelling this token starts the `drain_timeout` for the remaining connections.
     end: CancellationToken,
 }
 
 impl Proxy {
-    /// Serves until this is dropped.
+    /// Starts the worker threads, which serve `listener` until the proxy is dropped.
     ///
     /// # Errors
-    /// If the system has no thread or file descriptor left.
+    /// Fails if the operating system runs out of threads or file descriptors.
     pub fn start(rules: Rules, listener: &TcpListener, threads: usize) -> io::Result<Proxy> {
         listener.set_nonblocking(true)?;
         tribune_os::net::tcp::lengthen_backlog(listener)?;
-        let room = Arc::<Room>::default();
+        let limiter = Arc::<ConnectionLimiter>::default();
         let stop = CancellationToken::new();
-        room.resize(rules.settings.limits.max_connections);
+        limiter.resize(rules.settings.limits.max_connections);
         let shared = Arc::new(Shared {
             rules: watch::Sender::new(Arc::new(rules)),
-            room,
+            limiter,
             stop,
             end: CancellationToken::new(),
         });
-        let start = |number| {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()?;
-            let listener = listener.try_clone()?;
-            let shared = shared.clone();
-            let thread = std::thread::Builder::new().name(format!("balancer{number}"));
-            thread.spawn(move || {
-                // The tasks that are left at the end need it too, while they are dropped.
-                let _runtime = runtime.enter();
-                LocalSet::new().block_on(&runtime, serve(listener, shared));
-            })
-        };
-        let threads = (0..threads.max(1)).map(start).collect::<io::Result<_>>()?;
+        let threads = (0..threads.max(1))
+            .map(|number| spawn_thread(number, listener, &shared))
+            .collect::<io::Result<_>>()?;
         Ok(Proxy {
             address: listener.local_addr()?,
             shared,
@@ -119,27 +109,27 @@ impl Proxy {
         })
     }
 
-    /// Follows other rules from the next request on. All connections stay open.
+    /// Replaces the rules, starting with the next request. All connections stay open.
     pub fn change(&self, rules: Rules) {
         rules.inherit(&self.shared.rules());
         self.shared
-            .room
+            .limiter
             .resize(rules.settings.limits.max_connections);
         self.shared.rules.send_replace(Arc::new(rules));
     }
 
-    /// Closes its port. Open connections can finish until this is dropped, and `drain_timeout`
-    /// longer.
+    /// Closes the listening port. Open connections may continue until the proxy is dropped, and for
+    /// `drain_timeout` after that.
     pub fn stop_accepting(&self) {
         self.shared.stop.cancel();
     }
 
-    /// True once its port is closed and its last connection has ended.
+    /// Returns true once the listening port and the last connection are closed.
     pub fn has_ended(&self) -> bool {
         self.threads.iter().all(JoinHandle::is_finished)
     }
 
-    /// The address that it listens on.
+    /// Returns the address that the proxy listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -153,14 +143,15 @@ impl Proxy {
 }
 
 impl Shared {
-    /// The rules in force.
+    /// Returns the rules that are currently in effect.
     fn rules(&self) -> Arc<Rules> {
         self.rules.borrow().clone()
     }
 }
 
 impl Observer {
-    /// The services that have had requests, with all their instances. Empty if the balancer ended.
+    /// Returns the services that the balancer follows, with all their instances. The list is empty
+    /// once the balancer has shut down.
     pub fn status(&self) -> Vec<BalancedService> {
         let Some(shared) = self.shared.upgrade() else {
             return Vec::new();
@@ -168,7 +159,8 @@ impl Observer {
         let rules = shared.rules();
         let mut services = rules.services.status(self.address);
         for service in &mut services {
-            service.filter = rules.settings.selected(&service.service).1.to_owned();
+            let (_tags, filter) = rules.settings.selected(&service.service);
+            service.filter = filter.to_owned();
             if !rules.settings.datacenter.is_empty() {
                 service.service = format!("{}.{}", service.service, rules.settings.datacenter);
             }
@@ -176,8 +168,8 @@ impl Observer {
         services
     }
 
-    /// The address of the balancer, with the service and the filter of its settings and without
-    /// instances. `None` if the balancer ended.
+    /// Describes the listener: its address and its configured service and filter, without
+    /// instances. Returns `None` once the balancer has shut down.
     pub fn listener(&self) -> Option<BalancedService> {
         let rules = self.shared.upgrade()?.rules();
         Some(BalancedService {
@@ -199,7 +191,26 @@ impl Drop for Proxy {
     }
 }
 
-/// Accepts connections on one thread, until the balancer ends.
+/// Starts one worker thread with its own single-threaded runtime.
+fn spawn_thread(
+    number: usize,
+    listener: &TcpListener,
+    shared: &Arc<Shared>,
+) -> io::Result<JoinHandle<()>> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let listener = listener.try_clone()?;
+    let shared = shared.clone();
+    let thread = std::thread::Builder::new().name(format!("balancer{number}"));
+    thread.spawn(move || {
+        // Tasks that remain at shutdown need the runtime's context while they are dropped.
+        let _runtime = runtime.enter();
+        LocalSet::new().block_on(&runtime, serve(listener, shared));
+    })
+}
+
+/// Accepts connections on one thread until the port is closed, and then lets them finish.
 async fn serve(listener: TcpListener, shared: Arc<Shared>) {
     let listener = match tokio::net::TcpListener::from_std(listener) {
         Ok(listener) => listener,
@@ -209,32 +220,39 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
     };
     let worker = Rc::new(Worker::new(shared.clone(), TaskTracker::new()));
     spawn_boxed(worker.clone().close_unused());
-    spawn_boxed(worker.clone().give_way());
-    let mut last = None;
+    spawn_boxed(worker.clone().evict_idle());
+
+    let mut unserved = None;
     while let Some((stream, client)) = shared.stop.run_until_cancelled(accept(&listener)).await {
-        match shared.stop.run_until_cancelled(shared.room.enter()).await {
-            Some(permit) => begin(&worker, stream, client, permit),
+        match shared
+            .stop
+            .run_until_cancelled(shared.limiter.acquire())
+            .await
+        {
+            Some(permit) => spawn_connection(&worker, stream, client, permit),
             None => {
-                last = Some((stream, client));
+                unserved = Some((stream, client));
                 break;
             }
         }
     }
-    let expires = async {
+
+    let drain_timeout = async {
         shared.end.cancelled().await;
         tokio::time::sleep(shared.rules().settings.drain_timeout.to_std()).await;
     };
-    let ends = async {
-        // The system has accepted them already, perhaps with a request.
-        for (stream, client) in last.into_iter().chain(waiting(listener)) {
-            begin(&worker, stream, client, shared.room.enter().await);
+    let drained = async {
+        // The kernel has already accepted the connections in the backlog, and they may have sent a
+        // request, so they are served too.
+        for (stream, client) in unserved.into_iter().chain(take_backlog(listener)) {
+            spawn_connection(&worker, stream, client, shared.limiter.acquire().await);
         }
         worker.connections.close();
         worker.connections.wait().await;
     };
     tokio::select! {
-        () = ends => {}
-        () = expires => {
+        () = drained => {}
+        () = drain_timeout => {
             let open = worker.connections.len();
             tracing::warn!(
                 open,
@@ -244,14 +262,14 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
     }
 }
 
-/// Serves a connection by a task of its own.
-fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Permit) {
-    let (worker, rules) = (worker.clone(), worker.shared.rules());
+/// Starts a task that serves one client connection.
+fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Permit) {
+    let worker = worker.clone();
+    let rules = worker.shared.rules();
     let limits = &rules.settings.limits;
     let local = stream.local_addr().unwrap_or(client);
-    // A listener for both families shows IPv4 addresses in the form of IPv6.
-    let [client, local] =
-        [client, local].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()));
+    let client = canonical_address(client);
+    let local = canonical_address(local);
     let stream = Socket::new(
         stream,
         limits.dead_peer_timeout,
@@ -261,7 +279,8 @@ fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Per
     let handshake_time_max = limits.handshake_timeout;
     worker.connections.clone().spawn_local(async move {
         if let Some(router) = rules.router.clone() {
-            // They would keep all that the owner had when the client came.
+            // Holding the rules for the life of the connection would keep outdated routes and
+            // backends in memory.
             drop(rules);
             let arrival = Arrival {
                 socket: stream,
@@ -293,7 +312,7 @@ fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Per
         };
         match rules.settings.protocol {
             Protocol::Http => {
-                // Each request reads them again.
+                // Each HTTP request looks up the current rules, so these are not needed any more.
                 drop(rules);
                 connection::serve(worker, stream, addresses, permit, None).await;
             }
@@ -305,20 +324,31 @@ fn begin(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Per
     });
 }
 
-/// The clients that wait for a listener, which then ends.
-fn waiting(listener: tokio::net::TcpListener) -> Vec<(TcpStream, SocketAddr)> {
+/// A dual-stack listener reports IPv4 addresses as IPv4-mapped IPv6 addresses. This converts them
+/// back to IPv4.
+fn canonical_address(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}
+
+/// Accepts the connections that wait in a listener's backlog, and closes the listener.
+fn take_backlog(listener: tokio::net::TcpListener) -> Vec<(TcpStream, SocketAddr)> {
     let Ok(listener) = listener.into_std() else {
         return Vec::new();
     };
-    let register = |(stream, client): (std::net::TcpStream, SocketAddr)| {
-        stream.set_nonblocking(true).ok()?;
-        Some((TcpStream::from_std(stream).ok()?, client))
-    };
-    std::iter::repeat_with(|| listener.accept())
-        .filter(|accepted| !accepted.as_ref().is_err_and(is_client_gone))
-        .map_while(Result::ok)
-        .filter_map(register)
-        .collect()
+    let mut connections = Vec::new();
+    loop {
+        let (stream, client) = match listener.accept() {
+            Ok(accepted) => accepted,
+            Err(error) if is_client_gone(&error) => continue,
+            Err(_) => return connections,
+        };
+        if stream.set_nonblocking(true).is_err() {
+            continue;
+        }
+        if let Ok(stream) = TcpStream::from_std(stream) {
+            connections.push((stream, client));
+        }
+    }
 }
 
 async fn accept(listener: &tokio::net::TcpListener) -> (TcpStream, SocketAddr) {
@@ -334,5 +364,6 @@ async fn accept(listener: &tokio::net::TcpListener) -> (TcpStream, SocketAddr) {
     }
 }
 
-/// Usually no file descriptor is left, and some are free soon.
+/// How long to wait after `accept` fails. The usual cause is a lack of file descriptors, and some
+/// are soon free again.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -1,4 +1,4 @@
-//! The answers of the balancer itself: why no instance answers a request.
+//! The responses that the balancer sends itself, when a request gets no response from an instance.
 
 use bytes::Bytes;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
@@ -10,30 +10,31 @@ use crate::settings::LoadBalancer;
 /// The message that a client receives if the router denies a request that is already in progress.
 pub(in crate::proxy) const REVOKED_TEXT: &str = "access denied: the permissions have changed";
 
-/// Why a request has no answer of an instance.
+/// A response that the balancer or its router sends in place of an instance's response. It is
+/// usually an error, but may also be a redirect or another complete response.
 #[derive(Debug)]
 pub struct Refusal {
     pub status: StatusCode,
     pub(in crate::proxy) text: String,
     pub(in crate::proxy) is_cancelled: bool,
-    /// None if the instances have no part in it.
+    /// How the instances have failed, or `None` if they are not the cause.
     pub(in crate::proxy) failure: Option<Failure>,
-    /// What the client gets, if that is more than the status and the text.
+    /// The complete response for the client, if it consists of more than the status and the text.
     pub(in crate::proxy) response: Option<Box<Response<Bytes>>>,
 }
 
-/// Why the instances of a service have left a request or a connection without a whole answer.
+/// Why the instances of a service have failed to serve a request or a connection completely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// None is healthy.
+    /// The service has no healthy instance.
     NoInstance,
-    /// All have as many requests as they may.
+    /// Every instance has reached its limit of concurrent requests.
     AtLimit,
-    /// The last one that was tried has not taken the request.
+    /// The last instance that was tried did not accept the request.
     Unreachable,
-    /// It got the request, and has not answered in time.
+    /// An instance received the request, but did not respond in time.
     Timeout,
-    /// It got the request, and has ended it without a valid answer.
+    /// An instance received the request, but ended it without a valid response.
     Broken,
 }
 
@@ -48,7 +49,7 @@ impl Refusal {
         }
     }
 
-    /// The client gets this response, with the length that its body has.
+    /// Sends a complete response to the client. Its `Content-Length` is computed from its body.
     pub fn of_response(mut response: Response<Bytes>) -> Refusal {
         let status = response.status();
         response.headers_mut().remove(CONTENT_LENGTH);
@@ -94,7 +95,8 @@ impl Refusal {
         }
     }
 
-    /// What an operator should know of it; empty if it is the client's doing.
+    /// Returns the message for the operator's logs. It is empty if the client is at fault or the
+    /// request was cancelled.
     pub(in crate::proxy) fn problem(&self) -> &str {
         if self.status.is_client_error() || self.is_cancelled {
             ""
@@ -108,7 +110,7 @@ impl Refusal {
         Refusal::new(StatusCode::BAD_REQUEST, text)
     }
 
-    /// No instance can take a request for this service.
+    /// Builds the 503 response that explains why no instance of a service can take a request.
     pub fn no_instance(settings: &LoadBalancer, name: &str, selection: &Selection) -> Refusal {
         let critical = selection.out_count();
         let is_at_limit = selection.targets().next().is_some() && !selection.is_away();

@@ -1,5 +1,5 @@
-//! The limit on connections and requests. If clients wait for room, those that are idle or have
-//! stopped reading give way.
+//! Limits the number of client connections and HTTP/2 requests. While new clients wait for this
+//! limit, the proxy disconnects clients that are idle or have stopped reading.
 
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,62 +11,65 @@ use tokio::time::{sleep, timeout};
 
 use crate::limits::Limits;
 
-/// The room of a balancer, for all its threads.
+/// Counts the client connections and HTTP/2 requests of all threads against `max_connections`.
 #[derive(Debug, Default)]
-pub struct Room {
+pub struct ConnectionLimiter {
     used: AtomicU32,
     size: AtomicU32,
     freed: Notify,
-    /// Tells the threads that somebody waits.
+    /// Tells the worker threads that a client needs a permit, so that they close idle connections.
     wanted: Notify,
     warned_at: Mutex<Option<Instant>>,
 }
 
-/// Room for a connection of a client, or for a request of HTTP/2, until this is dropped.
+/// Reserves capacity for one client connection or one HTTP/2 request, until it is dropped.
 #[derive(Debug)]
-pub struct Permit(Arc<Room>);
+pub struct Permit(Arc<ConnectionLimiter>);
 
-/// How long a client may read nothing.
+/// Limits how long a client may go without reading its response.
 #[derive(Clone, Debug)]
 pub struct PauseLimit {
-    pub room: Arc<Room>,
-    /// Zero for no limit while there is room.
+    pub limiter: Arc<ConnectionLimiter>,
+    /// With a zero timeout, a client may pause indefinitely unless the proxy is full.
     pub send_timeout: Duration,
 }
 
-impl Room {
-    /// Nobody has to leave a smaller one.
+impl ConnectionLimiter {
+    /// Changes the limit. Lowering it does not revoke any existing permit.
     pub fn resize(&self, size: u32) {
         self.size.store(size, Relaxed);
     }
 
-    /// Waits for room.
-    pub async fn enter(self: &Arc<Room>) -> Permit {
+    /// Waits until a permit is available, and takes it.
+    pub async fn acquire(self: &Arc<ConnectionLimiter>) -> Permit {
         loop {
-            if let Some(permit) = self.try_enter() {
+            if let Some(permit) = self.try_acquire() {
                 return permit;
             }
-            // Connections that are busy now may be idle later.
+            // Retry periodically, because connections that are busy now may become idle, and each
+            // attempt asks the threads to close idle ones.
             let _ = timeout(INTERVAL, self.freed.notified()).await;
         }
     }
 
-    /// None if there is no room now.
-    pub fn try_enter(self: &Arc<Room>) -> Option<Permit> {
+    /// Takes a permit. If none is free, asks the threads to close idle connections and returns
+    /// `None`.
+    pub fn try_acquire(self: &Arc<ConnectionLimiter>) -> Option<Permit> {
         let one_more = |used| (used < self.size.load(Relaxed)).then_some(used + 1);
-        let entered = self.used.fetch_update(Relaxed, Relaxed, one_more);
-        entered
-            .inspect_err(|_| self.ask_for_room())
-            .ok()
-            .map(|_| Permit(self.clone()))
+        let reserved = self.used.fetch_update(Relaxed, Relaxed, one_more);
+        if reserved.is_err() {
+            self.report_full();
+            return None;
+        }
+        Some(Permit(self.clone()))
     }
 
-    /// Waits until somebody needs room.
+    /// Waits until a client fails to get a permit.
     pub async fn wanted(&self) {
         self.wanted.notified().await;
     }
 
-    fn ask_for_room(&self) {
+    fn report_full(&self) {
         self.wanted.notify_waiters();
         let mut warned_at = self
             .warned_at
@@ -90,7 +93,7 @@ impl Room {
 impl Permit {
     pub fn pause_limit(&self, limits: &Limits) -> PauseLimit {
         PauseLimit {
-            room: self.0.clone(),
+            limiter: self.0.clone(),
             send_timeout: limits.send_timeout,
         }
     }
@@ -104,18 +107,23 @@ impl Drop for Permit {
 }
 
 impl PauseLimit {
+    /// Returns true if a client that has read nothing for `pause` should be disconnected.
     pub fn is_over(&self, pause: Duration) -> bool {
-        pause >= PAUSE_WHEN_FULL_MAX && self.room.is_full()
-            || pause >= self.send_timeout && !self.send_timeout.is_zero()
+        if pause >= PAUSE_WHEN_FULL_MAX && self.limiter.is_full() {
+            return true;
+        }
+        !self.send_timeout.is_zero() && pause >= self.send_timeout
     }
 
-    /// How often to ask [`PauseLimit::is_over`].
+    /// Returns how often a pause should be checked against the limit.
     pub fn interval(&self) -> Duration {
-        let limit = Some(self.send_timeout).filter(|time| !time.is_zero());
-        limit.unwrap_or(Duration::MAX).min(PAUSE_WHEN_FULL_MAX) / 4
+        if self.send_timeout.is_zero() {
+            return PAUSE_WHEN_FULL_MAX / 4;
+        }
+        self.send_timeout.min(PAUSE_WHEN_FULL_MAX) / 4
     }
 
-    /// Waits until a pause that begins now is too long.
+    /// Completes when a client that stops reading now has exceeded the limit.
     pub async fn end(&self) {
         let began = Instant::now();
         while !self.is_over(began.elapsed()) {
@@ -124,10 +132,11 @@ impl PauseLimit {
     }
 }
 
-/// How often idle connections are looked for.
+/// How often a client that waits for a permit asks the threads to close idle connections.
 const INTERVAL: Duration = Duration::from_millis(100);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// Otherwise clients could keep all others out, at no cost.
+/// While the proxy is full, a client may stop reading for this long. Without this limit, stalled
+/// clients could lock out all others at no cost.
 const PAUSE_WHEN_FULL_MAX: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
@@ -136,11 +145,11 @@ mod tests {
 
     #[test]
     fn a_pause_has_no_end_unless_the_room_is_full_or_a_timeout_is_set() {
-        let room = Arc::<Room>::default();
+        let limiter = Arc::<ConnectionLimiter>::default();
         let hour = Duration::from_secs(3600);
-        room.resize(1);
+        limiter.resize(1);
         let pause_limit = PauseLimit {
-            room: room.clone(),
+            limiter: limiter.clone(),
             send_timeout: Duration::ZERO,
         };
         assert!(!pause_limit.is_over(hour));
@@ -151,8 +160,8 @@ mod tests {
             }
             .is_over(hour)
         );
-        let _permit = room.try_enter().unwrap();
-        assert!(room.try_enter().is_none());
+        let _permit = limiter.try_acquire().unwrap();
+        assert!(limiter.try_acquire().is_none());
         assert!(pause_limit.is_over(hour) && !pause_limit.is_over(Duration::from_secs(59)));
     }
 }

@@ -1,4 +1,5 @@
-//! What a balancer does with a request: all that a reload can change, while connections stay open.
+//! The rules by which a balancer handles requests. A reload replaces them, while connections stay
+//! open.
 
 use std::io;
 use std::sync::Arc;
@@ -28,19 +29,21 @@ use crate::target::Instance;
 pub struct Rules {
     pub(super) settings: LoadBalancer,
     pub(super) services: Services,
-    /// None if clients connect without TLS.
+    /// Performs TLS handshakes with clients. `None` if clients connect without TLS.
     pub(super) tls: Option<TlsAcceptor>,
     pub(super) instance_tls: Option<InstanceTls>,
-    /// With one, it decides in place of all the above.
+    /// If set, the balancer's owner admits and routes all connections, and `services`, `tls` and
+    /// `instance_tls` are not used.
     pub(super) router: Option<Arc<dyn Admission>>,
 }
 
 impl Rules {
-    /// `own_place` has the node and the place of this machine. The receiver gets each service
-    /// that the balancer needs: the caller follows its instances, until the receiver ends.
+    /// Builds the rules of a balancer that routes by its own settings. `own_place` gives the node,
+    /// the zone and the region of this machine. The returned channel yields each service that the
+    /// balancer needs, and the caller must supply its instances until the channel closes.
     ///
     /// # Errors
-    /// If `instance_server_name` is not a name.
+    /// Fails if `instance_server_name` is not a valid server name.
     pub fn new(
         mut settings: LoadBalancer,
         tls: &TlsConfigs,
@@ -56,18 +59,20 @@ impl Rules {
         let by_host = settings.service == BY_HOST;
         let routes = settings.routes.len();
         let (services, followed) = Services::new(settings.selection(own_place), by_host, routes);
-        // Their instances are known before the first request.
-        let of_routes = settings.routes.iter().map(|route| &route.service);
-        for name in of_routes
-            .chain([&settings.service])
-            .filter(|name| !["", BY_HOST].contains(&&***name))
-        {
-            services.get(name);
+
+        // Follow the configured services now, so that their instances are known before the first
+        // request.
+        let route_services = settings.routes.iter().map(|route| &route.service);
+        for name in route_services.chain([&settings.service]) {
+            if !name.is_empty() && name != BY_HOST {
+                services.get(name);
+            }
         }
+
         let protocol = settings.protocol;
         let name = &*settings.instance_server_name;
-        let of_instances = tls.of_instances.as_ref();
-        let instance_tls = of_instances.map(|config| InstanceTls::new(config, protocol, name));
+        let client_config = tls.of_instances.as_ref();
+        let instance_tls = client_config.map(|config| InstanceTls::new(config, protocol, name));
         let rules = Rules {
             tls: tls
                 .of_clients
@@ -88,7 +93,7 @@ impl Rules {
         }
     }
 
-    /// For a balancer that a router directs.
+    /// Builds the rules of a balancer that leaves admission and routing to a `Router`.
     pub fn of_router(
         router: Arc<dyn Router>,
         limits: Limits,
@@ -102,8 +107,8 @@ impl Rules {
         Rules::of_admission(Arc::new(ByRouter(router)), settings)
     }
 
-    /// For a balancer whose owner begins each connection. Of the settings, only those of a listener
-    /// count: each backend has its own.
+    /// Builds the rules of a balancer that hands each new connection to an `Admission`. Only the
+    /// listener's part of `settings` applies, because each backend has settings of its own.
     pub fn of_admission(admission: Arc<dyn Admission>, settings: LoadBalancer) -> Rules {
         let (services, _) = Services::new(Default::default(), false, 0);
         Rules {
@@ -115,8 +120,8 @@ impl Rules {
         }
     }
 
-    /// Begins with the instances of the rules before, until the catalog was read. That may take
-    /// long without a server.
+    /// Copies the instances from the previous rules, for use until the catalog has been read again.
+    /// That read can take a long time if no server is reachable.
     pub(super) fn inherit(&self, earlier: &Rules) {
         let selects_same = |name: &str| {
             let new = &self.settings;
@@ -126,7 +131,7 @@ impl Rules {
         self.services.inherit(&earlier.services, selects_same);
     }
 
-    /// How it connects to instances.
+    /// Returns a dialer that connects to instances with the settings of these rules.
     pub(super) fn dialer(&self) -> Dialer {
         let connect_timeout = self.settings.connect_timeout.to_std();
         let limits = self.settings.limits;
@@ -138,32 +143,38 @@ impl Rules {
         }
     }
 
-    /// The service for a request, which gets the path that the routes have seen.
+    /// Finds the service for a request. If the instance could interpret the request's path
+    /// differently than the routes did, the path is replaced with its normalized form.
     pub(super) fn service_of(&self, parts: &mut Parts) -> Result<Arc<Service>, Refusal> {
         let host = parts
             .headers
             .get(HOST)
             .and_then(|host| host.to_str().ok())
             .unwrap_or_default();
-        let refusal = |error| match error {
-            RouteError::Ambiguous => Refusal::ambiguous_path(),
-            RouteError::NoService => Refusal::new(
-                StatusCode::NOT_FOUND,
-                format!(
-                    "no service matches the host {host:?}: use the name of a service, such as web \
-                     or web.service.consul"
-                ),
-            ),
-        };
         let found = destination(&self.settings, host, parts.uri.path());
         let Destination {
             service: name,
             path,
-        } = found.map_err(refusal)?;
-        path.map_or(Ok(()), |path| set_path(parts, path))?;
+        } = found.map_err(|error| route_refusal(error, host))?;
+        if let Some(path) = path {
+            set_path(parts, path)?;
+        }
         self.services.get(&name).ok_or_else(|| {
             let text = "requests for too many different services at a time";
             Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text)
         })
+    }
+}
+
+fn route_refusal(error: RouteError, host: &str) -> Refusal {
+    match error {
+        RouteError::Ambiguous => Refusal::ambiguous_path(),
+        RouteError::NoService => Refusal::new(
+            StatusCode::NOT_FOUND,
+            format!(
+                "no service matches the host {host:?}: use the name of a service, such as web or \
+                 web.service.consul"
+            ),
+        ),
     }
 }

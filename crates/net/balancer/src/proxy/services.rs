@@ -1,7 +1,7 @@
-//! The services of a balancer, and how their instances reach it.
+//! The services of a balancer, and the handles through which its owner supplies their instances.
 //!
-//! A balancer with `service = "*"` serves every service by the name in the request. It follows one
-//! from its first request on, and forgets it when nobody has used it for a while.
+//! A balancer with `service = "*"` selects the service by the host name in each request. It starts
+//! to follow a service at the first request for it, and forgets one that stays unused for a while.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -17,21 +17,22 @@ use tribune_api::balancing::BalancedService;
 use tribune_api::decode::shared;
 use tribune_api::health::CheckServiceNode;
 
-use super::head::hops::OwnVia;
+use super::head::hops::ViaEntry;
 use crate::retry_budget::RetryBudget;
 use crate::selection::{Selection, SelectionSettings, hash_of};
 use crate::target::Instance;
 
-/// The services that have had requests, by name.
+/// The services that a balancer follows, by name.
 #[derive(Debug)]
 pub(super) struct Services {
     settings: SelectionSettings,
     known: RwLock<BTreeMap<String, Arc<Service>>>,
-    /// True if requests name the services, so that there may be any number.
+    /// True if each request selects its service by host name, so that any name may be requested.
     by_host: bool,
-    /// The services that the owner does not follow yet. Its capacity is also the limit of `known`.
+    /// Hands new services to the balancer's owner, which follows them in the catalog. The capacity
+    /// of this channel also limits the size of `known`.
     new: mpsc::Sender<Instances>,
-    /// A random number that no other balancer has.
+    /// A random number that identifies this balancer in `Via` headers.
     balancer: u64,
 }
 
@@ -40,25 +41,25 @@ pub(super) struct Services {
 pub(super) struct Service {
     pub name: String,
     pub retries: RetryBudget,
-    pub via: OwnVia,
+    pub via: ViaEntry,
     pub selection: watch::Sender<Arc<Selection>>,
     used_at_ms: AtomicU64,
-    made_at_ms: u64,
+    created_at_ms: u64,
 }
 
-/// The instances of one service of a running balancer, for the one that follows the catalog.
+/// A handle through which the balancer's owner supplies the instances of one service.
 #[derive(Clone, Debug)]
 pub struct Instances {
     service: String,
     target: Weak<Service>,
-    /// Ends with the service.
+    /// This channel closes when the balancer drops the service.
     changes: watch::Receiver<Arc<Selection>>,
     by_host: bool,
 }
 
 impl Services {
-    /// None yet. There is room for `routes` services besides the usual number. The receiver gets
-    /// each new service.
+    /// Creates an empty set for up to `SERVICES_MAX + routes` services. The returned channel yields
+    /// a handle for each service that is added.
     pub fn new(
         settings: SelectionSettings,
         by_host: bool,
@@ -78,7 +79,7 @@ impl Services {
         )
     }
 
-    /// Ends what nobody has used for a while, if requests name the services.
+    /// Drops the services that have had no recent request, if services are selected by host name.
     pub fn forget_unused(&self, now: Duration) {
         if self.by_host {
             let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
@@ -89,77 +90,72 @@ impl Services {
         }
     }
 
-    /// A service by its name. None if there are too many others.
+    /// Returns a service by name, and starts to follow it if it is new. Returns `None` if the
+    /// balancer already follows too many services.
     pub fn get(&self, name: &str) -> Option<Arc<Service>> {
         let now_ms = now_ms();
-        let is_current = |service: &Service| {
-            service.is_followed() || now_ms < service.made_at_ms + MISSING_MS_MAX
-        };
         let known = self
             .known
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .get(name)
             .cloned();
-        if let Some(service) = known.filter(|known| is_current(known)) {
+        if let Some(service) = known.filter(|service| service.is_current(now_ms)) {
             service.used_at_ms.store(now_ms, Relaxed);
             return Some(service);
         }
+
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
-        if !known.get(name).is_some_and(|known| is_current(known)) {
+        // Another thread may have added the service while no lock was held.
+        if !known
+            .get(name)
+            .is_some_and(|service| service.is_current(now_ms))
+        {
             if known.len() >= self.new.max_capacity() && !known.contains_key(name) {
-                // Made-up names must not keep out real ones.
-                let rank = |service: &Service| {
-                    let is_real = service.selection.borrow().targets().next().is_some();
-                    (is_real, service.used_at_ms.load(Relaxed))
-                };
-                let oldest = known.iter().min_by_key(|(_, service)| rank(service));
-                let oldest = oldest
-                    .map(|(name, _)| name.clone())
-                    .filter(|_| self.by_host)?;
-                known.remove(&oldest);
+                if !self.by_host {
+                    return None;
+                }
+                let evicted = eviction_candidate(&known)?;
+                known.remove(&evicted);
             }
             let service = self.create(name);
             let instances = Instances::of(&service, self.by_host);
-            // The owner reads them soon. If there is no room, requests come too fast.
+            // The owner drains this channel promptly, so it is only full if requests for new
+            // services arrive too fast.
             self.new.try_send(instances).ok()?;
             known.insert(service.name.clone(), service);
         }
         known.get(name).cloned()
     }
 
-    /// A service without instances, which only the caller has.
+    /// Creates a service without instances. The service is not added to this set.
     pub fn create(&self, name: &str) -> Arc<Service> {
-        let made_at_ms = now_ms();
+        let created_at_ms = now_ms();
         Arc::new(Service {
             name: name.to_owned(),
             retries: RetryBudget::default(),
-            via: OwnVia::new(self.balancer, name),
+            via: ViaEntry::new(self.balancer, name),
             selection: watch::Sender::new(Arc::new(Selection::new(self.settings.clone()))),
-            used_at_ms: AtomicU64::new(made_at_ms),
-            made_at_ms,
+            used_at_ms: AtomicU64::new(created_at_ms),
+            created_at_ms,
         })
     }
 
-    /// Takes over the instances that others know, if the same ones are selected.
+    /// Copies the instances that `others` knows, for each needed service whose selection criteria
+    /// are unchanged according to `selects_same`.
     pub fn inherit(&self, others: &Services, selects_same: impl Fn(&str) -> bool) {
-        let is_needed = |name: &str| {
-            self.by_host
-                || self
-                    .known
-                    .read()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .contains_key(name)
-        };
         for other in others.all() {
             let name = &other.name;
-            if !is_needed(name) || !selects_same(name) {
+            if !self.needs(name) || !selects_same(name) {
                 continue;
             }
             let earlier = other.selection.borrow().clone();
-            let Some(successor) = self.get(name).filter(|_| earlier.is_known) else {
+            let Some(successor) = self.get(name) else {
                 continue;
             };
+            if !earlier.is_known {
+                continue;
+            }
             successor.selection.send_if_modified(|known| {
                 let is_new = !known.is_known;
                 if is_new {
@@ -170,7 +166,16 @@ impl Services {
         }
     }
 
-    /// All services with their instances.
+    /// Returns true if requests can reach the service with this name.
+    fn needs(&self, name: &str) -> bool {
+        if self.by_host {
+            return true;
+        }
+        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        known.contains_key(name)
+    }
+
+    /// Reports the status of all services and their instances.
     pub fn status(&self, listen: SocketAddr) -> Vec<BalancedService> {
         let status = |service: &Arc<Service>| {
             let instances = service.selection.borrow().clone().status(now());
@@ -209,7 +214,17 @@ impl Services {
     }
 }
 
-/// The time that all balancers of the process have.
+/// Returns the name of the least recently used service. Services without instances are chosen
+/// first, so that requests for made-up names cannot push out real services.
+fn eviction_candidate(services: &BTreeMap<String, Arc<Service>>) -> Option<String> {
+    let (name, _) = services.iter().min_by_key(|(_, service)| {
+        let has_instances = service.selection.borrow().targets().next().is_some();
+        (has_instances, service.used_at_ms.load(Relaxed))
+    })?;
+    Some(name.clone())
+}
+
+/// Returns the time on a monotonic clock that all balancers of the process share.
 pub fn now() -> Duration {
     static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
     BEGAN.elapsed()
@@ -220,17 +235,23 @@ fn now_ms() -> u64 {
 }
 
 impl Service {
-    /// False if the catalog had no such service when it was read.
+    /// Returns false if it is time to ask the catalog again about a service that did not exist.
+    fn is_current(&self, now_ms: u64) -> bool {
+        self.is_followed() || now_ms < self.created_at_ms + MISSING_MS_MAX
+    }
+
+    /// Returns false once the owner has stopped following this service, which it does if the
+    /// catalog has no such service.
     fn is_followed(&self) -> bool {
         self.selection.receiver_count() > 0
     }
 
-    /// The instances. Just after the first request, this waits until the catalog was read.
+    /// Returns the service's instances. For a new service, this waits for the first catalog read.
     pub async fn selection(&self) -> Arc<Selection> {
         if !self.selection.borrow().is_known {
             let mut changes = self.selection.subscribe();
             let known = changes.wait_for(|selection| selection.is_known);
-            // Later, the answer is that there is no instance.
+            // After a timeout, the request continues with the empty selection and is refused.
             let _ = tokio::time::timeout(FIRST_READ_TIME_MAX, known).await;
         }
         self.selection.borrow().clone()
@@ -249,7 +270,7 @@ impl Instances {
         }
     }
 
-    /// Waits until the balancer does not need them any more.
+    /// Waits until the balancer no longer needs this service.
     pub async fn unused(&self) {
         let mut changes = self.changes.clone();
         while changes.changed().await.is_ok() {}
@@ -260,8 +281,8 @@ impl Instances {
         &self.service
     }
 
-    /// Replaces the instances. Requests under way at those that are gone end as usual. False if the
-    /// balancer does not need them any more.
+    /// Replaces the instances. Requests in progress at removed instances finish normally. Returns
+    /// false if the balancer no longer needs this service.
     pub fn set(&self, instances: Vec<Instance>) -> bool {
         let Some(service) = self.target.upgrade() else {
             return false;
@@ -277,53 +298,61 @@ impl Instances {
         self.changes.borrow().missing_nodes(rows)
     }
 
-    /// The same for an answer that is not decoded yet.
+    /// Works like [`Instances::nodes_missing_from`], for a JSON response that is not decoded yet.
     #[deprecated(note = "decode the answer once, and use `nodes_missing_from` and `set_rows`")]
     pub fn missing_nodes(&self, answer: &[u8]) -> BTreeSet<String> {
-        let rows = Instances::decode(answer)
-            .ok()
-            .filter(|_| self.target.strong_count() > 0);
-        rows.map(|rows| self.nodes_missing_from(&rows))
-            .unwrap_or_default()
+        let Ok(rows) = Instances::decode(answer) else {
+            return BTreeSet::new();
+        };
+        if self.target.strong_count() == 0 {
+            return BTreeSet::new();
+        }
+        self.nodes_missing_from(&rows)
     }
 
-    /// The rows in an answer of `health/service`.
+    /// Decodes the JSON of a `health/service` response.
     ///
     /// # Errors
-    /// If it is something else.
+    /// Fails if the bytes are not such a response.
     pub fn decode(answer: &[u8]) -> serde_json::Result<Vec<CheckServiceNode>> {
         shared::health_rows_from_json(answer)
     }
 
-    /// Uses the rows of `health/service`. `left` has the nodes that have left the cluster. False if
-    /// the balancer does not need the instances any more.
+    /// Updates the instances from the rows of a `health/service` response. `left` contains the
+    /// nodes that have left the cluster. Returns false if the balancer no longer needs the service.
     pub fn set_rows(&self, rows: &[CheckServiceNode], left: &BTreeSet<String>) -> bool {
         self.update(rows, left, false)
     }
 
-    /// The same for an answer that is not decoded yet. Returns the time to wait before the next
-    /// one, so that a large service that changes all the time leaves the processor to requests.
-    /// None if the balancer does not need the instances any more.
+    /// Decodes a `health/service` response and calls [`Instances::set_rows`]. Returns how long to
+    /// wait before the next update, so that a large service that changes constantly does not take
+    /// CPU time from requests. Returns `None` if the balancer no longer needs the service.
     pub fn take_over(&self, answer: &[u8], left: &BTreeSet<String>) -> Option<Duration> {
         let began = Instant::now();
         match Instances::decode(answer) {
-            Ok(rows) => self
-                .set_rows(&rows, left)
-                .then(|| Instances::pause_after(began.elapsed())),
-            Err(error) => self.target.upgrade().map(|_| {
+            Ok(rows) => {
+                let is_needed = self.set_rows(&rows, left);
+                if !is_needed {
+                    return None;
+                }
+                Some(Instances::pause_after(began.elapsed()))
+            }
+            Err(error) => {
+                let _service = self.target.upgrade()?;
                 tracing::warn!(
                     service = self.service, %error,
                     "a load balancer cannot read its instances; it uses the last known ones"
                 );
-                UPDATE_PAUSE_MAX
-            }),
+                Some(UPDATE_PAUSE_MAX)
+            }
         }
     }
 
-    /// The same if the token may read no instance.
+    /// Records that the balancer's token may not read any instance. Returns how long to wait before
+    /// the next update, or `None` if the balancer no longer needs the service.
     pub fn hide(&self) -> Option<Duration> {
-        self.update(&[], &BTreeSet::new(), true)
-            .then_some(UPDATE_PAUSE_MIN)
+        let is_needed = self.update(&[], &BTreeSet::new(), true);
+        is_needed.then_some(UPDATE_PAUSE_MIN)
     }
 
     fn update(&self, rows: &[CheckServiceNode], left: &BTreeSet<String>, is_hidden: bool) -> bool {
@@ -334,31 +363,34 @@ impl Instances {
         selection.is_hidden = is_hidden;
         let is_unknown = rows.is_empty() && selection.targets().next().is_none();
         service.selection.send_replace(Arc::new(selection));
-        // Nobody knows whether there will ever be such a service. A later request asks again.
+        // A service that a request's host asked for may never exist, so stop following it if it has
+        // no instances. A later request starts a new lookup.
         !(self.by_host && is_unknown)
     }
 
-    /// The time to wait after an update that took so long.
+    /// Returns how long to wait after an update that took `update_time` to process.
     pub fn pause_after(update_time: Duration) -> Duration {
         (update_time * UPDATE_PAUSE).clamp(UPDATE_PAUSE_MIN, UPDATE_PAUSE_MAX)
     }
 }
 
-/// The services that requests can name at one balancer. Each costs a blocking query.
+/// Limits the services that one balancer follows by host name. Each one costs a blocking query.
 const SERVICES_MAX: usize = 128;
-/// Services that requests name are forgotten without a request for so long.
+/// A service that was selected by host name is forgotten after this long without a request.
 const UNUSED_MS_MAX: u64 = 60_000;
-/// The catalog is not asked again for a missing service before this time.
+/// If a service does not exist, the balancer waits this long before it asks the catalog again.
 const MISSING_MS_MAX: u64 = 1000;
-/// The first read of the catalog takes longer only if no server can be reached.
+/// How long a request waits for the first catalog read of its service. That read only takes longer
+/// if no server is reachable.
 const FIRST_READ_TIME_MAX: Duration = Duration::from_secs(5);
-/// After an update, the balancer waits this many times as long as it took.
+/// After an update of the instances, the balancer waits this many times as long as the update took.
 const UPDATE_PAUSE: u32 = 100;
-/// To fetch a small answer costs more than to take it over.
+/// Even a fast update is followed by a pause, because fetching a small response costs more than
+/// processing it.
 const UPDATE_PAUSE_MIN: Duration = Duration::from_millis(50);
 const UPDATE_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// A random number, different on each thread.
+/// Returns a pseudo-random number. Each thread has its own, randomly seeded sequence.
 pub fn random() -> u64 {
     thread_local!(static STATE: Cell<u64> = Cell::new(RandomState::new().hash_one(())));
     STATE.set(hash_of(&[], STATE.get()));

@@ -1,7 +1,7 @@
-//! A TCP connection that tells a dead peer from one that pauses.
+//! A TCP connection that distinguishes a dead peer from one that has only stopped reading.
 //!
-//! Invariant: the peer may leave data unread for any time, as long as its system answers. That
-//! rules out `TCP_USER_TIMEOUT`, which Linux also applies to a closed window.
+//! Invariant: the peer may leave data unread indefinitely, as long as its kernel responds. That
+//! rules out `TCP_USER_TIMEOUT`, which Linux also applies while the peer's window is closed.
 //! Source: RFC 9293, section 3.8.6.1.
 
 use std::io::{self, IoSlice};
@@ -19,22 +19,23 @@ use tribune_os::net::tcp::{Keepalive, Observer};
 use super::lifetime::{Lifetime, LifetimeWatch, Stage};
 use super::room::PauseLimit;
 
-/// The connection of a client, or to an instance.
+/// A TCP connection from a client or to an instance.
 pub struct Socket {
     stream: TcpStream,
-    /// What was put back. Boxed, because few connections have any.
+    /// The bytes that `put_back` has returned. They are boxed because few connections have any.
     unread: Option<Box<Bytes>>,
     observer: Observer,
     dead_after: Duration,
-    /// For a client: how long it may read nothing.
+    /// Limits how long a client may go without reading. Connections to instances have no limit.
     pause_limit: Option<PauseLimit>,
-    /// Runs while data may be under way. Otherwise the system's keepalive watches the peer.
+    /// The timer for checking on the peer, which runs while data may be in flight. At other times,
+    /// TCP keepalive detects a dead peer.
     next_check: Option<Pin<Box<Sleep>>>,
-    /// True if the system has no room for what is to be written.
+    /// True if the last write could not proceed because the kernel's send buffer is full.
     is_blocked: bool,
-    /// Runs after the shutdown, until all has been sent.
+    /// After a shutdown, the timer for checking whether all data has been sent.
     closing: Option<Pin<Box<Sleep>>>,
-    /// None if the connection may last for ever.
+    /// `None` if the connection may stay open indefinitely.
     lifetime: Option<LifetimeWatch>,
 }
 
@@ -54,7 +55,8 @@ impl Socket {
         pause_limit: Option<PauseLimit>,
     ) -> Socket {
         let part = |parts: u32| (dead_after / parts).clamp(KEEPALIVE_MIN, KEEPALIVE_MAX);
-        // If one fails, the connection may only stay longer, or be slower.
+        // Errors from socket options are ignored: at worst, the connection is slower or a dead peer
+        // is noticed later.
         let _ = stream.set_nodelay(true);
         let idle = part(2);
         let interval = part(2 * KEEPALIVE_PROBES);
@@ -83,7 +85,8 @@ impl Socket {
         self.lifetime = Some(LifetimeWatch::start(lifetime));
     }
 
-    /// The peer gets a reset, so that it cannot take a part of the data for the whole.
+    /// Fails if the connection's lifetime has ended. The peer then gets a reset, so that it cannot
+    /// mistake truncated data for a complete message.
     fn check_lifetime(&self) -> io::Result<()> {
         let Some(lifetime) = &self.lifetime else {
             return Ok(());
@@ -96,10 +99,12 @@ impl Socket {
         if let Some(later) = self.unread.take() {
             bytes.extend_from_slice(&later);
         }
-        self.unread = (!bytes.is_empty()).then(|| Box::new(bytes.into()));
+        if !bytes.is_empty() {
+            self.unread = Some(Box::new(bytes.into()));
+        }
     }
 
-    /// Makes the peer see an error instead of the usual end.
+    /// Makes closing the socket send a TCP reset, so that the peer sees an error.
     pub fn reset_on_close(&self) {
         self.observer.reset_on_close();
     }
@@ -117,33 +122,40 @@ impl Socket {
     }
 
     fn check_interval(&self) -> Duration {
-        let of_pause_limit = self
+        let pause_interval = self
             .pause_limit
             .as_ref()
             .map_or(Duration::MAX, PauseLimit::interval);
-        of_pause_limit.min(self.dead_after / 4)
+        pause_interval.min(self.dead_after / 4)
     }
 
-    /// Ready once the connection has to end.
+    /// Returns an error once the peer is dead, or has stopped reading for too long.
     fn poll_failure(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         while let Some(next_check) = &mut self.next_check {
             ready!(next_check.as_mut().poll(context));
             let peer = self.observer.peer();
             let interval = self.check_interval();
-            let is_stalled = |pause_limit: &PauseLimit| pause_limit.is_over(peer.since_sent);
-            if peer.is_dead(self.dead_after)
-                || self.is_blocked && self.pause_limit.as_ref().is_some_and(is_stalled)
-            {
+            if peer.is_dead(self.dead_after) || self.is_stalled(peer.since_sent) {
                 self.reset_on_close();
                 return Poll::Ready(io::ErrorKind::TimedOut.into());
             }
             let is_busy = self.is_blocked || !peer.has_all(interval);
-            self.next_check.take_if(|_| !is_busy);
-            if let Some(next_check) = &mut self.next_check {
+            if !is_busy {
+                self.next_check = None;
+            } else if let Some(next_check) = &mut self.next_check {
                 next_check.as_mut().reset(Instant::now() + interval);
             }
         }
         Poll::Pending
+    }
+
+    /// Returns true if writes are blocked, and the client has read nothing for too long.
+    fn is_stalled(&self, pause: Duration) -> bool {
+        self.is_blocked
+            && self
+                .pause_limit
+                .as_ref()
+                .is_some_and(|limit| limit.is_over(pause))
     }
 
     fn after_write(
@@ -157,7 +169,8 @@ impl Socket {
         self.is_blocked = written.is_pending();
         if self.next_check.is_none() {
             let mut next_check = Box::pin(sleep(self.check_interval()));
-            // A read may be waiting already, and would not learn of the timer.
+            // Polling the new timer registers the task's waker. A read that is already pending
+            // would otherwise never be woken by the timer.
             let _ = next_check.as_mut().poll(context);
             self.next_check = Some(next_check);
         }
@@ -191,17 +204,18 @@ impl Probe {
         }
     }
 
-    /// For how long the peer has taken nothing. None if its system has all that was written.
+    /// Returns how long the peer has accepted no data, or `None` if its kernel has received all
+    /// that was written.
     pub fn pause(&self) -> Option<Duration> {
         self.observer.peer().pause()
     }
 
-    /// True if data waits because the peer, or the network to it, takes no more.
+    /// Returns true if data is unsent because the peer or the network accepts no more.
     pub fn is_backed_up(&self) -> bool {
         self.observer.peer().has_unsent
     }
 
-    /// Waits until the peer's system has all that was written, or is dead.
+    /// Waits until the peer's kernel has received all that was written, or the peer is dead.
     pub async fn delivered(&self) {
         while let peer = self.observer.peer()
             && let Some(pause) = peer.pause()
@@ -232,7 +246,9 @@ impl AsyncRead for Socket {
         if let Some(unread) = &mut self.unread {
             let bytes = unread.len().min(buffer.remaining());
             buffer.put_slice(&unread.split_to(bytes));
-            self.unread.take_if(|unread| unread.is_empty());
+            if unread.is_empty() {
+                self.unread = None;
+            }
             return Poll::Ready(Ok(()));
         }
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
@@ -275,7 +291,8 @@ impl AsyncWrite for Socket {
         Poll::Ready(Ok(()))
     }
 
-    /// The system gives up a closed socket whose peer pauses, so this waits until all is sent.
+    /// Waits until all data has been sent, because the kernel abandons a closed socket whose peer
+    /// has stopped reading.
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.check_lifetime()?;
         if self.closing.is_none() {
@@ -299,10 +316,11 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// How often a closing socket is looked at: the longer the pause, the more rarely.
+/// The bounds of the interval for checking a closing socket. The interval grows with the time for
+/// which the peer has accepted no data.
 const CLOSING_MIN: Duration = Duration::from_millis(10);
 const CLOSING_MAX: Duration = Duration::from_secs(1);
 const KEEPALIVE_PROBES: u32 = 3;
-/// What Linux accepts.
+/// The range of keepalive times that Linux accepts.
 const KEEPALIVE_MIN: Duration = Duration::from_secs(1);
 const KEEPALIVE_MAX: Duration = Duration::from_secs(32_767);

@@ -1,4 +1,4 @@
-//! Passes whole connections on to instances.
+//! Forwards whole TCP connections to instances.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -16,18 +16,19 @@ use super::{services, tunnel};
 use crate::selection::Request;
 use crate::target::{OpenRequest, RequestResult};
 
-/// Serves a client by one instance until either side ends the connection.
+/// Connects a client to one instance, and copies bytes between them until the connection ends.
 pub(super) async fn serve(rules: Arc<Rules>, client: ClientStream, address: SocketAddr) {
     let Some(service) = rules.services.get(&rules.settings.service) else {
         return;
     };
     let connected = connect((&rules, &service), rules.dialer(), address.ip(), None).await;
-    // As long as somebody has them, their services are followed.
+    // Holding the rules for the life of the tunnel would keep their services followed in the
+    // catalog, even after a reload.
     drop((rules, service));
     if let Ok((instance, _open)) = connected {
-        let of_client = socket_of(&client).probe();
-        let of_instance = instance_probe(&instance);
-        tunnel::carry((client, of_client), (instance, of_instance)).await;
+        let client_probe = socket_of(&client).probe();
+        let instance_probe = instance_probe(&instance);
+        tunnel::carry((client, client_probe), (instance, instance_probe)).await;
     }
 }
 
@@ -38,17 +39,10 @@ pub(super) async fn connect(
     client: IpAddr,
     exchange: Option<&dyn Exchange>,
 ) -> Result<(InstanceStream, OpenRequest), Refusal> {
-    let failed = |text, failure| Refusal::failed(StatusCode::SERVICE_UNAVAILABLE, text, failure);
-    let unknown = || {
-        failed(
-            "the service is not followed".to_owned(),
-            Failure::NoInstance,
-        )
-    };
     let settings = &rules.settings;
     let key = settings.hash_on.hash(client, |_| None);
     let mut tried = Vec::new();
-    let mut why = None;
+    let mut refusal = None;
     for attempt in 0..=settings.retries {
         let selection = service.selection().await;
         let random = services::random();
@@ -60,11 +54,15 @@ pub(super) async fn connect(
             tried: &tried,
         };
         let Some(target) = selection.select(&request) else {
-            why.get_or_insert_with(|| Refusal::no_instance(settings, &service.name, &selection));
+            if refusal.is_none() {
+                refusal = Some(Refusal::no_instance(settings, &service.name, &selection));
+            }
             break;
         };
         let open = target.begin();
-        exchange.inspect(|exchange| exchange.note_instance(&target.instance));
+        if let Some(exchange) = exchange {
+            exchange.note_instance(&target.instance);
+        }
         match dialer.connect(&target.instance.address, false).await {
             Ok(instance) => {
                 let connected_at = services::now();
@@ -81,7 +79,7 @@ pub(super) async fn connect(
                     target.learn(RequestResult::Unreachable, services::now());
                 }
                 tried.push(target.instance.id.clone());
-                why = Some(failed(
+                refusal = Some(unavailable(
                     format!("{instance}: {reason}"),
                     Failure::Unreachable,
                 ));
@@ -90,5 +88,14 @@ pub(super) async fn connect(
     }
     let service = &*service.name;
     tracing::debug!(service, "no instance accepts a connection");
-    Err(why.unwrap_or_else(unknown))
+    Err(refusal.unwrap_or_else(|| {
+        unavailable(
+            "the service is not followed".to_owned(),
+            Failure::NoInstance,
+        )
+    }))
+}
+
+fn unavailable(text: String, failure: Failure) -> Refusal {
+    Refusal::failed(StatusCode::SERVICE_UNAVAILABLE, text, failure)
 }

@@ -1,4 +1,4 @@
-//! TLS with clients and with instances. The caller reads the files of the certificates.
+//! TLS for connections from clients and to instances. The caller loads the certificates.
 
 use std::io;
 use std::sync::Arc;
@@ -14,22 +14,22 @@ use super::lifetime::LifetimeSource;
 use super::socket::{Probe, Socket};
 use crate::settings::Protocol;
 
-/// The certificates of a balancer.
+/// The TLS configurations of a balancer.
 #[derive(Clone, Debug, Default)]
 pub struct TlsConfigs {
-    /// What clients see. Without it, they connect without TLS.
+    /// The certificate that clients see. If this is `None`, clients connect without TLS.
     pub of_clients: Option<Arc<ServerConfig>>,
-    /// How instances are verified. Without it, they are reached without TLS.
+    /// How instances are verified. If this is `None`, connections to instances do not use TLS.
     pub of_instances: Option<Arc<ClientConfig>>,
 }
 
-/// Gives the server name for the next handshake, if it knows one.
+/// Returns the server name for the next TLS handshake with an instance, if one is known.
 pub type ServerNameSource = Arc<dyn Fn() -> Option<ServerName<'static>> + Send + Sync>;
 
-/// The connection of a client.
+/// A connection from a client: plain TCP on the left, or TLS on the right.
 pub(super) type ClientStream = Either<Socket, Box<server::TlsStream<Socket>>>;
 
-/// The connection to an instance.
+/// A connection to an instance: plain TCP on the left, or TLS on the right.
 pub(super) type InstanceStream = Either<Socket, Box<client::TlsStream<Socket>>>;
 
 /// The ALPN names of all versions of HTTP that a proxy serves, the preferred one first. A client
@@ -48,10 +48,10 @@ pub(super) fn acceptor(config: &ServerConfig, protocol: Protocol) -> TlsAcceptor
     Arc::new(config).into()
 }
 
-/// Begins TLS with a client.
+/// Performs the TLS handshake with a client.
 ///
 /// # Errors
-/// If the client does not speak TLS, or takes too long.
+/// Fails if the handshake is invalid, or takes longer than `time_max`.
 pub(super) async fn accept(
     acceptor: &TlsAcceptor,
     stream: Socket,
@@ -64,7 +64,7 @@ pub(super) async fn accept(
         .map(Either::Right)
 }
 
-/// True if the client has agreed to speak HTTP/2. Without TLS, its first bytes decide.
+/// Returns true if ALPN has selected HTTP/2. Without TLS, the client's first bytes decide instead.
 pub(super) fn has_http2(stream: &ClientStream) -> bool {
     match stream {
         Either::Left(_) => false,
@@ -86,41 +86,34 @@ pub(super) fn instance_probe(stream: &InstanceStream) -> Probe {
     }
 }
 
-/// Begins TLS with instances.
+/// Performs TLS handshakes with instances.
 #[derive(Clone)]
 pub struct InstanceTls {
     http1: TlsConnector,
     http2: TlsConnector,
-    /// The name in their certificates. Without it, the host of their address.
+    /// The name expected in an instance's certificate. The default is the host of its address.
     server_name: Option<ServerName<'static>>,
-    /// It goes before `server_name`.
+    /// A name from this source takes precedence over `server_name`.
     pub name_source: Option<ServerNameSource>,
-    /// Without one, a connection may last for ever.
+    /// Limits how long each connection is used. Without it, connections stay open indefinitely.
     pub lifetimes: Option<LifetimeSource>,
 }
 
 impl InstanceTls {
     /// # Errors
-    /// If the name is neither a host name nor an IP address.
+    /// Fails if `server_name` is set, but is neither a host name nor an IP address.
     pub fn new(
         config: &ClientConfig,
         protocol: Protocol,
         server_name: &str,
     ) -> io::Result<InstanceTls> {
-        let connector = |alpn_name: &[u8]| {
-            let mut config = config.clone();
-            config.alpn_protocols = match protocol {
-                Protocol::Http => vec![alpn_name.to_vec()],
-                Protocol::Tcp => Vec::new(),
-            };
-            TlsConnector::from(Arc::new(config))
+        let name = if server_name.is_empty() {
+            None
+        } else {
+            Some(parse_server_name(server_name)?)
         };
-        let name = Some(server_name)
-            .filter(|name| !name.is_empty())
-            .map(name_of)
-            .transpose()?;
-        let http1 = connector(HTTP1);
-        let http2 = connector(HTTP2);
+        let http1 = connector(config, protocol, HTTP1);
+        let http2 = connector(config, protocol, HTTP2);
         Ok(InstanceTls {
             http1,
             http2,
@@ -131,7 +124,7 @@ impl InstanceTls {
     }
 
     /// # Errors
-    /// If the certificate is not valid, or the instance does not speak TLS.
+    /// Fails if the instance's certificate is invalid, or the instance does not speak TLS.
     pub async fn connect(
         &self,
         address: &str,
@@ -141,7 +134,7 @@ impl InstanceTls {
         let current = self.name_source.as_ref().and_then(|source| source());
         let name = match current.or_else(|| self.server_name.clone()) {
             Some(name) => name,
-            None => name_of(address.rsplit_once(':').map_or(address, |(host, _)| host))?,
+            None => parse_server_name(address.rsplit_once(':').map_or(address, |(host, _)| host))?,
         };
         let connector = if wants_http2 {
             &self.http2
@@ -157,7 +150,17 @@ impl InstanceTls {
     }
 }
 
-fn name_of(host: &str) -> io::Result<ServerName<'static>> {
+/// Builds a connector that offers `alpn_name`, unless the balancer forwards plain TCP.
+fn connector(config: &ClientConfig, protocol: Protocol, alpn_name: &[u8]) -> TlsConnector {
+    let mut config = config.clone();
+    config.alpn_protocols = match protocol {
+        Protocol::Http => vec![alpn_name.to_vec()],
+        Protocol::Tcp => Vec::new(),
+    };
+    TlsConnector::from(Arc::new(config))
+}
+
+fn parse_server_name(host: &str) -> io::Result<ServerName<'static>> {
     let host = host
         .trim_start_matches('[')
         .trim_end_matches(']')
@@ -166,6 +169,6 @@ fn name_of(host: &str) -> io::Result<ServerName<'static>> {
     ServerName::try_from(host.clone()).map_err(|_| io::Error::other(invalid()))
 }
 
-/// The protocols above TLS. Source: RFC 7301 and RFC 9113.
+/// The ALPN names of HTTP/1.1 and HTTP/2. Source: RFC 7301 and RFC 9113.
 const HTTP1: &[u8] = b"http/1.1";
 const HTTP2: &[u8] = b"h2";

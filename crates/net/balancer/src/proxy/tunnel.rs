@@ -1,7 +1,7 @@
 //! Copies bytes between a client and an instance, until both have closed or one has failed.
 //!
-//! Invariant: each side sees the end that a direct connection would show. After a failure that is a
-//! reset, which follows the data that came before it.
+//! Invariant: each side sees the connection end as it would without the proxy. After a failure, it
+//! receives the data that was sent before the failure, and then a reset.
 
 use std::io::{self, ErrorKind};
 use std::pin::{Pin, pin};
@@ -13,32 +13,33 @@ use tokio::time::timeout;
 
 use super::socket::Probe;
 
+/// One end of a tunnel: the client or the instance.
 struct Side {
     probe: Probe,
-    /// True if a write has met its failure. The system reports that once, so reads just end.
+    /// True if a write to this side has failed with a connection error. The kernel reports such an
+    /// error only once, so a later read looks like a normal end of the stream.
     has_failed: AtomicBool,
 }
 
-/// How one direction has ended.
+/// How one direction of a tunnel has ended.
 enum End {
     Closed,
     SenderFailed,
-    /// It may still have sent something that is not delivered yet.
+    /// A write to the reader has failed. Data that it sent earlier may still be undelivered.
     ReaderFailed,
 }
 
-/// Each stream comes with the probe of its socket: nobody reads one that has closed its side, so
-/// nothing else would notice its death while the other is silent.
+/// Copies bytes in both directions. Each stream comes with a probe of its socket, because nothing
+/// reads from a side that has half-closed. Without the probe, the death of that side would go
+/// unnoticed while the other side is silent.
 pub async fn carry(
-    (client, of_client): (impl AsyncRead + AsyncWrite, Probe),
-    (instance, of_instance): (impl AsyncRead + AsyncWrite, Probe),
+    (client, client_probe): (impl AsyncRead + AsyncWrite, Probe),
+    (instance, instance_probe): (impl AsyncRead + AsyncWrite, Probe),
 ) {
     let (from_client, to_client) = split(client);
     let (from_instance, to_instance) = split(instance);
-    let [client, instance] = &[of_client, of_instance].map(|probe| Side {
-        probe,
-        has_failed: AtomicBool::new(false),
-    });
+    let client = &Side::new(client_probe);
+    let instance = &Side::new(instance_probe);
     let mut up = pin!(one_way((from_client, client), (to_instance, instance)));
     let mut down = pin!(one_way((from_instance, instance), (to_client, client)));
     // Either side may end the connection at any time.
@@ -61,13 +62,21 @@ async fn one_way(
             // Many programs end TLS without `close_notify`.
             Err(error) => break error.kind() == ErrorKind::UnexpectedEof,
         }
-        if !reader.takes(to.write_all(&buffer).await) || !reader.takes(to.flush().await) {
+        let mut written = to.write_all(&buffer).await;
+        if written.is_ok() {
+            written = to.flush().await;
+        }
+        if let Err(error) = written {
+            reader.note_write_error(&error);
             return End::ReaderFailed;
         }
     };
     if is_closed && !sender.has_failed.load(Relaxed) {
-        // A peer that has sent everything and is gone misses nothing.
-        reader.takes(to.shutdown().await);
+        // A failed shutdown still counts as a normal close. A peer that has sent everything and
+        // has gone away misses nothing.
+        if let Err(error) = to.shutdown().await {
+            reader.note_write_error(&error);
+        }
         return End::Closed;
     }
     reader.probe.delivered().await;
@@ -75,7 +84,8 @@ async fn one_way(
     End::SenderFailed
 }
 
-/// Runs the other direction, whose reader is the sender of the one that has ended.
+/// Runs the remaining direction of a tunnel after the first one has ended. `reader` is the side
+/// that the remaining direction writes to.
 async fn finish(end: End, rest: Pin<&mut impl Future>, reader: &Probe) {
     match end {
         End::SenderFailed => {}
@@ -83,7 +93,8 @@ async fn finish(end: End, rest: Pin<&mut impl Future>, reader: &Probe) {
             _ = rest => {}
             () = reader.closed() => {}
         },
-        // The reader may be stuck in a write, and must learn that it is in vain.
+        // The surviving side may be blocked in a write that nobody reads any more. A reset tells it
+        // that the connection has failed.
         End::ReaderFailed => {
             if timeout(reader.dead_after, rest).await.is_err() {
                 reader.reset_on_close();
@@ -93,17 +104,23 @@ async fn finish(end: End, rest: Pin<&mut impl Future>, reader: &Probe) {
 }
 
 impl Side {
-    /// Notes the result of a write to it, and returns whether that has succeeded.
-    fn takes(&self, written: io::Result<()>) -> bool {
-        let Err(error) = written else { return true };
-        // These mean that it had closed its side before, or that a read has met the failure.
+    fn new(probe: Probe) -> Side {
+        Side {
+            probe,
+            has_failed: AtomicBool::new(false),
+        }
+    }
+
+    /// Records that a write to this side has failed.
+    fn note_write_error(&self, error: &io::Error) {
+        // These two errors mean that the side had already closed its connection, or that a read has
+        // already reported the failure.
         if !matches!(
             error.kind(),
             ErrorKind::BrokenPipe | ErrorKind::NotConnected
         ) {
             self.has_failed.store(true, Relaxed);
         }
-        false
     }
 }
 

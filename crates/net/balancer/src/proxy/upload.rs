@@ -1,8 +1,8 @@
 //! The body of a request, on its way from the client to an instance.
 //!
-//! Its beginning is kept, so that a request with a short body can be sent again. If the request has
-//! its answer before all of it came, the rest is read and thrown away: many clients read the answer
-//! only after they have sent everything, or take a reset of HTTP/2 for a failure.
+//! The start of the body is buffered, so that a request with a short body can be retried. If the
+//! response arrives before the whole body, the rest is read and discarded: many clients read the
+//! response only after they have sent everything, or treat an HTTP/2 reset as a failure.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::future::poll_fn;
@@ -24,15 +24,15 @@ use super::router::Exchange;
 use super::task::spawn_boxed;
 use crate::limits::Limits;
 
-/// The body of a request to an instance. A copy of it belongs to the same request.
+/// A handle to the body of a request. All clones read from the same upload.
 #[derive(Clone, Default)]
 pub struct RequestBody {
-    /// None if there is no body.
+    /// The shared state of the body, or `None` if the request has no body.
     upload: Option<Rc<Upload>>,
-    /// How much of the kept data the instance has.
-    given_bytes: usize,
-    has_given_trailers: bool,
-    /// The number of the attempt to send it.
+    /// How many of the buffered bytes this handle has passed to the instance.
+    sent_bytes: usize,
+    has_sent_trailers: bool,
+    /// The number of the delivery attempt that this handle belongs to.
     attempt: u32,
 }
 
@@ -42,35 +42,37 @@ pub enum Source {
     Http2(Inflow),
 }
 
-/// The time for all attempts and the whole response. As in Envoy, it counts from the end of the
-/// request, so it does not limit an upload.
+/// The time limit for all attempts of a request and for its whole response. As in Envoy, the time
+/// counts from the end of the request, so it does not limit an upload.
 pub struct Deadline {
     pub time: Duration,
     began: Instant,
     body: RequestBody,
 }
 
+/// The state that all handles to one request body share.
 struct Upload {
-    /// None after its end.
+    /// The part of the body that has not been read from the client. `None` after the body's end.
     rest: RefCell<Option<Source>>,
-    /// A copy, since each part would keep a buffer of the connection.
+    /// The data that is buffered for retries. It is a copy, because holding the original frames
+    /// would keep the connection's read buffers allocated.
     kept: RefCell<Vec<u8>>,
     kept_bytes_max: Cell<usize>,
     trailers: RefCell<Option<HeaderMap>>,
-    /// False once a part was given and not kept.
-    is_whole: Cell<bool>,
+    /// False once data has been forwarded without being buffered, which rules out a retry.
+    is_replayable: Cell<bool>,
     has_begun: Cell<bool>,
-    /// When all its data had come.
+    /// When the last byte of the body arrived from the client.
     completed_at: Cell<Option<Instant>>,
-    /// When its last part came.
+    /// When the latest frame arrived from the client, or the current attempt started.
     last_at: Cell<Instant>,
     active_at: Rc<Cell<Instant>>,
-    /// True if the instance could read more than the client has sent.
+    /// True if the instance is ready for more of the body, but the client has not sent any more.
     waits_for_client: Cell<bool>,
-    /// The newest. Others read nothing any more.
+    /// The number of the current delivery attempt. Handles of earlier attempts can no longer read.
     attempt: Cell<u32>,
     discard_timeout: Duration,
-    /// How much more the client may send. None once it has sent too much.
+    /// How many more bytes the client may send. `None` once the client has exceeded its limit.
     allowed_bytes: Cell<Option<u64>>,
     exchange: OnceCell<Weak<dyn Exchange>>,
     trailer_filter: OnceCell<TrailerFilter>,
@@ -80,7 +82,8 @@ struct Upload {
 pub type TrailerFilter = Box<dyn Fn(&mut HeaderMap)>;
 
 impl RequestBody {
-    /// `active_at` tells the connection when a part came. A body may go on after its response.
+    /// Wraps a client's body. `active_at` is updated whenever a frame arrives, so that the
+    /// connection does not count as idle while an upload continues after its response.
     pub fn new(source: Source, limits: &Limits, active_at: &Rc<Cell<Instant>>) -> RequestBody {
         if source.is_end_stream() {
             return RequestBody::default();
@@ -90,7 +93,7 @@ impl RequestBody {
             kept: RefCell::default(),
             kept_bytes_max: Cell::new(limits.max_retry_bytes as usize),
             trailers: RefCell::default(),
-            is_whole: Cell::new(true),
+            is_replayable: Cell::new(true),
             has_begun: Cell::new(false),
             completed_at: Cell::new(None),
             last_at: Cell::new(Instant::now()),
@@ -108,14 +111,15 @@ impl RequestBody {
         }
     }
 
-    /// Makes it fail, instead of passing on a part that exceeds this length.
+    /// Limits the length of the body. The frame that exceeds the limit fails and is not forwarded.
     pub fn limit(&self, bytes_max: u64) {
-        self.upload
-            .iter()
-            .for_each(|upload| upload.allowed_bytes.set(Some(bytes_max)));
+        if let Some(upload) = &self.upload {
+            upload.allowed_bytes.set(Some(bytes_max));
+        }
     }
 
-    /// Only the first filter counts. It is not made for a request that cannot have trailers.
+    /// Installs a filter for the request's trailers, unless one is installed already. `make` is not
+    /// called for a request that cannot have trailers.
     pub fn filter_trailers(&self, make: impl FnOnce() -> TrailerFilter) {
         let Some(upload) = &self.upload else { return };
         if upload
@@ -134,17 +138,18 @@ impl RequestBody {
             .is_some_and(|upload| upload.allowed_bytes.get().is_none())
     }
 
-    /// Tells an exchange about each part that comes.
+    /// Reports the size of each frame that arrives from now on to an exchange.
     pub fn report_to(&self, exchange: &Rc<dyn Exchange>) {
         if let Some(upload) = &self.upload {
             upload.exchange.get_or_init(|| Rc::downgrade(exchange));
         }
     }
 
-    /// Waits a moment for the end of a body without a length. Old servers need one.
+    /// Buffers a body of unknown length for a moment, so that a short one can be sent with a
+    /// `Content-Length`. Old servers require that header.
     ///
     /// # Errors
-    /// If the client does not send it correctly.
+    /// Fails if the client sends an invalid or incomplete body.
     pub async fn gather(&self) -> Result<(), BoxError> {
         let Some(upload) = &self.upload else {
             return Ok(());
@@ -160,58 +165,59 @@ impl RequestBody {
         timeout(GATHER_TIME_MAX, all).await.unwrap_or(Ok(()))
     }
 
-    /// False if a part has been sent that was not kept.
+    /// Returns true if the body can be sent again, because all data sent so far is buffered.
     pub fn can_restart(&self) -> bool {
         self.upload
             .as_ref()
-            .is_none_or(|upload| upload.is_whole.get())
+            .is_none_or(|upload| upload.is_replayable.get())
     }
 
-    /// Begins another attempt. All other copies fail from now on.
+    /// Rewinds the body for another attempt. All other handles to it fail from now on.
     pub fn restart(&mut self) {
         let Some(upload) = &self.upload else { return };
         upload.attempt.set(upload.attempt.get() + 1);
         upload.last_at.set(Instant::now());
-        self.given_bytes = 0;
-        self.has_given_trailers = false;
+        self.sent_bytes = 0;
+        self.has_sent_trailers = false;
         self.attempt = upload.attempt.get();
     }
 
-    /// There will be no other attempt.
-    pub fn stop_keeping(&self) {
-        self.upload
-            .iter()
-            .for_each(|upload| upload.kept_bytes_max.set(0));
+    /// Stops buffering the body, because the request will not be retried.
+    pub fn stop_buffering(&self) {
+        if let Some(upload) = &self.upload {
+            upload.kept_bytes_max.set(0);
+        }
     }
 
-    /// False while the client has sent nothing of a body.
+    /// Returns false if the request has a body, and no part of it has been read yet.
     pub fn has_begun(&self) -> bool {
         self.upload
             .as_ref()
             .is_none_or(|upload| upload.has_begun.get())
     }
 
-    /// True if the client has sent all of it.
+    /// Returns true if the client has sent the whole body.
     pub fn is_complete(&self) -> bool {
         self.upload
             .as_ref()
             .is_none_or(|upload| upload.completed_at.get().is_some())
     }
 
-    /// Zero while the client is still sending, and None without a body.
+    /// Returns the time since the end of the upload. It is zero while the client is still sending,
+    /// and `None` if the request has no body.
     pub fn time_since_upload(&self) -> Option<Duration> {
         let completed_at = self.upload.as_ref()?.completed_at.get();
         Some(completed_at.map_or(Duration::ZERO, |at| at.elapsed()))
     }
 
-    /// True if the instance waits for the client.
+    /// Returns true if the upload is waiting for the client to send more of the body.
     pub fn waits_for_client(&self) -> bool {
         self.upload
             .as_ref()
             .is_some_and(|upload| upload.waits_for_client.get())
     }
 
-    /// Waits until nothing was sent for this time.
+    /// Waits until no part of the body has been forwarded for `time`.
     pub async fn silence(&self, time: Duration) {
         let Some(upload) = &self.upload else {
             return sleep(time).await;
@@ -223,36 +229,50 @@ impl RequestBody {
 }
 
 impl Deadline {
-    /// None if the time is zero.
+    /// Returns `None` if `time` is zero, which means that the request has no time limit.
     pub fn new(time: Duration, body: &RequestBody) -> Option<Deadline> {
-        (!time.is_zero()).then(|| Deadline {
+        if time.is_zero() {
+            return None;
+        }
+        Some(Deadline {
             time,
             began: Instant::now(),
             body: body.clone(),
         })
     }
 
+    /// Waits until the deadline has passed.
     pub async fn reached(&self) {
-        // Before there is a connection, nobody reads the body, which may well be complete.
-        let start_of = |upload: &Rc<Upload>| {
-            let is_unread = !upload.has_begun.get() && !upload.waits_for_client.get();
-            upload
-                .completed_at
-                .get()
-                .or(is_unread.then_some(self.began))
-        };
         loop {
-            let start = self.body.upload.as_ref().map_or(Some(self.began), start_of);
-            match start.map_or(self.time, |start| self.time.saturating_sub(start.elapsed())) {
-                Duration::ZERO => return,
-                left => sleep(left).await,
+            let remaining = match self.start() {
+                Some(start) => self.time.saturating_sub(start.elapsed()),
+                None => self.time,
+            };
+            if remaining.is_zero() {
+                return;
             }
+            sleep(remaining).await;
         }
+    }
+
+    /// Returns the moment from which the time counts, or `None` while the client is uploading.
+    fn start(&self) -> Option<Instant> {
+        let Some(upload) = &self.body.upload else {
+            return Some(self.began);
+        };
+        if let Some(completed_at) = upload.completed_at.get() {
+            return Some(completed_at);
+        }
+        // Nothing reads the body until there is a connection to an instance. An unread body may
+        // well be complete, so the time has to run.
+        let is_unread = !upload.has_begun.get() && !upload.waits_for_client.get();
+        if is_unread { Some(self.began) } else { None }
     }
 }
 
 impl Upload {
-    /// The next data from the client; none at the end. Trailers are kept.
+    /// Reads the next data from the client, or returns `None` at the end of the body. Trailers are
+    /// stored in `self.trailers`.
     fn poll_data(&self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BoxError>> {
         let allowed_bytes = self.allowed_bytes.get().ok_or(TOO_LONG)?;
         let mut rest = self.rest.borrow_mut();
@@ -274,6 +294,7 @@ impl Upload {
             }
             None => None,
         };
+
         let bytes = data.as_ref().map_or(0, Bytes::len);
         if let Some(exchange) = self.exchange.get().and_then(Weak::upgrade) {
             exchange.note_received(bytes);
@@ -281,13 +302,16 @@ impl Upload {
         self.allowed_bytes
             .set(allowed_bytes.checked_sub(bytes as u64));
         self.allowed_bytes.get().ok_or(TOO_LONG)?;
+
         self.has_begun.set(true);
         self.last_at.set(Instant::now());
         self.active_at.set(self.last_at.get());
         if data.is_none() || source.bytes_left() == Some(0) {
             self.completed_at.set(Some(self.last_at.get()));
         }
-        rest.take_if(|source| data.is_none() || source.is_end_stream());
+        if data.is_none() || source.is_end_stream() {
+            *rest = None;
+        }
         Poll::Ready(Ok(data))
     }
 
@@ -346,7 +370,7 @@ impl Source {
                 };
             }
         };
-        // After that, the connection or the stream ends.
+        // If the time runs out, dropping the source closes the connection or resets the stream.
         let _ = timeout(time_max, all).await;
     }
 }
@@ -368,25 +392,31 @@ impl Body for RequestBody {
                 "another attempt has taken the request over".into()
             )));
         }
+
+        // A retry first replays the data that earlier attempts have buffered.
         let mut kept = upload.kept.borrow_mut();
-        if let Some(rest @ [_, ..]) = kept.get(this.given_bytes..) {
-            this.given_bytes += rest.len();
+        if let Some(rest @ [_, ..]) = kept.get(this.sent_bytes..) {
+            this.sent_bytes += rest.len();
             return Poll::Ready(Some(Ok(Frame::data(Bytes::copy_from_slice(rest)))));
         }
         let Some(data) = ready!(upload.poll_data(context))? else {
-            let are_due = !std::mem::replace(&mut this.has_given_trailers, true);
-            let trailers = upload.trailers.borrow().clone().filter(|_| are_due);
+            if this.has_sent_trailers {
+                return Poll::Ready(None);
+            }
+            this.has_sent_trailers = true;
+            let trailers = upload.trailers.borrow().clone();
             return Poll::Ready(trailers.map(Frame::trailers).map(Ok));
         };
+
         let length = (kept.len() + data.len()) as u64;
         let length = length.saturating_add(upload.bytes_to_come().unwrap_or(0));
-        if upload.is_whole.get() && length <= upload.kept_bytes_max.get() as u64 {
+        if upload.is_replayable.get() && length <= upload.kept_bytes_max.get() as u64 {
             kept.extend_from_slice(&data);
         } else {
-            upload.is_whole.set(false);
+            upload.is_replayable.set(false);
             *kept = Vec::new();
         }
-        this.given_bytes = kept.len();
+        this.sent_bytes = kept.len();
         Poll::Ready(Some(Ok(Frame::data(data))))
     }
 
@@ -400,13 +430,15 @@ impl Body for RequestBody {
         let Some(upload) = &self.upload else {
             return SizeHint::with_exact(0);
         };
-        let has_trailers = !self.has_given_trailers && upload.trailers.borrow().is_some();
-        let kept_bytes = upload.kept.borrow().len().saturating_sub(self.given_bytes) as u64;
-        let length = upload
-            .bytes_to_come()
-            .filter(|_| !has_trailers)
-            .map(|rest| rest + kept_bytes);
-        length.map_or_else(SizeHint::default, SizeHint::with_exact)
+        if !self.has_sent_trailers && upload.trailers.borrow().is_some() {
+            // HTTP/1.1 can only send trailers in a chunked body, which has no declared length.
+            return SizeHint::default();
+        }
+        let kept_bytes = upload.kept.borrow().len().saturating_sub(self.sent_bytes) as u64;
+        match upload.bytes_to_come() {
+            Some(unread_bytes) => SizeHint::with_exact(unread_bytes + kept_bytes),
+            None => SizeHint::default(),
+        }
     }
 }
 
@@ -422,7 +454,9 @@ pub(super) fn head_of<B>(request: &Request<B>) -> Request<()> {
 
 const TOO_LONG: &str = "the body is longer than its limit";
 const GATHER_BYTES_MAX: usize = 16 << 10;
-/// Clients that talk with an instance wait for it so much longer, once.
+/// How long the proxy waits for the end of a body of unknown length. A client that streams
+/// interactively to an instance sees this delay once, at the start of its request.
 const GATHER_TIME_MAX: Duration = Duration::from_millis(50);
-/// A client that sends what nobody needs may pause for this time. nginx has the same.
+/// How long a client may pause while the proxy discards the rest of its request. nginx uses the
+/// same limit.
 pub const DISCARD_SILENCE_MAX: Duration = Duration::from_secs(5);

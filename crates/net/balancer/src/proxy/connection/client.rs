@@ -1,4 +1,4 @@
-//! What is known of a client's connection, and when it has been idle for too long.
+//! The state of a client's connection, and the rules for when it has been idle for too long.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -14,7 +14,7 @@ use crate::LoadBalancer;
 use crate::limits::Limits;
 use crate::proxy::head::forwarded::{ClientInfo, LastForwarded};
 use crate::proxy::instance::login::Logins;
-use crate::proxy::instance::routed::OwnUpstreams;
+use crate::proxy::instance::routed::PrivateUpstreams;
 use crate::proxy::room::{PauseLimit, Permit};
 use crate::proxy::router::{Addresses, Director, Session};
 use crate::proxy::services::random;
@@ -29,38 +29,42 @@ pub struct Client {
     pub decider: Decider,
     pub forwarded: LastForwarded,
     pub logins: Rc<Logins>,
-    pub own_upstreams: OwnUpstreams,
-    /// As they were when it was accepted.
+    pub private_upstreams: PrivateUpstreams,
+    /// The limits that were in effect when the connection was accepted.
     pub limits: Limits,
     pub(super) pause_limit: PauseLimit,
-    /// Counts the connection until its end.
+    /// Counts the connection against `max_connections` until it closes.
     _permit: Permit,
+    /// The number of requests in progress.
     open: Cell<u64>,
-    /// True once it has been asked to end.
+    /// True once the connection has started its graceful shutdown.
     pub(super) is_ending: Cell<bool>,
-    /// When the last request ended, or the last part of a body came.
+    /// When the last request finished, or the last part of a request body arrived.
     pub(super) last_at: Rc<Cell<Instant>>,
-    /// Tells it to end, since others wait.
-    gives_way: Notify,
-    /// Tells it to end at once.
+    /// Asks the connection to close if it is idle, because other clients are waiting.
+    eviction: Notify,
+    /// Tells the connection to close immediately.
     pub(super) cut: Notify,
 }
 
-/// Who says where the requests of a connection go.
+/// What decides where the requests of a connection go.
 pub enum Decider {
+    /// The balancer's own settings.
     Rules,
+    /// The session's `route` method, as in the mesh.
     Session(Rc<dyn Session>),
+    /// The session's director, which may decide asynchronously.
     Director(Rc<dyn Session>, Rc<dyn Director>),
 }
 
-/// The connections of one thread.
+/// The client connections of one thread.
 #[derive(Default)]
 pub struct Clients {
     all: RefCell<HashMap<u64, Rc<Client>>>,
     last_number: Cell<u64>,
 }
 
-/// A request that is not over until this is dropped.
+/// Counts a request as in progress on a client's connection, until this guard is dropped.
 pub(super) struct ClientRequest(pub Rc<Client>);
 
 impl Clients {
@@ -75,25 +79,24 @@ impl Clients {
         self.all.borrow_mut().remove(&number);
     }
 
-    /// Closes their own connections to instances that have been idle for too long.
+    /// Closes the idle connections to instances that are reserved for individual clients.
     pub fn close_unused(&self) {
-        self.all
-            .borrow()
-            .values()
-            .for_each(|client| client.own_upstreams.close_unused());
+        for client in self.all.borrow().values() {
+            client.private_upstreams.close_unused();
+        }
     }
 
-    /// Ends those that have been idle for longest.
-    pub fn give_way(&self) {
+    /// Asks the client connections that have been idle the longest to close.
+    pub fn evict_idle(&self) {
         let all = self.all.borrow();
         let mut idle: Vec<_> = all
             .values()
-            .filter(|client| client.can_give_way())
+            .filter(|client| client.is_evictable())
             .collect();
         idle.sort_unstable_by_key(|client| client.last_at.get());
-        idle.iter()
-            .take(GIVE_WAY_MAX)
-            .for_each(|client| client.gives_way.notify_one());
+        for client in idle.iter().take(EVICTIONS_MAX) {
+            client.eviction.notify_one();
+        }
     }
 }
 
@@ -108,26 +111,28 @@ impl Client {
             address: addresses.client,
             has_tls: matches!(stream, Either::Right(_)),
             probe: socket_of(stream).probe(),
-            decider: match session.map(|session| (session.clone().director(), session)) {
+            decider: match session {
                 None => Decider::Rules,
-                Some((None, session)) => Decider::Session(session),
-                Some((Some(director), session)) => Decider::Director(session, director),
+                Some(session) => match session.clone().director() {
+                    None => Decider::Session(session),
+                    Some(director) => Decider::Director(session, director),
+                },
             },
             forwarded: LastForwarded::default(),
             logins: Rc::default(),
-            own_upstreams: OwnUpstreams::new(addresses),
+            private_upstreams: PrivateUpstreams::new(addresses),
             limits,
             pause_limit: permit.pause_limit(&limits),
             _permit: permit,
             open: Cell::new(0),
             is_ending: Cell::new(false),
             last_at: Cell::new(Instant::now()).into(),
-            gives_way: Notify::new(),
+            eviction: Notify::new(),
             cut: Notify::new(),
         }
     }
 
-    /// What its requests tell an instance of it.
+    /// Returns the facts about this client that the forwarding headers report to an instance.
     pub fn info(&self, settings: &LoadBalancer) -> ClientInfo<'_> {
         let address = self.address.ip().to_canonical();
         let is_trusted = settings.trusts(address);
@@ -159,17 +164,18 @@ impl Client {
         self.open.get() > 0
     }
 
-    /// True if it is idle. A client that has just had an answer may be about to ask again.
-    fn can_give_way(&self) -> bool {
+    /// Returns true if the connection is idle and may be closed to admit another client. A client
+    /// that has just received a response is spared, because it may be about to send a request.
+    fn is_evictable(&self) -> bool {
         let is_in_use = self.has_requests() || self.is_ending.get();
-        !is_in_use && self.last_at.get().elapsed() >= GIVE_WAY_AFTER
+        !is_in_use && self.last_at.get().elapsed() >= EVICTABLE_AFTER
     }
 
     /// Waits until the client has sent no request for too long.
-    pub(super) async fn until_silent(&self) {
-        // Clients that came at the same time do not all come back at the same time.
-        let more = self.limits.idle_timeout / 1000 * u32::try_from(random() % 120).unwrap_or(0);
-        let idle_time = self.limits.idle_timeout + more;
+    pub(super) async fn until_idle_timeout(&self) {
+        // Up to 12 % of jitter keeps clients that connected together from reconnecting together.
+        let jitter = self.limits.idle_timeout / 1000 * u32::try_from(random() % 120).unwrap_or(0);
+        let idle_time = self.limits.idle_timeout + jitter;
         loop {
             let idle_left = match self.open.get() {
                 0 => idle_time.saturating_sub(self.last_at.get().elapsed()),
@@ -180,7 +186,7 @@ impl Client {
             }
             tokio::select! {
                 () = sleep(idle_left) => {}
-                () = self.gives_way.notified() => if self.can_give_way() { return },
+                () = self.eviction.notified() => if self.is_evictable() { return },
             }
         }
     }
@@ -200,6 +206,7 @@ impl Drop for ClientRequest {
     }
 }
 
-/// So many connections of each thread end at once while others wait.
-const GIVE_WAY_MAX: usize = 16;
-const GIVE_WAY_AFTER: Duration = Duration::from_secs(1);
+/// While clients wait for the connection limit, each thread closes up to this many idle connections
+/// at a time.
+const EVICTIONS_MAX: usize = 16;
+const EVICTABLE_AFTER: Duration = Duration::from_secs(1);

@@ -1,6 +1,6 @@
-//! What is between a client and hyper, for what hyper lacks with HTTP/1.1: it encodes odd targets
-//! of requests, sends interim answers, reads the rest of a refused request, lets a client that has
-//! closed its side wait for its answer, and resets the connection if an answer is cut off.
+//! A layer between an HTTP/1.1 client and hyper that adds what hyper lacks. It encodes unusual
+//! request targets, sends interim (1xx) responses, drains the rest of a rejected request, lets a
+//! half-closed client wait for its response, and resets the connection if a response is truncated.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -20,20 +20,21 @@ use crate::proxy::upload::DISCARD_SILENCE_MAX;
 use crate::request_lines::{Reader, RequestLines};
 use crate::short_write::poll_write_parts;
 
-/// The connection of a client, for hyper.
+/// A client's connection, as hyper reads from it and writes to it.
 pub struct ClientIo {
     stream: ClientStream,
     requests: RequestLines,
-    /// What hyper reads next.
+    /// Bytes that have already been read and encoded, which hyper receives before any new ones.
     encoded: Bytes,
     link: Arc<Http1Link>,
-    /// The rest of the interim answers that are under way.
+    /// The unsent part of the interim responses that are currently being written.
     sending: Bytes,
-    /// When the last part of an answer left before the end of its request.
+    /// When response data was last written, if the client was still sending its request then.
     answered_at: Option<Instant>,
-    /// How long the rest of a refused request may still take: in all, and without a byte.
+    /// The limits for draining a rejected request: the overall deadline, and a timer that expires
+    /// if the client pauses.
     rest: Option<(Instant, Pin<Box<Sleep>>)>,
-    /// Runs from the client's half close, or from the last part of its answer after that.
+    /// A timer that starts when the client half-closes, and restarts at each write of its response.
     half_close: Option<Pin<Box<Sleep>>>,
     has_shut_down: bool,
     half_close_timeout: Duration,
@@ -41,10 +42,10 @@ pub struct ClientIo {
 }
 
 impl ClientIo {
-    /// `begun` has been read from the client already.
+    /// `prefix` contains the bytes that have already been read from the client.
     pub fn new(
         stream: ClientStream,
-        begun: &[u8],
+        prefix: &[u8],
         link: Arc<Http1Link>,
         limits: &Limits,
     ) -> ClientIo {
@@ -52,8 +53,8 @@ impl ClientIo {
         ClientIo {
             stream,
             encoded: requests
-                .encode(begun)
-                .unwrap_or_else(|| begun.to_vec())
+                .encode(prefix)
+                .unwrap_or_else(|| prefix.to_vec())
                 .into(),
             requests,
             link,
@@ -67,7 +68,7 @@ impl ClientIo {
         }
     }
 
-    /// Sends interim answers, unless another answer is under way.
+    /// Sends the queued interim responses, unless hyper is in the middle of writing a response.
     fn send_interim(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.link.is_writing.load(Relaxed) {
             return Poll::Ready(Ok(()));
@@ -84,18 +85,23 @@ impl ClientIo {
         Poll::Ready(Ok(()))
     }
 
-    /// Remembers whether hyper has more to write than the system took.
+    /// Records whether the socket has accepted all of hyper's data, and restarts the timers.
     fn after_write(&mut self, written: &Poll<io::Result<usize>>, length: usize) {
         let is_writing = !matches!(written, Poll::Ready(Ok(count)) if *count == length);
         self.link.is_writing.store(is_writing, Relaxed);
-        self.answered_at = self.requests.is_inside().then(Instant::now);
+        self.answered_at = if self.requests.is_inside() {
+            Some(Instant::now())
+        } else {
+            None
+        };
         let time = self.half_close_wait();
         if let Some(timer) = &mut self.half_close {
             timer.as_mut().reset(Instant::now() + time);
         }
     }
 
-    /// Ready when hyper is to learn that the client has closed its side: it then drops the request.
+    /// Delays the end of the stream after a client has half-closed. Once this is ready, hyper sees
+    /// the end of the stream and drops the request.
     ///
     /// Source: RFC 9112, section 9.6.
     fn poll_half_close(&mut self, context: &mut Context<'_>) -> Poll<()> {
@@ -106,17 +112,21 @@ impl ClientIo {
             let time = self.half_close_wait();
             let timer = self.half_close.get_or_insert_with(|| Box::pin(sleep(time)));
             ready!(timer.as_mut().poll(context));
-            // While the client is slow to read, the wait is not the instance's.
-            if !self.link.is_writing.load(Relaxed) && self.link.has_half_closed.swap(true, Relaxed)
-            {
-                break;
+            // While the client is slow to read, the delay is not the instance's fault. Otherwise,
+            // the first expiry passes the half-close to the instance, and the second one gives up.
+            if !self.link.is_writing.load(Relaxed) {
+                let had_half_closed = self.link.has_half_closed.swap(true, Relaxed);
+                if had_half_closed {
+                    break;
+                }
             }
             self.half_close = None;
         }
         Poll::Ready(())
     }
 
-    /// First the instance learns of a half close, and later the request ends.
+    /// Returns the length of the current stage of `half_close_timeout`. After a short first stage,
+    /// the instance learns of the half-close. After the second stage, the request is dropped.
     fn half_close_wait(&self) -> Duration {
         let first = HALF_CLOSE_DELAY.min(self.half_close_timeout / 2);
         if self.link.has_half_closed() {
@@ -126,8 +136,8 @@ impl ClientIo {
         }
     }
 
-    /// Reads the rest of a request. If a connection closes before that, the system of the client
-    /// throws away the answer.
+    /// Reads and discards the rest of a request. Closing a connection with unread data would send a
+    /// reset, and the client's kernel would then throw away the response.
     fn poll_rest(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let (until, silence) = self.rest.get_or_insert_with(|| {
             let until = self.answered_at.unwrap_or_else(Instant::now) + self.discard_timeout;
@@ -218,12 +228,14 @@ impl AsyncWrite for ClientIo {
         self.stream.is_write_vectored()
     }
 
-    /// hyper has written all that it has.
+    /// hyper calls this when it has written all the data that it had buffered.
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         ready!(this.send_interim(context))?;
-        if this.half_close.take_if(|_| !this.link.is_busy()).is_some() {
-            // hyper reads again only if it is woken.
+        if this.half_close.is_some() && !this.link.is_busy() {
+            this.half_close = None;
+            // The response is complete, so hyper may now see the end of the client's stream. It
+            // only reads again if it is woken.
             context.waker().wake_by_ref();
         }
         Pin::new(&mut this.stream).poll_flush(context)
@@ -239,12 +251,14 @@ impl AsyncWrite for ClientIo {
         }
         if this.has_shut_down {
             this.link.is_writing.store(false, Relaxed);
-            // hyper shuts down only without an error, but also at the end of the client's side.
+            // hyper only shuts down if there was no error, so normally no reset is needed. But it
+            // also shuts down when the client closes its side, which can truncate a response.
             this.link
                 .needs_reset
                 .fetch_and(this.link.is_busy(), Relaxed);
         }
-        // Meanwhile, since many clients read only after they have sent everything.
+        // Drain the request even while the shutdown is pending, because many clients read only
+        // after they have sent everything.
         if this.requests.is_inside() {
             ready!(this.poll_rest(context));
         }
@@ -256,7 +270,8 @@ impl AsyncWrite for ClientIo {
     }
 }
 
-/// Many servers drop a request when its client closes its side. Most answers come sooner.
+/// How long the proxy waits before it passes a client's half-close to the instance. Many servers
+/// drop a request when they see a half-close, and most responses arrive within this time.
 const HALF_CLOSE_DELAY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

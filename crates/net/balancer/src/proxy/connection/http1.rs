@@ -1,4 +1,4 @@
-//! Serves a client with HTTP/1.0 or 1.1, on hyper.
+//! Serves an HTTP/1.0 or HTTP/1.1 client, using hyper.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -21,40 +21,41 @@ use super::client::ClientRequest;
 use super::client_io::ClientIo;
 use super::{Client, Http1Link, until_end};
 use crate::limits::Limits;
-use crate::proxy::body::{AnswerBody, WatchedBody};
-use crate::proxy::connection::Way;
+use crate::proxy::body::{ResponseBody, WatchedBody};
+use crate::proxy::connection::InterimChannel;
 use crate::proxy::http::{Answer, Worker};
 use crate::proxy::instance::errors::BoxError;
 use crate::proxy::refusal::Failure;
 use crate::proxy::router::Exchange;
 use crate::proxy::tls::ClientStream;
-use crate::proxy::upload::{RequestBody, Source};
+use crate::proxy::upload::{Deadline, RequestBody, Source};
 use crate::rounds;
 
-/// The body of an answer, with what lasts until its end.
+/// The body of a response, together with the state that must live until the body is complete.
 struct ClientBody {
-    body: AnswerBody,
+    body: ResponseBody,
     request: OpenRequest,
     exchange: Option<Rc<dyn Exchange>>,
-    /// Ends the connection at the deadline, also while the client does not read.
+    /// Closes the connection at the request's deadline, even while the client is not reading.
     _timer: Option<AbortOnDropHandle<()>>,
 }
 
+/// Marks a client's connection as busy with a request, until this guard is dropped.
 struct OpenRequest {
     link: Arc<Http1Link>,
     counted: ClientRequest,
 }
 
-/// `begun` has been read from the client already.
+/// Serves one connection. `prefix` contains the bytes that have already been read from the client.
 pub async fn serve(
     worker: &Rc<Worker>,
     client: &Rc<Client>,
     stream: ClientStream,
-    begun: &[u8],
+    prefix: &[u8],
 ) -> Result<(), BoxError> {
     let limits = &client.limits;
     let link = Arc::<Http1Link>::default();
-    let stream = TokioIo::new(ClientIo::new(stream, begun, link.clone(), limits));
+    let stream = TokioIo::new(ClientIo::new(stream, prefix, link.clone(), limits));
     let service = service_fn(|request| {
         link.set_answering(true);
         let open = OpenRequest {
@@ -67,14 +68,15 @@ pub async fn serve(
     server
         .header_read_timeout(None)
         .max_buf_size(limits.max_header_bytes as usize);
-    // With any number, hyper allocates for each request.
+    // Setting `max_headers` at all makes hyper allocate for each request, so the default is left
+    // unset.
     if limits.max_headers != Limits::default().max_headers {
         server.max_headers(limits.max_headers as usize);
     }
     let connection = server.serve_connection(stream, service).with_upgrades();
     let end = UpgradeableConnection::graceful_shutdown;
-    // Closing an idle connection could cross a request that the client cannot repeat. So nothing
-    // waits for the retirement here: `answer` ends a retired connection with its next response.
+    // Closing an idle connection could race with a request that the client cannot retry. A retired
+    // connection therefore stays open here, and `answer` closes it with its next response.
     let never_retired = pending();
     Ok(until_end(
         connection,
@@ -95,11 +97,11 @@ async fn answer(
     let client = &open.counted.0;
     let link = &open.link;
     let is_complete = request.body().is_end_stream();
-    let is_old = request.version() == Version::HTTP_10;
+    let is_http10 = request.version() == Version::HTTP_10;
     let request =
         request.map(|body| RequestBody::new(Source::Http1(body), &client.limits, &client.last_at));
-    // In a box, so that an idle connection does not hold this memory.
-    let answering = Box::pin(worker.answer(request, client, Way::Http1(link)));
+    // The future is boxed, so that an idle connection does not hold its memory.
+    let answering = Box::pin(worker.answer(request, client, InterimChannel::Http1(link)));
     let Answer {
         mut response,
         exchange,
@@ -108,40 +110,55 @@ async fn answer(
         ..
     } = answering.await;
     link.end_interim();
-    let is_last = worker.shared.stop.is_cancelled() || client.probe.is_retired();
-    if ends_connection || is_last && response.status() != 101 {
+
+    let is_draining = worker.shared.stop.is_cancelled() || client.probe.is_retired();
+    let is_last_response = is_draining && response.status() != 101;
+    if ends_connection || is_last_response {
         response
             .headers_mut()
             .insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    if is_old && response.body().size_hint().exact().is_none() {
+    if is_http10 && response.body().size_hint().exact().is_none() {
         link.reset_unless_complete();
     }
-    // hyper drops a response that waits, if the client gives up the rest of its request meanwhile.
+    // Yield to batch writes only if the request is complete. hyper would drop a waiting response if
+    // the client abandoned the rest of its request in the meantime.
     if is_complete {
         rounds::before_write().await;
     }
-    let timer = deadline
-        .filter(|_| !response.body().is_end_stream())
-        .map(|deadline| {
-            let client = client.clone();
-            let exchange = exchange.as_ref().map(Rc::downgrade);
-            AbortOnDropHandle::new(spawn_local(async move {
-                deadline.reached().await;
-                // The instance is not to blame for a client that reads slowly.
-                if let Some(exchange) = exchange.and_then(|exchange| exchange.upgrade())
-                    && !client.probe.is_backed_up()
-                {
-                    exchange.fail(Failure::Timeout);
-                }
-                client.cut.notify_one();
-            }))
-        });
+
+    let timer = match deadline {
+        Some(deadline) if !response.body().is_end_stream() => Some(spawn_deadline_timer(
+            deadline,
+            client.clone(),
+            exchange.as_ref(),
+        )),
+        _ => None,
+    };
     Ok(response.map(|body| ClientBody {
         body,
         request: open,
         exchange,
         _timer: timer,
+    }))
+}
+
+/// Starts a task that closes the client's connection if the response is incomplete at its deadline.
+fn spawn_deadline_timer(
+    deadline: Box<Deadline>,
+    client: Rc<Client>,
+    exchange: Option<&Rc<dyn Exchange>>,
+) -> AbortOnDropHandle<()> {
+    let exchange = exchange.map(Rc::downgrade);
+    AbortOnDropHandle::new(spawn_local(async move {
+        deadline.reached().await;
+        // The instance is not to blame for a client that reads slowly.
+        if let Some(exchange) = exchange.and_then(|exchange| exchange.upgrade())
+            && !client.probe.is_backed_up()
+        {
+            exchange.fail(Failure::Timeout);
+        }
+        client.cut.notify_one();
     }))
 }
 

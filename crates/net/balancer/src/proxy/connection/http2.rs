@@ -1,4 +1,4 @@
-//! Serves a client with HTTP/2. Each stream has a task.
+//! Serves an HTTP/2 client. Each stream runs in its own task.
 
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
@@ -20,8 +20,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::client::ClientRequest;
 use super::{Client, Decider, ending, until_end};
-use crate::proxy::body::{AnswerBody, WatchedBody};
-use crate::proxy::connection::Way;
+use crate::proxy::body::{ResponseBody, WatchedBody};
+use crate::proxy::connection::InterimChannel;
 use crate::proxy::head::headers::prepare_for_http2;
 use crate::proxy::http::{Answer, Worker};
 use crate::proxy::http2::{
@@ -39,27 +39,29 @@ use crate::proxy::upload::{RequestBody, Source};
 struct Streams<'a> {
     connection: Connection<PacedFrames<ClientStream>, Bytes>,
     peer: Arc<Peer>,
-    has_asked: &'a Cell<bool>,
+    has_had_request: &'a Cell<bool>,
     worker: &'a Rc<Worker>,
     client: &'a Rc<Client>,
 }
 
-/// `begun` has been read from the client already.
+/// Serves one connection. `prefix` contains the bytes that have already been read from the client.
 pub async fn serve(
     worker: &Rc<Worker>,
     client: &Rc<Client>,
     stream: ClientStream,
-    begun: &[u8],
+    prefix: &[u8],
 ) -> Result<(), BoxError> {
     let mut builder = Builder::new();
-    let frames = PacedFrames::of_client(stream, begun);
+    let frames = PacedFrames::of_client(stream, prefix);
     let peer = frames.peer();
-    // The limit counts for a connection's whole life, and one of the mesh carries many clients.
-    let is_of_mesh =
+    // h2 counts reset streams over the whole life of a connection. A connection between mesh
+    // proxies carries the requests of many clients, so it gets no such limit.
+    let is_mesh_peer =
         matches!(&client.decider, Decider::Session(session) if !session.names_client());
+    let error_resets_max = if is_mesh_peer { None } else { Some(RESETS_MAX) };
     with_limits!(builder, &client.limits)
         .max_concurrent_streams(client.limits.streams_max())
-        .max_local_error_reset_streams((!is_of_mesh).then_some(RESETS_MAX));
+        .max_local_error_reset_streams(error_resets_max);
     let mut connection = tokio::select! {
         connection = builder.handshake(frames) => connection?,
         _ = ending(worker.clone(), client.clone()) => return Ok(()),
@@ -67,23 +69,29 @@ pub async fn serve(
     let _pings = connection
         .ping_pong()
         .map(|pings| AbortOnDropHandle::new(spawn_boxed(ping(pings))));
+
     let end = |mut streams: Pin<&mut Streams<'_>>| streams.connection.graceful_shutdown();
-    let has_asked = &Cell::new(false);
+    let has_had_request = &Cell::new(false);
     let delivered_at = Cell::new(Duration::ZERO);
     let is_delivering = |time| {
-        let pause = match client.probe.pause().inspect(|_| delivered_at.set(time)) {
-            Some(pause) => pause,
-            // Many clients do not read an idle connection.
-            None if client.pause_limit.room.is_full() => return false,
-            // The others answer the last ping when they have read everything before that.
+        let pause = match client.probe.pause() {
+            Some(pause) => {
+                delivered_at.set(time);
+                pause
+            }
+            // The client's kernel has all the data. Many clients do not read from an idle
+            // connection, so a full proxy does not wait for them.
+            None if client.pause_limit.limiter.is_full() => return false,
+            // A client that does read acknowledges the final ping after all earlier data, which
+            // closes the connection. Until then, the time since delivery counts as a pause.
             None => time - delivered_at.get(),
         };
-        has_asked.get() && !client.pause_limit.is_over(pause)
+        has_had_request.get() && !client.pause_limit.is_over(pause)
     };
     let streams = Streams {
         connection,
         peer,
-        has_asked,
+        has_had_request,
         worker,
         client,
     };
@@ -91,8 +99,8 @@ pub async fn serve(
     Ok(until_end(streams, end, is_delivering, retired, worker, client).await?)
 }
 
-/// Keeps a quiet connection open in proxies on its way. A late answer means nothing: it waits
-/// behind all that a slow client has not read yet.
+/// Sends pings, so that intermediate proxies keep a quiet connection open. A late acknowledgement
+/// is not an error, because a ping queues behind all the data that a slow client has yet to read.
 async fn ping(mut pings: PingPong) {
     loop {
         sleep(PING_INTERVAL).await;
@@ -108,15 +116,16 @@ impl Future for Streams<'_> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         while let Some(accepted) = ready!(self.connection.poll_accept(context)) {
             let (request, mut stream) = accepted?;
-            let Some(permit) = self.worker.shared.room.try_enter() else {
-                // An answer would need memory too.
+            let Some(permit) = self.worker.shared.limiter.try_acquire() else {
+                // The proxy is full. The stream is reset, because even an error response would take
+                // memory.
                 stream.send_reset(Reason::REFUSED_STREAM);
                 continue;
             };
             let worker = self.worker.clone();
             let open = ClientRequest::begin(self.client);
             let peer = self.peer.clone();
-            self.has_asked.set(true);
+            self.has_had_request.set(true);
             spawn_local(async move {
                 serve_stream(&worker, &open.0, &peer, request, stream).await;
                 drop((open, permit));
@@ -150,7 +159,9 @@ async fn serve_stream(
                 text,
             ));
         }
-        worker.answer(request, client, Way::Http2(&stream)).await
+        worker
+            .answer(request, client, InterimChannel::Http2(&stream))
+            .await
     };
     let Answer {
         response,
@@ -163,7 +174,9 @@ async fn serve_stream(
         _ = poll_fn(|context| stream.borrow_mut().poll_reset(context)) => return,
         answer = answering => answer,
     };
-    // Servers of gRPC do so when a call's deadline expires. A status would blame the instance.
+
+    // gRPC servers cancel the stream when a call's deadline expires. The cancellation is passed on,
+    // because an error status would blame the instance.
     if is_cancelled {
         return stream.borrow_mut().send_reset(Reason::CANCEL);
     }
@@ -176,13 +189,14 @@ async fn serve_stream(
     if is_complete {
         return;
     }
+
     let overdue = async {
         let Some(deadline) = &deadline else {
             return pending().await;
         };
         deadline.reached().await;
     };
-    let is_from_instance = matches!(body, AnswerBody::Instance { .. });
+    let is_from_instance = matches!(body, ResponseBody::Instance { .. });
     let on_pause = || stalled(&client.pause_limit, peer);
     let mut watched = WatchedBody {
         body: &mut body,
@@ -196,17 +210,18 @@ async fn serve_stream(
     tokio::select! {
         () = send_body(&mut stream, peer, &mut watched, on_pause) => {}
         () = overdue => end_overdue(&mut stream, &mut body, exchange.as_deref()),
-        // Only an instance's response is cut off. Our own may be the 403 for the revocation.
+        // A revocation only aborts an instance's response, because the proxy's own response may be
+        // the 403 that reports the revocation.
         () = revoked, if is_from_instance => end_early(&mut stream, body.status_of_denial()),
     }
 }
 
-/// Ends a response at its deadline. If more of it is at hand, the client was slow to read, and the
-/// instance is not to blame.
+/// Aborts a response at its deadline. If more of the body is ready to send, the client was slow to
+/// read, and the instance is not to blame.
 #[cold]
 fn end_overdue(
     stream: &mut SendStream<Bytes>,
-    body: &mut AnswerBody,
+    body: &mut ResponseBody,
     exchange: Option<&dyn Exchange>,
 ) {
     let status = body.status_of_timeout();
@@ -220,16 +235,21 @@ fn end_overdue(
     end_early(stream, status);
 }
 
-/// Ends an incomplete response: a call of gRPC with this status, and any other with a reset.
+/// Aborts an incomplete response: with the gRPC trailers in `status` if there are any, and
+/// otherwise with a stream reset.
 #[cold]
 fn end_early(stream: &mut SendStream<Bytes>, status: Option<HeaderMap>) {
-    if status.is_none_or(|status| stream.send_trailers(status).is_err()) {
-        stream.send_reset(Reason::CANCEL);
+    if let Some(status) = status {
+        let sent = stream.send_trailers(status);
+        if sent.is_ok() {
+            return;
+        }
     }
+    stream.send_reset(Reason::CANCEL);
 }
 
-/// Waits until a stream has had no room for too long. While the whole connection has none, the
-/// stream only waits for its turn, and the socket watches the client.
+/// Waits until a stream has been unable to send for too long. While the whole connection is
+/// blocked, the stream is only waiting for its turn, and the socket applies the limit instead.
 async fn stalled(pause_limit: &PauseLimit, peer: &Peer) {
     loop {
         peer.writable().await;
@@ -240,15 +260,17 @@ async fn stalled(pause_limit: &PauseLimit, peer: &Peer) {
     }
 }
 
-/// The head as HTTP/2 needs it, and the body.
-fn split(response: Response<AnswerBody>) -> (Response<()>, AnswerBody) {
+/// Splits a response into its head and its body, and adapts the head to HTTP/2.
+fn split(response: Response<ResponseBody>) -> (Response<()>, ResponseBody) {
     let (mut head, body) = response.into_parts();
     prepare_for_http2(&mut head.headers);
     if !head.headers.contains_key(DATE) {
         let now = HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now()));
-        head.headers.extend(now.ok().map(|now| (DATE, now)));
+        if let Ok(now) = now {
+            head.headers.insert(DATE, now);
+        }
     }
-    if let AnswerBody::Text(Some(text)) = &body {
+    if let ResponseBody::Text(Some(text)) = &body {
         head.headers.insert(CONTENT_LENGTH, text.len().into());
     }
     (Response::from_parts(head, ()), body)
@@ -266,7 +288,7 @@ mod tests {
     #[tokio::test]
     async fn a_stream_is_not_stalled_while_it_waits_for_its_turn() {
         let pause_limit = PauseLimit {
-            room: Arc::default(),
+            limiter: Arc::default(),
             send_timeout: Duration::from_millis(5),
         };
         let (stream, mut client) = duplex(1);

@@ -1,4 +1,4 @@
-//! What a connection with HTTP/1 and its requests tell each other, past hyper.
+//! The state that a client's HTTP/1 connection shares with its requests, bypassing hyper.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,11 +9,12 @@ use hyper::{HeaderMap, StatusCode};
 
 #[derive(Debug, Default)]
 pub struct Http1Link {
+    /// The encoded interim (1xx) responses that wait to be sent.
     interim: Mutex<Vec<u8>>,
     has_interim: AtomicBool,
-    /// True while hyper has more to write.
+    /// True while hyper has response data that the socket has not accepted yet.
     pub(super) is_writing: AtomicBool,
-    /// True from the head of a request until hyper has all of its answer.
+    /// True from the arrival of a request's head until hyper has taken the whole response.
     is_answering: AtomicBool,
     pub(super) has_ended: AtomicBool,
     pub(super) has_half_closed: AtomicBool,
@@ -21,6 +22,8 @@ pub struct Http1Link {
 }
 
 impl Http1Link {
+    /// Queues an interim (1xx) response for the client.
+    ///
     /// Source: RFC 9110, section 15.2.
     pub fn add_interim(&self, status: StatusCode, headers: &HeaderMap) {
         let reason = status.canonical_reason().unwrap_or_default();
@@ -30,15 +33,16 @@ impl Http1Link {
         }
         answer.extend(b"\r\n");
         let mut waiting = self.interim.lock().unwrap_or_else(PoisonError::into_inner);
-        // They are only hints. An instance could send them without an end.
+        // Interim responses are only hints, and an instance could send them endlessly, so those
+        // beyond the limit are dropped.
         if waiting.len() + answer.len() <= INTERIM_BYTES_MAX {
             waiting.extend(answer);
             self.has_interim.store(true, Relaxed);
         }
     }
 
-    /// The last answer comes next. hyper appends it to an earlier one that is still under way, so
-    /// that there is no place for others between them.
+    /// Prepares for the final response. If hyper is still writing an earlier response, it appends
+    /// the new one directly, so the queued interim responses cannot be sent and are discarded.
     pub fn end_interim(&self) {
         if self.is_writing.load(Relaxed) {
             drop(self.take_interim());
@@ -49,18 +53,19 @@ impl Http1Link {
         self.is_answering.store(is_answering, Relaxed);
     }
 
-    /// True as soon as the client has closed its side.
+    /// Returns true as soon as the client has closed its sending side.
     pub fn has_ended(&self) -> bool {
         self.has_ended.load(Relaxed)
     }
 
-    /// True if the client has closed its side, and its answer has stalled since. It may be gone, or
-    /// may still wait.
+    /// Returns true if the client has closed its sending side, and its response has stalled since.
+    /// The client may be gone, or may still be waiting.
     pub fn has_half_closed(&self) -> bool {
         self.has_half_closed.load(Relaxed)
     }
 
-    /// For an answer that ends with its connection, so that a part would look like the whole.
+    /// Makes the connection end with a reset if the response is truncated. Use this for a response
+    /// that ends when the connection closes, where a truncated body would look complete.
     ///
     /// Source: RFC 9112, section 8.
     pub fn reset_unless_complete(&self) {

@@ -1,7 +1,7 @@
-//! Serves the connections of clients by HTTP.
+//! Serves HTTP connections from clients.
 //!
-//! A connection ends if the client sends no request for `idle_timeout`. If others wait, idle
-//! connections end earlier.
+//! A connection is closed if its client sends no request for `idle_timeout`. Idle connections are
+//! closed earlier while other clients wait because the proxy has reached `max_connections`.
 
 mod client;
 mod client_io;
@@ -20,7 +20,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 pub use self::client::{Client, Clients, Decider};
-pub use self::interim::{Interim, Way};
+pub use self::interim::{Interim, InterimChannel};
 pub use self::link::Http1Link;
 use super::http::Worker;
 use super::http2::PREFACE;
@@ -30,7 +30,7 @@ use super::router::{Addresses, Session};
 use super::task::spawn_boxed;
 use super::tls::{self, ClientStream};
 
-/// Serves a connection until its end.
+/// Serves a client's connection until it closes.
 pub async fn serve(
     worker: Rc<Worker>,
     stream: ClientStream,
@@ -43,7 +43,7 @@ pub async fn serve(
     let number = worker.clients.add(client.clone());
     let ended = serve_requests(&worker, &client, stream).await;
     worker.clients.remove(number);
-    // The error is the client's: the connection is broken, or what it sends is not HTTP.
+    // An error here is the client's fault: its connection broke, or it sent invalid HTTP.
     if let Err(error) = ended {
         tracing::debug!(client = %addresses.client, error, "a client connection closed early");
     }
@@ -62,31 +62,36 @@ async fn serve_requests(
             read_start(&mut stream).await
         }
     };
-    let begun = tokio::select! {
+    let prefix = tokio::select! {
         biased;
-        begun = start => begun?,
+        prefix = start => prefix?,
         _ = ending(worker.clone(), client.clone()) => return Ok(()),
     };
-    // Boxed, so that a connection holds only the memory of its own protocol.
-    if has_http2 || begun == PREFACE {
-        Box::pin(http2::serve(worker, client, stream, &begun)).await
+    // Both futures are boxed, so that a connection only holds the memory for its own protocol.
+    if has_http2 || prefix == PREFACE {
+        Box::pin(http2::serve(worker, client, stream, &prefix)).await
     } else {
-        Box::pin(http1::serve(worker, client, stream, &begun)).await
+        Box::pin(http1::serve(worker, client, stream, &prefix)).await
     }
 }
 
 /// Reads until it is clear whether the client speaks HTTP/2.
 async fn read_start(stream: &mut ClientStream) -> io::Result<Vec<u8>> {
-    let mut begun = Vec::new();
-    while let Some(rest @ [_, ..]) = PREFACE.strip_prefix(&*begun)
-        && stream.take(rest.len() as u64).read_buf(&mut begun).await? > 0
-    {}
-    Ok(begun)
+    let mut prefix = Vec::new();
+    while let Some(rest @ [_, ..]) = PREFACE.strip_prefix(&*prefix) {
+        let read_bytes = stream.take(rest.len() as u64).read_buf(&mut prefix).await?;
+        if read_bytes == 0 {
+            break;
+        }
+    }
+    Ok(prefix)
 }
 
-/// Runs a connection until its end, or until it has to end. `end` lets it complete its requests.
-/// `is_delivering` is true if the client may not have all of its responses, so long after that.
-/// Once `retired` completes, the connection ends as soon as it has no request.
+/// Drives a client's connection until it finishes or the proxy has to close it.
+///
+/// `end` starts a graceful shutdown, in which open requests may finish. `is_delivering` receives
+/// the time since that call, and returns true if the client may still be receiving responses. Once
+/// `retired` completes, the connection is closed as soon as it has no open request.
 async fn until_end<C: Future<Output = Result<(), E>>, E>(
     connection: C,
     end: impl FnOnce(Pin<&mut C>),
@@ -97,7 +102,7 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
 ) -> Result<(), E> {
     let mut connection = std::pin::pin!(connection);
     let other_ending = ending(worker.clone(), client.clone());
-    // In a task of its own, so that requests do not poll its timers.
+    // A separate task waits for the reasons to close, so that requests do not poll those timers.
     let watch = AbortOnDropHandle::new(spawn_boxed(async move {
         tokio::select! {
             ending = other_ending => ending,
@@ -109,15 +114,16 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
         ending = watch => ending,
         ended = &mut connection => return ended,
     };
+
     end(connection.as_mut());
     client.is_ending.set(true);
     let is_stopped = match ending {
         Ok(Ending::Cut) | Err(_) => return Ok(()),
-        Ok(Ending::Silent | Ending::Retired) => false,
+        Ok(Ending::Idle | Ending::Retired) => false,
         Ok(Ending::Stopped) => true,
     };
     let began = Instant::now();
-    // A request may have crossed the end on its way.
+    // Always wait a little, because the client may have sent a request before it saw the shutdown.
     let is_done = async {
         sleep(END_TIME_MAX).await;
         while is_stopped || client.has_requests() || is_delivering(began.elapsed()) {
@@ -131,11 +137,15 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
     }
 }
 
-/// Why a connection has to end.
+/// Why the proxy closes a client's connection.
 enum Ending {
+    /// The connection must close immediately, because it was revoked or a response is overdue.
     Cut,
-    Silent,
+    /// The connection has been idle for too long.
+    Idle,
+    /// The connection is near the end of its lifetime, so new requests should use another one.
     Retired,
+    /// The proxy has closed its listening port.
     Stopped,
 }
 
@@ -143,11 +153,11 @@ async fn ending(worker: Rc<Worker>, client: Rc<Client>) -> Ending {
     let stop = &worker.shared.stop;
     tokio::select! {
         () = client.until_cut() => Ending::Cut,
-        () = client.until_silent() => Ending::Silent,
+        () = client.until_idle_timeout() => Ending::Idle,
         () = async { stop.cancelled().await; sleep(END_TIME_MAX).await } => Ending::Stopped,
     }
 }
 
-/// At the end, a connection without a request stays open for this time. A client may be about to
-/// send one, and then learns from the answer that the connection ends.
+/// During a shutdown, an idle connection stays open for this long. Its client may be about to send
+/// a request, and then learns from the response that the connection is closing.
 const END_TIME_MAX: Duration = Duration::from_secs(2);

@@ -1,7 +1,8 @@
-//! Who the client of a request is, for instances: `Forwarded` and `X-Forwarded-*`.
+//! Tells an instance who the client of a request is, in `Forwarded` and `X-Forwarded-*`.
 //!
-//! Most proxies write only one of the two, and some pass on what a client claims in the other. Both
-//! say the same to an instance, and what a trusted proxy says in `X-Forwarded-*` counts more.
+//! Most proxies write only one of the two forms, and some pass on whatever a client claims in the
+//! other. This module makes both forms agree. If a trusted proxy sends conflicting values,
+//! `X-Forwarded-*` takes precedence.
 //! Source: RFC 7239.
 
 use std::cell::RefCell;
@@ -17,49 +18,43 @@ const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto
 #[derive(Clone, Copy, Debug)]
 pub struct ClientInfo<'a> {
     pub address: IpAddr,
-    /// True if what it says about earlier clients counts.
+    /// True if the client is a trusted proxy, whose forwarding headers are believed.
     pub is_trusted: bool,
     pub has_tls: bool,
     pub last: &'a LastForwarded,
 }
 
-/// The host of a connection's last request, with its `Forwarded` and `X-Forwarded-For`.
-pub type LastForwarded = RefCell<Option<(String, [Option<HeaderValue>; 2])>>;
+/// Caches the forwarding headers of a connection's last request, so that further requests for the
+/// same host need not format them again.
+pub type LastForwarded = RefCell<Option<CachedHeaders>>;
 
-/// One of the clients of a request, from the first to the last.
+/// The values of `Forwarded` and `X-Forwarded-For` for one client and one host.
+#[derive(Debug)]
+pub struct CachedHeaders {
+    host: String,
+    forwarded: Option<HeaderValue>,
+    forwarded_for: Option<HeaderValue>,
+}
+
+/// One hop in the chain of clients and proxies that a request has passed through.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Node {
-    /// An address, or a word such as `unknown`.
+struct Hop {
+    /// The hop's IP address, or a placeholder such as `unknown`.
     name: String,
     scheme: Option<String>,
     host: Option<String>,
 }
 
-/// Says who the client is. What it says itself is kept only if it is trusted.
+/// Adds the forwarding headers that identify the client. Forwarding headers that the client has
+/// sent itself are only kept if it is a trusted proxy.
 pub fn add_client(headers: &mut HeaderMap, client: &ClientInfo<'_>) {
-    let describes_client = |name: &&HeaderName| describes_client(name.as_str());
     let scheme = if client.has_tls { "https" } else { "http" };
     let host = headers.get(HOST).filter(|host| !host.is_empty()).cloned();
-    if headers.keys().any(|name| describes_client(&name)) {
-        // A trusted proxy sets the usual spellings. Any others come from its client.
-        let is_claim = |name: &&HeaderName| {
-            !client.is_trusted
-                || name
-                    .as_str()
-                    .contains(|sign: char| sign != '-' && !sign.is_ascii_alphanumeric())
-        };
-        for name in headers
-            .keys()
-            .filter(describes_client)
-            .filter(is_claim)
-            .cloned()
-            .collect::<Vec<_>>()
-        {
-            headers.remove(name);
-        }
+    if headers.keys().any(|name| describes_client(name.as_str())) {
+        remove_untrusted(headers, client.is_trusted);
         if client.is_trusted {
             let host = host.and_then(|host| host.to_str().map(str::to_owned).ok());
-            let this_hop = Node {
+            let this_hop = Hop {
                 name: client.address.to_string(),
                 scheme: Some(scheme.to_owned()),
                 host,
@@ -67,22 +62,21 @@ pub fn add_client(headers: &mut HeaderMap, client: &ClientInfo<'_>) {
             return add_to_earlier(headers, this_hop);
         }
     }
+
     let host_text = host.as_ref().and_then(|host| host.to_str().ok());
     let mut last = client.last.borrow_mut();
-    last.take_if(|(host, _)| host != host_text.unwrap_or_default());
-    let (_, values) = last.get_or_insert_with(|| {
-        let mut forwarded = String::new();
-        let address = client.address.to_string();
-        write(&mut forwarded, &address, Some(scheme), host_text);
-        (
-            host_text.unwrap_or_default().to_owned(),
-            [forwarded, address].map(|it| it.try_into().ok()),
-        )
-    });
-    for (name, value) in [FORWARDED, X_FORWARDED_FOR].into_iter().zip(values) {
-        if let Some(value) = value {
-            headers.insert(name, value.clone());
-        }
+    if last
+        .as_ref()
+        .is_some_and(|cached| cached.host != host_text.unwrap_or_default())
+    {
+        *last = None;
+    }
+    let cached = last.get_or_insert_with(|| CachedHeaders::new(client.address, scheme, host_text));
+    if let Some(value) = &cached.forwarded {
+        headers.insert(FORWARDED, value.clone());
+    }
+    if let Some(value) = &cached.forwarded_for {
+        headers.insert(X_FORWARDED_FOR, value.clone());
     }
     if let Some(host) = host {
         headers.insert(X_FORWARDED_HOST, host);
@@ -90,66 +84,102 @@ pub fn add_client(headers: &mut HeaderMap, client: &ClientInfo<'_>) {
     headers.insert(X_FORWARDED_PROTO, HeaderValue::from_static(scheme));
 }
 
-/// Adds a client to the list that a trusted proxy has sent.
-fn add_to_earlier(headers: &mut HeaderMap, this_hop: Node) {
-    let [mut forwarded, mut addresses, schemes, hosts] = [
-        FORWARDED,
-        X_FORWARDED_FOR,
-        X_FORWARDED_PROTO,
-        X_FORWARDED_HOST,
-    ]
-    .map(|name| joined(headers, &name));
+impl CachedHeaders {
+    fn new(client: IpAddr, scheme: &str, host: Option<&str>) -> CachedHeaders {
+        let address = client.to_string();
+        let mut forwarded = String::new();
+        write(&mut forwarded, &address, Some(scheme), host);
+        CachedHeaders {
+            host: host.unwrap_or_default().to_owned(),
+            forwarded: forwarded.try_into().ok(),
+            forwarded_for: address.try_into().ok(),
+        }
+    }
+}
+
+/// Removes the forwarding headers that cannot be believed. A trusted proxy only sets the standard
+/// spellings, so a variant such as `x_forwarded_for` comes from that proxy's client.
+fn remove_untrusted(headers: &mut HeaderMap, is_trusted: bool) {
+    let untrusted: Vec<HeaderName> = headers
+        .keys()
+        .filter(|name| describes_client(name.as_str()))
+        .filter(|name| !is_trusted || has_unusual_spelling(name))
+        .cloned()
+        .collect();
+    for name in untrusted {
+        headers.remove(name);
+    }
+}
+
+fn has_unusual_spelling(name: &HeaderName) -> bool {
+    name.as_str()
+        .contains(|character: char| character != '-' && !character.is_ascii_alphanumeric())
+}
+
+/// Appends this hop to the forwarding headers that a trusted proxy has sent.
+fn add_to_earlier(headers: &mut HeaderMap, this_hop: Hop) {
+    let mut forwarded = joined(headers, &FORWARDED);
+    let mut addresses = joined(headers, &X_FORWARDED_FOR);
+    let schemes = joined(headers, &X_FORWARDED_PROTO);
+    let hosts = joined(headers, &X_FORWARDED_HOST);
+    // An invalid `Forwarded` header is treated as absent.
     let listed = parse(&forwarded).unwrap_or_default();
-    let own_scheme = this_hop.scheme.clone();
-    let own_host = this_hop.host.clone();
-    let mut clients = match &*addresses {
-        "" => listed.clone(),
-        addresses => addresses
+    let hop_scheme = this_hop.scheme.clone();
+    let hop_host = this_hop.host.clone();
+
+    let mut clients = if addresses.is_empty() {
+        listed.clone()
+    } else {
+        addresses
             .split(',')
-            .map(|name| Node::new(address_of(name)))
-            .collect(),
+            .map(|name| Hop::new(address_of(name)))
+            .collect()
     };
     clients.push(this_hop);
-    // These tell of the first client.
+    // `X-Forwarded-Proto` and `X-Forwarded-Host` describe the request of the first client.
     if let Some(first) = clients.first_mut() {
         first.scheme = first_of(&schemes).or(first.scheme.take());
         first.host = first_of(&hosts).or(first.host.take());
     }
-    let is_right = listed.len() + 1 == clients.len()
+
+    // Extend the received `Forwarded` header if it agrees with the chain, and rebuild it otherwise.
+    let is_consistent = listed.len() + 1 == clients.len()
         && listed
             .iter()
             .zip(&clients)
             .all(|(listed, client)| client.agrees_with(listed));
-    let known = if is_right { listed.len() } else { 0 };
-    if !is_right {
+    let hops_in_forwarded = if is_consistent { listed.len() } else { 0 };
+    if !is_consistent {
         forwarded.clear();
     }
-    for Node { name, scheme, host } in clients.iter().skip(known) {
+    for Hop { name, scheme, host } in clients.iter().skip(hops_in_forwarded) {
         write(&mut forwarded, name, scheme.as_deref(), host.as_deref());
     }
-    for client in clients.iter().skip(if addresses.is_empty() {
+
+    let hops_in_addresses = if addresses.is_empty() {
         0
     } else {
         clients.len() - 1
-    }) {
-        addresses += if addresses.is_empty() { "" } else { ", " };
+    };
+    for client in clients.iter().skip(hops_in_addresses) {
+        if !addresses.is_empty() {
+            addresses += ", ";
+        }
         addresses += &client.name;
     }
-    let first = listed
-        .into_iter()
-        .next()
-        .filter(|_| is_right)
-        .or(clients.into_iter().next());
-    let Node { scheme, host, .. } = first.unwrap_or_default();
-    for (name, value) in [
-        (FORWARDED, Some(forwarded)),
-        (X_FORWARDED_FOR, Some(addresses)),
-    ] {
-        headers.remove(&name);
-        add_if_missing(headers, name, value);
-    }
-    add_if_missing(headers, X_FORWARDED_PROTO, scheme.or(own_scheme));
-    add_if_missing(headers, X_FORWARDED_HOST, host.or(own_host));
+
+    let chain = if is_consistent && !listed.is_empty() {
+        listed
+    } else {
+        clients
+    };
+    let Hop { scheme, host, .. } = chain.into_iter().next().unwrap_or_default();
+    headers.remove(FORWARDED);
+    add_if_missing(headers, FORWARDED, Some(forwarded));
+    headers.remove(X_FORWARDED_FOR);
+    add_if_missing(headers, X_FORWARDED_FOR, Some(addresses));
+    add_if_missing(headers, X_FORWARDED_PROTO, scheme.or(hop_scheme));
+    add_if_missing(headers, X_FORWARDED_HOST, host.or(hop_host));
 }
 
 fn add_if_missing(headers: &mut HeaderMap, name: HeaderName, value: Option<String>) {
@@ -158,16 +188,17 @@ fn add_if_missing(headers: &mut HeaderMap, name: HeaderName, value: Option<Strin
     }
 }
 
-impl Node {
-    fn new(name: String) -> Node {
-        Node {
+impl Hop {
+    fn new(name: String) -> Hop {
+        Hop {
             name,
-            ..Node::default()
+            ..Hop::default()
         }
     }
 
-    /// False if another description is about another client, or contradicts this one.
-    fn agrees_with(&self, other: &Node) -> bool {
+    /// Returns true if `other` describes the same hop, with the same scheme and host wherever this
+    /// description specifies them.
+    fn agrees_with(&self, other: &Hop) -> bool {
         let agrees =
             |value: &Option<String>, other: &Option<String>| value.is_none() || value == other;
         self.name == other.name
@@ -176,33 +207,25 @@ impl Node {
     }
 }
 
-/// Adds a client to the text of `Forwarded`.
+/// Appends one hop to the value of a `Forwarded` header.
 fn write(text: &mut String, name: &str, scheme: Option<&str>, host: Option<&str>) {
-    let is_word = |name: &str| {
-        name.bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
-    };
     *text += if text.is_empty() { "for=" } else { ", for=" };
-    match name {
-        // An IPv6 address needs quotes.
-        name if name.contains(':') && name.parse::<IpAddr>().is_ok() => {
-            *text += "\"[";
-            *text += name;
-            *text += "]\"";
-        }
-        name => {
-            *text += if !name.is_empty() && is_word(name) {
-                name
-            } else {
-                "unknown"
-            }
-        }
+    if name.contains(':') && name.parse::<IpAddr>().is_ok() {
+        // An IPv6 address needs brackets and quotes.
+        *text += "\"[";
+        *text += name;
+        *text += "]\"";
+    } else if !name.is_empty() && is_word(name) {
+        *text += name;
+    } else {
+        *text += "unknown";
     }
     if let Some(scheme) = scheme.filter(|scheme| is_word(scheme)) {
         *text += ";proto=";
         *text += scheme;
     }
-    // What has a quote is not a host, but could end the text and add another client.
+    // A valid host contains no quote or backslash. Either one could break out of the quoted string
+    // and inject another hop.
     if let Some(host) = host.filter(|host| !host.contains(['"', '\\'])) {
         *text += ";host=\"";
         *text += host;
@@ -210,29 +233,37 @@ fn write(text: &mut String, name: &str, scheme: Option<&str>, host: Option<&str>
     }
 }
 
-/// Reads the text of `Forwarded`. None if it is not valid.
-fn parse(text: &str) -> Option<Vec<Node>> {
-    let read = |element| {
-        let mut node = Node::default();
-        for pair in split(element, ';').filter(|pair| !pair.trim().is_empty()) {
-            let (name, value) = pair.split_once('=')?;
-            let value = unquoted(value.trim())?;
-            match name.trim().to_ascii_lowercase().as_str() {
-                "for" => node.name = address_of(&value),
-                "proto" => node.scheme = Some(value),
-                "host" => node.host = Some(value),
-                _ => {}
-            }
-        }
-        Some(node)
-    };
+/// Returns true if a value can appear in a `Forwarded` header without quotes.
+fn is_word(value: &str) -> bool {
+    value
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
+/// Parses the value of a `Forwarded` header. Returns `None` if it is invalid.
+fn parse(text: &str) -> Option<Vec<Hop>> {
     split(text, ',')
         .filter(|element| !element.trim().is_empty())
-        .map(read)
+        .map(parse_element)
         .collect()
 }
 
-/// The parts between separators that are not in quotes.
+fn parse_element(element: &str) -> Option<Hop> {
+    let mut hop = Hop::default();
+    for pair in split(element, ';').filter(|pair| !pair.trim().is_empty()) {
+        let (name, value) = pair.split_once('=')?;
+        let value = unquoted(value.trim())?;
+        match name.trim().to_ascii_lowercase().as_str() {
+            "for" => hop.name = address_of(&value),
+            "proto" => hop.scheme = Some(value),
+            "host" => hop.host = Some(value),
+            _ => {}
+        }
+    }
+    Some(hop)
+}
+
+/// Splits a string at each separator that is outside of double quotes.
 fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
     let mut is_quoted = false;
     let mut is_escaped = false;
@@ -249,7 +280,10 @@ fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
 
 fn unquoted(text: &str) -> Option<String> {
     let Some(quoted) = text.strip_prefix('"') else {
-        return (!text.contains('"')).then(|| text.to_owned());
+        if text.contains('"') {
+            return None;
+        }
+        return Some(text.to_owned());
     };
     let mut plain = String::new();
     let mut letters = quoted.strip_suffix('"')?.chars();
@@ -263,7 +297,7 @@ fn unquoted(text: &str) -> Option<String> {
     Some(plain)
 }
 
-/// An address without its port and brackets, or any other name as it is.
+/// Strips the port and the brackets from an IP address. Any other name is returned unchanged.
 fn address_of(name: &str) -> String {
     let name = name.trim();
     let with_port = name
@@ -293,15 +327,22 @@ pub fn describes_client(name: &str) -> bool {
     begins_like("x-forwarded-") || begins_like("x-real-ip") || begins_like("forwarded")
 }
 
-/// Programs that make variables of headers take `_`, `.` and other signs for `-`.
+/// Returns true if a header name equals `known`, with any punctuation in place of its hyphens.
+/// Programs that turn headers into variables treat `_`, `.` and other punctuation like `-`.
 pub fn is_spelling_of(name: &str, known: &str) -> bool {
-    let is_same =
-        |(byte, known): (u8, u8)| byte == known || known == b'-' && !byte.is_ascii_alphanumeric();
-    name.len() == known.len() && name.bytes().zip(known.bytes()).all(is_same)
+    name.len() == known.len()
+        && name
+            .bytes()
+            .zip(known.bytes())
+            .all(|(byte, expected)| match expected {
+                b'-' => !byte.is_ascii_alphanumeric(),
+                _ => byte == expected,
+            })
 }
 
-/// The address that [`HashKey::Client`](crate::settings::HashKey::Client) stands for: the last one
-/// that is not a trusted proxy. The headers have been prepared for an instance.
+/// Returns the address of the original client: the last one in `X-Forwarded-For` that is not a
+/// trusted proxy. [`HashKey::Client`](crate::settings::HashKey::Client) hashes this address. Call
+/// `add_client` on the headers first.
 pub fn origin(headers: &HeaderMap, address: IpAddr, is_trusted: impl Fn(IpAddr) -> bool) -> IpAddr {
     if !is_trusted(address) {
         return address;

@@ -1,4 +1,4 @@
-//! What changes in the headers of a request and of its answer on their way through the balancer.
+//! Validates and adapts the headers of a request and of its response as they pass the balancer.
 //!
 //! Source: RFC 9110, section 7.6.1; RFC 9112, section 6.3.
 
@@ -18,7 +18,7 @@ const HTTP2_SETTINGS: HeaderName = HeaderName::from_static("http2-settings");
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
 
-/// The headers that are only for one connection.
+/// The headers that apply to a single connection, which a proxy must not forward.
 static HOP_BY_HOP: [HeaderName; 6] = [
     CONNECTION,
     TE,
@@ -28,7 +28,8 @@ static HOP_BY_HOP: [HeaderName; 6] = [
     PROXY_CONNECTION,
 ];
 
-/// An instance might act on these, although no rule has seen them. Source: RFC 9110, 6.5.1.
+/// The fields that are removed from a request's trailers, because an instance might act on them
+/// although no rule has seen them. Source: RFC 9110, 6.5.1.
 static NOT_IN_TRAILERS: [HeaderName; 13] = [
     header::AUTHORIZATION,
     header::CACHE_CONTROL,
@@ -74,7 +75,7 @@ impl From<BadRequest> for Refusal {
 /// connection, such as WebSocket.
 ///
 /// # Errors
-/// Why the request is refused.
+/// Fails if the request is malformed or unsupported.
 pub fn prepare_request(
     parts: &mut Parts,
     client: Option<&ClientInfo<'_>>,
@@ -88,15 +89,19 @@ pub fn prepare_request(
         return Err(BadRequest::TransferCoding);
     }
     join_cookies(&mut parts.headers)?;
-    let is_upgrade =
-        has_connection_headers && replace_connection_headers(&mut parts.headers, parts.version);
+    let is_upgrade = if has_connection_headers {
+        replace_connection_headers(&mut parts.headers, parts.version)
+    } else {
+        false
+    };
     if let Some(client) = client {
         add_client(&mut parts.headers, client);
     }
     Ok(is_upgrade)
 }
 
-/// Leaves one valid host in `Host`, and only the path and the query in the target.
+/// Normalizes a request so that `Host` contains exactly one valid host, and the URI contains only
+/// the path and the query.
 ///
 /// Source: RFC 9112, section 3.2; RFC 9113, section 8.3.1.
 fn take_target(parts: &mut Parts) -> Result<(), BadRequest> {
@@ -117,16 +122,16 @@ fn take_target(parts: &mut Parts) -> Result<(), BadRequest> {
         return Err(BadRequest::InvalidHost);
     }
     match (authority, sent) {
-        // HTTP/2, or an absolute URI, which replaces the header.
+        // The request uses HTTP/2 or an absolute URI. The URI's authority replaces `Host`.
         (Some(authority), _) => {
-            parts.uri.scheme().ok_or(BadRequest::InvalidPath)?;
-            parts.headers.insert(
-                HOST,
-                authority
-                    .as_str()
-                    .parse()
-                    .map_err(|_| BadRequest::InvalidHost)?,
-            );
+            if parts.uri.scheme().is_none() {
+                return Err(BadRequest::InvalidPath);
+            }
+            let host = authority
+                .as_str()
+                .parse()
+                .map_err(|_| BadRequest::InvalidHost)?;
+            parts.headers.insert(HOST, host);
             let path = parts
                 .uri
                 .path_and_query()
@@ -139,45 +144,55 @@ fn take_target(parts: &mut Parts) -> Result<(), BadRequest> {
         }
         (None, None) => return Err(BadRequest::NoHost),
     }
+
     let path = parts.uri.path();
-    let is_path = path.starts_with('/') && parts.uri.authority().is_none();
-    (is_path || path == "*" && parts.method == Method::OPTIONS)
-        .then_some(())
-        .ok_or(BadRequest::InvalidPath)
+    let is_origin_form = path.starts_with('/') && parts.uri.authority().is_none();
+    if is_origin_form {
+        return Ok(());
+    }
+    if path == "*" && parts.method == Method::OPTIONS {
+        return Ok(());
+    }
+    Err(BadRequest::InvalidPath)
 }
 
 /// Replaces the path of a request, and keeps its query.
 ///
 /// # Errors
-/// If the new one is not valid.
+/// Fails if the new path is not valid in a URI.
 pub fn set_path(head: &mut Parts, mut path: String) -> Result<(), Refusal> {
-    path.extend(head.uri.query().into_iter().flat_map(|query| ["?", query]));
-    let invalid = |_| BadRequest::InvalidPath;
-    head.uri = path.parse().map_err(invalid)?;
+    if let Some(query) = head.uri.query() {
+        path.push('?');
+        path.push_str(query);
+    }
+    head.uri = path.parse().map_err(|_| BadRequest::InvalidPath)?;
     Ok(())
 }
 
-/// The trailers of a request, without those that only its head may have.
+/// Removes the fields from a request's trailers that are only allowed in its head.
 pub fn clean_trailers(mut trailers: HeaderMap) -> HeaderMap {
-    let is_of_head = |name: &&HeaderName| {
-        let mut known = NOT_IN_TRAILERS.iter().chain(&HOP_BY_HOP);
-        describes_client(name.as_str())
-            || known.any(|known| is_spelling_of(name.as_str(), known.as_str()))
-    };
-    for name in trailers
+    let forbidden: Vec<HeaderName> = trailers
         .keys()
-        .filter(is_of_head)
+        .filter(|name| is_head_only(name))
         .cloned()
-        .collect::<Vec<_>>()
-    {
+        .collect();
+    for name in forbidden {
         trailers.remove(name);
     }
     trailers
 }
 
-/// Removes what HTTP/2 forbids, which a route may have added. Source: RFC 9113, section 8.2.2.
+fn is_head_only(name: &HeaderName) -> bool {
+    let mut known = NOT_IN_TRAILERS.iter().chain(&HOP_BY_HOP);
+    describes_client(name.as_str())
+        || known.any(|known| is_spelling_of(name.as_str(), known.as_str()))
+}
+
+/// Removes the headers that HTTP/2 forbids, which a route may have added.
+///
+/// Source: RFC 9113, section 8.2.2.
 pub fn prepare_for_http2(headers: &mut HeaderMap) {
-    // h2 refuses a length with many leading zeros.
+    // h2 rejects a `Content-Length` with many leading zeros, so the number is formatted again.
     let padded = headers
         .get(CONTENT_LENGTH)
         .filter(|length| length.as_bytes().starts_with(b"0"));
@@ -185,7 +200,8 @@ pub fn prepare_for_http2(headers: &mut HeaderMap) {
         headers.insert(CONTENT_LENGTH, length.into());
     }
     let is_forbidden = |(name, value): &(&HeaderName, &HeaderValue)| {
-        HOP_BY_HOP.contains(name) && (*name != TE || *value != "trailers")
+        let is_te_trailers = || *name == TE && *value == "trailers";
+        HOP_BY_HOP.contains(name) && !is_te_trailers()
     };
     while let Some(name) = headers
         .iter()
@@ -196,14 +212,16 @@ pub fn prepare_for_http2(headers: &mut HeaderMap) {
     }
 }
 
-/// Keeps only `TE: trailers` and the upgrade headers. Returns true for an upgrade.
+/// Removes the hop-by-hop headers of a request, except for `TE: trailers` and a supported upgrade.
+/// Returns true if the request is such an upgrade.
 ///
 /// Source: RFC 9110, sections 7.8 and 10.1.4.
 fn replace_connection_headers(headers: &mut HeaderMap, version: Version) -> bool {
-    let protocol = headers
-        .get(UPGRADE)
-        .filter(|_| version == Version::HTTP_11)
-        .cloned();
+    let protocol = if version == Version::HTTP_11 {
+        headers.get(UPGRADE).cloned()
+    } else {
+        None
+    };
     let is_trailers = |coding: &[u8]| coding.eq_ignore_ascii_case(b"trailers");
     let has_trailers = headers
         .get_all(TE)
@@ -214,17 +232,20 @@ fn replace_connection_headers(headers: &mut HeaderMap, version: Version) -> bool
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
     headers.remove(HTTP2_SETTINGS);
-    let upgrades =
-        protocol.filter(|protocol| wants_upgrade && !is_ignored_upgrade(protocol.as_bytes()));
-    let is_upgrade = upgrades.is_some();
-    if let Some(protocol) = upgrades {
-        headers.insert(UPGRADE, protocol);
-        headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+
+    let Some(protocol) = protocol else {
+        return false;
+    };
+    if !wants_upgrade || is_ignored_upgrade(protocol.as_bytes()) {
+        return false;
     }
-    is_upgrade
+    headers.insert(UPGRADE, protocol);
+    headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+    true
 }
 
-/// True if a body has another transfer coding than these. The balancer cannot pass it on.
+/// Returns true if a message uses a transfer coding that is not in `known`. The balancer cannot
+/// forward such a body.
 pub fn has_other_coding(headers: &HeaderMap, known: &[&str]) -> bool {
     let is_known = |coding: &[u8]| {
         known
@@ -242,7 +263,7 @@ pub fn list_items(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
 }
 
-/// HTTP/2 may send each cookie in a header of its own.
+/// Joins several `Cookie` headers into one, because HTTP/2 may send each cookie separately.
 ///
 /// Source: RFC 9113, section 8.2.3.
 fn join_cookies(headers: &mut HeaderMap) -> Result<(), BadRequest> {
@@ -259,13 +280,13 @@ fn join_cookies(headers: &mut HeaderMap) -> Result<(), BadRequest> {
     Ok(())
 }
 
-/// Prepares the headers of an answer for a client.
-pub fn prepare_answer(headers: &mut HeaderMap) {
-    // Chunks say how long the body is, whatever else the instance claims.
+/// Prepares the headers of an instance's response for the client.
+pub fn prepare_response(headers: &mut HeaderMap) {
+    // `Transfer-Encoding` determines the length of the body, and overrides any `Content-Length`.
     if headers.contains_key(TRANSFER_ENCODING) {
         headers.remove(CONTENT_LENGTH);
     }
-    // Equal lengths, which hyper accepts.
+    // A response may repeat the same `Content-Length`, which hyper accepts too. Only one is kept.
     let mut lengths = headers.get_all(CONTENT_LENGTH).iter();
     if let Some(first) = lengths.next()
         && (lengths.next().is_some() || first.as_bytes().contains(&b','))
@@ -273,12 +294,15 @@ pub fn prepare_answer(headers: &mut HeaderMap) {
         let length = list_items(first.as_bytes()).next().unwrap_or_default();
         let length = HeaderValue::from_bytes(length);
         headers.remove(CONTENT_LENGTH);
-        headers.extend(length.ok().map(|length| (CONTENT_LENGTH, length)));
+        if let Ok(length) = length {
+            headers.insert(CONTENT_LENGTH, length);
+        }
     }
     remove_connection_headers(headers);
 }
 
-/// Removes the headers that are only for one connection. True if `Connection` names `upgrade`.
+/// Removes the hop-by-hop headers, including those that `Connection` lists. Returns true if
+/// `Connection` lists `upgrade`.
 pub fn remove_connection_headers(headers: &mut HeaderMap) -> bool {
     let mut upgrades = false;
     if headers.contains_key(CONNECTION) {
@@ -286,8 +310,10 @@ pub fn remove_connection_headers(headers: &mut HeaderMap) -> bool {
         let names = named.iter().filter_map(|value| value.to_str().ok());
         for name in names.flat_map(|value| value.split(',')).map(str::trim) {
             upgrades |= name.eq_ignore_ascii_case("upgrade");
-            // A client must not remove what the balancer adds.
-            if let Ok(name) = name.parse::<HeaderName>().map_err(drop).and_then(allowed) {
+            // A client must not be able to remove `Host`, which the balancer has set or validated.
+            if let Ok(name) = name.parse::<HeaderName>()
+                && name != HOST
+            {
                 headers.remove(name);
             }
         }
@@ -300,10 +326,6 @@ pub fn remove_connection_headers(headers: &mut HeaderMap) -> bool {
         headers.remove(name);
     }
     upgrades
-}
-
-fn allowed(name: HeaderName) -> Result<HeaderName, ()> {
-    if name == HOST { Err(()) } else { Ok(name) }
 }
 
 #[cfg(test)]
@@ -406,7 +428,7 @@ mod tests {
                     .map(parse)
                     .map(|(name, value)| (Some(name), value)),
             );
-            prepare_answer(&mut headers);
+            prepare_response(&mut headers);
             let lengths: Vec<_> = headers.get_all("content-length").iter().collect();
             assert_eq!(lengths, expected.as_slice(), "{sent:?}");
         }

@@ -1,5 +1,5 @@
-//! The way of a request through proxies: `Via`, which shows a request that comes round again, and
-//! `Max-Forwards`, which ends it.
+//! Handles the headers that track a request's hops through proxies: `Via`, which reveals forwarding
+//! loops, and `Max-Forwards`, which limits the number of hops.
 //!
 //! Source: RFC 9110, sections 7.6.2, 7.6.3 and 9.3.8.
 
@@ -11,28 +11,28 @@ use crate::selection::hash_of;
 
 const MAX_FORWARDS: HeaderName = HeaderName::from_static("max-forwards");
 
-/// What a balancer adds to `Via` in the requests for one service.
+/// The entry that a balancer adds to the `Via` header of the requests for one service.
 #[derive(Debug)]
-pub struct OwnVia {
-    /// No other balancer has it, and no other service: a proxy behind this balancer may send a
-    /// request through it to the next service.
+pub struct ViaEntry {
+    /// A name that is unique to this balancer and this service. It includes the service because a
+    /// proxy behind this balancer may send a request through it again, to a different service.
     name: String,
-    /// With the version that most requests have.
+    /// The complete header value for HTTP/1.1, prepared in advance because most requests use it.
     usual: HeaderValue,
 }
 
-impl OwnVia {
-    /// `balancer` is a random number.
-    pub fn new(balancer: u64, service: &str) -> OwnVia {
+impl ViaEntry {
+    /// `balancer` is the random number that identifies this balancer.
+    pub fn new(balancer: u64, service: &str) -> ViaEntry {
         let name = format!("tribune-{:016x}", hash_of(service.as_bytes(), balancer));
         let usual = HeaderValue::try_from(format!("1.1 {name}"));
-        OwnVia {
+        ViaEntry {
             name,
             usual: usual.unwrap_or(HeaderValue::from_static("1.1 tribune")),
         }
     }
 
-    /// Adds this balancer. False if the request has been here before.
+    /// Appends this balancer to `Via`. Returns false if the request has been here before.
     pub fn add(&self, headers: &mut HeaderMap, version: Version) -> bool {
         if version == Version::HTTP_11 && !headers.contains_key(VIA) {
             headers.insert(VIA, self.usual.clone());
@@ -60,8 +60,9 @@ impl OwnVia {
     }
 }
 
-/// Counts this balancer in `Max-Forwards`. The answer, if the request must not go further.
-pub fn answer_as_last(parts: &mut Parts) -> Option<Response<String>> {
+/// Decrements `Max-Forwards` in an `OPTIONS` or `TRACE` request. If the value is already zero, the
+/// request must not be forwarded, and this function returns the response for it.
+pub fn apply_max_forwards(parts: &mut Parts) -> Option<Response<String>> {
     if !matches!(parts.method, Method::OPTIONS | Method::TRACE) {
         return None;
     }
@@ -81,7 +82,7 @@ pub fn answer_as_last(parts: &mut Parts) -> Option<Response<String>> {
         return Some(Response::new(String::new()));
     }
     let mut message = format!("{} {} {:?}\r\n", parts.method, parts.uri, parts.version);
-    // What is secret stays with the client.
+    // A response to `TRACE` echoes the request, but must leave out its credentials.
     let shown = parts
         .headers
         .iter()
@@ -104,8 +105,8 @@ mod tests {
 
     #[test]
     fn a_request_that_comes_round_again_is_noticed() {
-        let web = OwnVia::new(1, "web");
-        let api = OwnVia::new(1, "api");
+        let web = ViaEntry::new(1, "web");
+        let api = ViaEntry::new(1, "api");
         let mut headers = HeaderMap::new();
         assert!(web.add(&mut headers, Version::HTTP_11));
         headers.append(VIA, "1.0 other, 1.1 cache (tribune)".parse().unwrap());
@@ -113,7 +114,7 @@ mod tests {
             api.add(&mut headers, Version::HTTP_2),
             "another service is another way"
         );
-        assert!(OwnVia::new(2, "web").add(&mut headers, Version::HTTP_10));
+        assert!(ViaEntry::new(2, "web").add(&mut headers, Version::HTTP_10));
         let all = headers[VIA].to_str().unwrap().to_owned();
         let versions: Vec<_> = all
             .split(", ")
@@ -132,7 +133,7 @@ mod tests {
                 .header("max-forwards", left)
                 .header("cookie", "secret");
             let (mut parts, ()) = request.body(()).unwrap().into_parts();
-            let answer = answer_as_last(&mut parts);
+            let answer = apply_max_forwards(&mut parts);
             (
                 answer,
                 parts.headers["max-forwards"].to_str().unwrap().to_owned(),

@@ -1,4 +1,4 @@
-//! What changes in the head of a request, and in that of its response.
+//! The changes that the proxy makes to the heads of requests and responses.
 
 pub mod forwarded;
 pub mod headers;

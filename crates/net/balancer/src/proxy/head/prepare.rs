@@ -1,4 +1,4 @@
-//! Finds out where a request goes, and makes its head ready for an instance.
+//! Determines where a request goes, and prepares its head for the instance.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,27 +20,28 @@ use crate::selection::Policy;
 /// Where a request goes.
 pub struct Route {
     pub service: Arc<Service>,
-    /// Requests with the same one go to the same instance.
+    /// With the hash policy, requests with the same key go to the same instance.
     pub key: u64,
-    /// Set if the client wants another protocol.
+    /// Set if the client asks to switch to another protocol, such as WebSocket.
     pub upgrade: Option<OnUpgrade>,
-    /// None without a router.
+    /// The router's observer of this request. A balancer without a router has none.
     pub exchange: Option<Rc<dyn Exchange>>,
     pub retries: Option<Arc<RetryPolicy>>,
     pub host: InstanceHost,
-    /// The instance that gets the request if it can take one.
+    /// Identifies an instance that gets the request whenever it can take it.
     pub pin: Option<u64>,
-    /// True if failures get the statuses that Envoy gives.
+    /// True if failures are reported with the same status codes that Envoy uses.
     pub is_mesh: bool,
 }
 
-/// What an instance gets as `Host`.
+/// The value of the `Host` header that an instance receives.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum InstanceHost {
+    /// The host of the client's request, unchanged.
     OfRequest,
-    /// Its own host name, if it has one.
+    /// The instance's host name. If its address is an IP address, the request's host is kept.
     Name,
-    /// Its address and port.
+    /// The instance's address and port.
     Address,
 }
 
@@ -61,15 +62,17 @@ impl Route {
 
 impl InstanceHost {
     pub fn of(backend: &Backend) -> InstanceHost {
-        match (backend.sends_address_as_host, backend.rewrites_host) {
-            (true, _) => InstanceHost::Address,
-            (false, true) => InstanceHost::Name,
-            (false, false) => InstanceHost::OfRequest,
+        if backend.sends_address_as_host {
+            InstanceHost::Address
+        } else if backend.rewrites_host {
+            InstanceHost::Name
+        } else {
+            InstanceHost::OfRequest
         }
     }
 }
 
-/// For a balancer without a router.
+/// Prepares and routes a request by the balancer's own settings, when there is no router.
 pub fn prepare(rules: &Rules, parts: &mut Parts, client: &Client) -> Result<Route, Refusal> {
     let settings = &rules.settings;
     let version = parts.version;
@@ -95,7 +98,7 @@ pub fn prepare(rules: &Rules, parts: &mut Parts, client: &Client) -> Result<Rout
     })
 }
 
-/// Names this balancer in `Via`, and makes the request one of HTTP/1.1.
+/// Adds this balancer to `Via`, rejects a looping request, and sets the version to HTTP/1.1.
 #[inline]
 pub fn add_hop(service: &Service, parts: &mut Parts) -> Result<(), Refusal> {
     if !service.via.add(&mut parts.headers, parts.version) {
@@ -107,7 +110,7 @@ pub fn add_hop(service: &Service, parts: &mut Parts) -> Result<(), Refusal> {
         return Err(Refusal::new(StatusCode::LOOP_DETECTED, text));
     }
     if parts.headers.get(HOST).is_some_and(HeaderValue::is_empty) {
-        // An old client. Some servers refuse an empty name.
+        // An HTTP/1.0 client may send no host, but some servers reject an empty `Host` header.
         if let Ok(name) = HeaderValue::try_from(&service.name) {
             parts.headers.insert(HOST, name);
         }
@@ -116,20 +119,23 @@ pub fn add_hop(service: &Service, parts: &mut Parts) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Cleans the head of a request. Returns its upgrade, if the client wants another protocol.
+/// Validates and cleans the head of a request. If the client asks to switch protocols, returns the
+/// future that yields its connection after the switch.
 pub fn prepare_head(
     parts: &mut Parts,
     client: Option<&ClientInfo<'_>>,
 ) -> Result<Option<OnUpgrade>, Refusal> {
-    let upgrades = prepare_request(parts, client)?;
-    Ok(upgrades.then(|| {
-        let mut request = Request::new(());
-        *request.extensions_mut() = std::mem::take(&mut parts.extensions);
-        hyper::upgrade::on(request)
-    }))
+    let is_upgrade = prepare_request(parts, client)?;
+    if !is_upgrade {
+        return Ok(None);
+    }
+    // hyper stores the upgrade in the extensions, and only hands it out for a whole `Request`.
+    let mut request = Request::new(());
+    *request.extensions_mut() = std::mem::take(&mut parts.extensions);
+    Ok(Some(hyper::upgrade::on(request)))
 }
 
-/// Names the scheme and the host as HTTP/2 does.
+/// Converts a request to HTTP/2, which carries the scheme and the host in the URI.
 ///
 /// Source: RFC 9113, section 8.3.1.
 pub fn prepare_http2(parts: &mut Parts, has_tls: bool) -> Result<(), Refusal> {
@@ -138,18 +144,18 @@ pub fn prepare_http2(parts: &mut Parts, has_tls: bool) -> Result<(), Refusal> {
         .scheme(if has_tls { "https" } else { "http" })
         .authority(host.as_ref().map_or(&b""[..], HeaderValue::as_bytes))
         .path_and_query(parts.uri.path_and_query().map_or("/", |path| path.as_str()));
-    let invalid = |_| {
+    parts.uri = uri.build().map_err(|_| {
         Refusal::new(
             StatusCode::BAD_REQUEST,
             "the host of the request is invalid",
         )
-    };
-    parts.uri = uri.build().map_err(invalid)?;
+    })?;
     parts.version = Version::HTTP_2;
     Ok(())
 }
 
-/// True for gRPC, which needs HTTP/2. gRPC-Web is made for HTTP/1.1.
+/// Returns true for a gRPC request, which needs HTTP/2. gRPC-Web does not count, because it works
+/// over HTTP/1.1.
 pub fn is_grpc(headers: &HeaderMap) -> bool {
     let kind = headers
         .get(CONTENT_TYPE)

@@ -1,5 +1,5 @@
-//! Reads the same bytes with our own code and with hyper, for property tests and for the fuzzer.
-//! Each check panics at a difference that has no reason here.
+//! Parses the same bytes with our own code and with hyper, for property tests and for the fuzzer.
+//! Each check panics at any difference that this file does not list as intended.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use super::reader::Reader;
 use crate::limits::Limits;
 use crate::request_lines::{self, RequestLines};
 
-/// A body as far as it could be read, and whether that is all of it.
+/// The part of a body that could be read, and whether that is the whole body.
 #[derive(Debug, Default, PartialEq)]
 struct Content {
     data: Vec<u8>,
@@ -28,25 +28,23 @@ struct Content {
 
 type Message = (StatusCode, HeaderMap, Content);
 
-/// Whatever an instance sends, both read the same response, or one of them refuses it.
+/// Checks that our parser and hyper read the same response from these bytes, apart from the known
+/// cases in which only one of them accepts it.
 ///
 /// # Panics
-/// If they differ.
+/// Panics if the two parsers differ in any other way.
 pub fn compare_response(bytes: &[u8]) {
-    let own = run(read_ourselves(bytes));
-    let of_hyper = run(read_with_hyper(bytes));
-    let has = |text: &[u8]| {
-        bytes
-            .windows(text.len())
-            .any(|part| part.eq_ignore_ascii_case(text))
-    };
-    // Control characters are refused, since lines with them would be dropped.
+    let ours = run(read_ourselves(bytes));
+    let hypers = run(read_with_hyper(bytes));
+    let has = |text: &[u8]| contains_ignore_case(bytes, text);
+    // Our parser rejects control characters, because a header line with one would otherwise be
+    // dropped silently.
     let is_stricter = bytes
         .iter()
         .any(|byte| byte.is_ascii_control() && !b"\t\r\n".contains(byte));
-    // Old servers send chunks with HTTP/1.0, and mean them.
+    // Our parser accepts chunked bodies in HTTP/1.0, because some old servers really send them.
     let is_more_tolerant = has(b"HTTP/1.0") && has(b"transfer-encoding");
-    match (&own, &of_hyper) {
+    match (&ours, &hypers) {
         (Some((status, headers, body)), Some((their_status, their_headers, their_body))) => {
             assert_eq!(
                 (status, fields(headers)),
@@ -54,8 +52,9 @@ pub fn compare_response(bytes: &[u8]) {
             );
             let common = body.data.len().min(their_body.data.len());
             let is_chunked = has(b"chunked");
-            // They differ in the white space and the line ends that they accept around chunks.
-            if is_chunked && !(body.is_complete && their_body.is_complete) {
+            let are_both_complete = body.is_complete && their_body.is_complete;
+            // The two parsers accept different whitespace and line endings around chunks.
+            if is_chunked && !are_both_complete {
                 assert_eq!(body.data.get(..common), their_body.data.get(..common));
             } else {
                 assert_eq!(body, their_body);
@@ -65,24 +64,27 @@ pub fn compare_response(bytes: &[u8]) {
         (None, Some(_)) => {
             assert!(
                 is_stricter || has_huge_number(bytes),
-                "only hyper reads {of_hyper:?}"
+                "only hyper reads {hypers:?}"
             )
         }
-        (Some(_), None) => assert!(is_more_tolerant, "only we read {own:?}"),
+        (Some(_), None) => assert!(is_more_tolerant, "only we read {ours:?}"),
     }
 }
 
-/// Whatever a client sends, hyper reads the same bodies from it with encoded request lines.
+/// Checks that encoding the request lines in a client's bytes does not change the request bodies
+/// that hyper reads from them.
 ///
 /// # Panics
-/// If it does not.
+/// Panics if a body changes or is lost.
 pub fn compare_requests(bytes: &[u8]) {
     let plain = run(bodies_of_requests(bytes));
     for reader in [request_lines::Reader::Proxy, request_lines::Reader::Api] {
         let mut lines = RequestLines::new(reader);
-        let parts = bytes.chunks(1 + bytes.len() % 50);
-        let parts = parts.flat_map(|part| lines.encode(part).unwrap_or_else(|| part.to_vec()));
-        let encoded = run(bodies_of_requests(&Vec::from_iter(parts)));
+        let mut encoded_bytes = Vec::new();
+        for part in bytes.chunks(1 + bytes.len() % 50) {
+            encoded_bytes.extend(lines.encode(part).unwrap_or_else(|| part.to_vec()));
+        }
+        let encoded = run(bodies_of_requests(&encoded_bytes));
         // Encoding may make more requests valid.
         assert!(
             encoded.starts_with(&plain),
@@ -91,22 +93,31 @@ pub fn compare_requests(bytes: &[u8]) {
     }
 }
 
-/// Without the length, which counts only through the body, and without the spaces of folded lines.
+fn contains_ignore_case(bytes: &[u8], text: &[u8]) -> bool {
+    bytes
+        .windows(text.len())
+        .any(|part| part.eq_ignore_ascii_case(text))
+}
+
+/// Returns the headers in a comparable form. `Content-Length` is left out because the bodies are
+/// compared anyway, and whitespace is removed because folded lines may be joined differently.
 fn fields(headers: &HeaderMap) -> BTreeSet<(&str, Vec<u8>)> {
     let fields = headers.iter().filter(|(name, _)| **name != CONTENT_LENGTH);
-    let visible = |value: &[u8]| {
-        value
-            .iter()
-            .copied()
-            .filter(|byte| !byte.is_ascii_whitespace())
-            .collect()
-    };
     fields
-        .map(|(name, value)| (name.as_str(), visible(value.as_bytes())))
+        .map(|(name, value)| (name.as_str(), without_whitespace(value.as_bytes())))
         .collect()
 }
 
-/// We refuse a length that most clients would read as negative.
+fn without_whitespace(value: &[u8]) -> Vec<u8> {
+    value
+        .iter()
+        .copied()
+        .filter(|byte| !byte.is_ascii_whitespace())
+        .collect()
+}
+
+/// Returns true if the bytes may contain a length beyond `i64::MAX`. Our parser rejects such a
+/// length, because most clients would read it as negative.
 fn has_huge_number(bytes: &[u8]) -> bool {
     bytes
         .split(|byte| !byte.is_ascii_digit())
@@ -133,7 +144,7 @@ async fn read_with_hyper(bytes: &[u8]) -> Option<Message> {
         .allow_spaces_after_header_name_in_responses(true)
         .allow_obsolete_multiline_headers_in_responses(true)
         .ignore_invalid_headers_in_responses(true);
-    // hyper takes bytes that come before its request for an error.
+    // hyper treats bytes that arrive before its request as an error, so the first read is delayed.
     let stream = TokioIo::new(join(AfterRequest(false).chain(bytes), sink()));
     let (mut sender, connection) = builder.handshake(stream).await.ok()?;
     let response = sender.send_request(Request::new(String::new()));
@@ -149,7 +160,9 @@ async fn bodies_of_requests(bytes: &[u8]) -> Vec<Vec<u8>> {
     let bodies = RefCell::new(Vec::new());
     let service = service_fn(|request: Request<Incoming>| async {
         let Content { data, is_complete } = content_of(request.into_body()).await;
-        bodies.borrow_mut().extend(is_complete.then_some(data));
+        if is_complete {
+            bodies.borrow_mut().push(data);
+        }
         Ok::<_, Infallible>(Response::new(String::new()))
     });
     let mut builder = hyper::server::conn::http1::Builder::new();
@@ -157,7 +170,7 @@ async fn bodies_of_requests(bytes: &[u8]) -> Vec<Vec<u8>> {
         .half_close(true)
         .header_read_timeout(None)
         .max_headers(2 * bytes.len());
-    // An error ends the list.
+    // An invalid request ends the connection, and the bodies read until then are the result.
     let _ = builder
         .serve_connection(TokioIo::new(join(bytes, sink())), service)
         .await;
@@ -194,15 +207,15 @@ impl AsyncRead for AfterRequest {
         _: &mut Context<'_>,
         _: &mut ReadBuf<'_>,
     ) -> Poll<std::io::Result<()>> {
-        if std::mem::replace(&mut self.0, true) {
-            Poll::Ready(Ok(()))
-        } else {
-            Poll::Pending
+        if self.0 {
+            return Poll::Ready(Ok(()));
         }
+        self.0 = true;
+        Poll::Pending
     }
 }
 
-/// All input is in memory, so nothing has to wait for long.
+/// Polls a future in a busy loop. All input is in memory, so the future is never pending for long.
 fn run<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     loop {

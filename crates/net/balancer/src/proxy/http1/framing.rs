@@ -1,4 +1,5 @@
-//! Splits the body of a response from the bytes around it.
+//! Decodes the framing of an HTTP/1.1 response body: a fixed length, chunks, or the end of the
+//! connection.
 //!
 //! Source: RFC 9112, sections 6.3 and 7.1.
 
@@ -12,10 +13,10 @@ use super::head::{FIELDS_MAX, header_map};
 
 const INVALID_CHUNK: Http1Error = Http1Error::Invalid("an invalid chunk");
 
-/// What comes next in a body. The numbers are the bytes that are left.
+/// What the decoder expects next in a body. The numbers count the bytes that remain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Framing {
-    /// Every body ends in `Length(0)`.
+    /// A body of known length. `Length(0)` is also the final state of every other framing.
     Length(u64),
     UntilClose,
     ChunkSize,
@@ -24,10 +25,11 @@ pub enum Framing {
 }
 
 impl Framing {
-    /// Takes the next frame from `unread`. None at the end, or if that needs more bytes.
+    /// Takes the next frame from `unread`. Returns `None` at the end of the body, or if more bytes
+    /// are needed.
     ///
     /// # Errors
-    /// If a chunk or a trailer is invalid. Later calls then fail in the same way.
+    /// Fails if a chunk or a trailer is invalid. Later calls then fail in the same way.
     pub fn take(&mut self, unread: &mut Bytes) -> Result<Option<Frame<Bytes>>, Http1Error> {
         while !unread.is_empty() {
             match self {
@@ -58,7 +60,10 @@ impl Framing {
                         break;
                     };
                     *self = Framing::Length(0);
-                    return Ok((!trailers.is_empty()).then(|| Frame::trailers(trailers)));
+                    if trailers.is_empty() {
+                        return Ok(None);
+                    }
+                    return Ok(Some(Frame::trailers(trailers)));
                 }
             }
         }
@@ -66,8 +71,8 @@ impl Framing {
     }
 }
 
-/// httparse alone would accept a line without a digit or with a line feed in an extension, and
-/// refuse one with many leading zeros.
+/// Takes the line with a chunk's size from `unread`, if it is complete. httparse alone would accept
+/// a line without a digit or with a line feed in an extension, and reject many leading zeros.
 fn take_chunk_size(unread: &mut Bytes) -> Result<Option<u64>, Http1Error> {
     let line = unread
         .split_inclusive(|byte| *byte == b'\n')

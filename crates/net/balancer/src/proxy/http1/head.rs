@@ -14,7 +14,8 @@ use super::Http1Error;
 use super::framing::Framing;
 use crate::proxy::head::headers::list_items;
 
-/// In trailers. A head with up to as many needs no allocation.
+/// The maximum number of trailer fields. A head with up to this many fields is parsed without an
+/// allocation.
 pub const FIELDS_MAX: usize = 100;
 
 pub enum Head {
@@ -26,10 +27,11 @@ pub enum Head {
     },
 }
 
-/// Takes a head from `unread`, if it is complete. A final one takes over the request's header map.
+/// Takes a response head from `unread`, if it is complete. A final response reuses the memory of
+/// the request's header map, and leaves that map empty.
 ///
 /// # Errors
-/// If it is invalid, or its body has no clear length.
+/// Fails if the head is invalid, or does not determine the length of the body.
 pub fn take<B>(
     unread: &mut Bytes,
     request: &mut Request<B>,
@@ -37,10 +39,13 @@ pub fn take<B>(
 ) -> Result<Option<Head>, Http1Error> {
     let mut usual = [const { MaybeUninit::uninit() }; FIELDS_MAX];
     let mut many = Vec::new();
-    let fields = usual.get_mut(..fields_max).unwrap_or_else(|| {
-        many.resize(fields_max, MaybeUninit::uninit());
-        &mut many
-    });
+    let fields = match usual.get_mut(..fields_max) {
+        Some(fields) => fields,
+        None => {
+            many.resize(fields_max, MaybeUninit::uninit());
+            many.as_mut_slice()
+        }
+    };
     let mut parsed = httparse::Response::new(&mut []);
     let outcome = ParserConfig::default()
         .allow_spaces_after_header_name_in_responses(true)
@@ -50,17 +55,12 @@ pub fn take<B>(
     let Status::Complete(length) = outcome else {
         return Ok(None);
     };
-    // A line without a valid name means nothing to a client, but one with an invalid value would be
-    // missed. It is a fold over all bytes, so that the compiler tests many at once.
-    let is_control = |byte: &u8| byte.is_ascii_control() & !matches!(byte, b'\t' | b'\r' | b'\n');
-    if unread
-        .split_at(length)
-        .0
-        .iter()
-        .fold(false, |found, byte| found | is_control(byte))
-    {
+    // httparse skips invalid lines. That is harmless for a line without a valid name, but a client
+    // would miss a header that was dropped for a control character in its value.
+    if has_control_character(unread.split_at(length).0) {
         return Err(Http1Error::Invalid("a control character in its head"));
     }
+
     let status = parsed.code.and_then(|code| StatusCode::from_u16(code).ok());
     let status = status.ok_or(httparse::Error::Status)?;
     let head = if status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS {
@@ -93,7 +93,17 @@ pub fn take<B>(
     Ok(Some(head))
 }
 
-/// Chunks count even in HTTP/1.0, which has none: servers that send them mean them.
+/// Checks every byte without stopping early, so that the compiler can vectorize the loop.
+#[inline]
+fn has_control_character(bytes: &[u8]) -> bool {
+    let is_control = |byte: &u8| byte.is_ascii_control() & !matches!(byte, b'\t' | b'\r' | b'\n');
+    bytes
+        .iter()
+        .fold(false, |found, byte| found | is_control(byte))
+}
+
+/// Determines how the body of a response is delimited. Chunked coding is honoured even in HTTP/1.0,
+/// which does not define it, because servers that announce it do use it.
 fn framing(
     method: &Method,
     status: StatusCode,
@@ -110,18 +120,23 @@ fn framing(
             Framing::UntilClose
         });
     }
-    let mut lengths = items_of(fields, "content-length").map(|digits| {
-        let digits = str::from_utf8(digits)
-            .ok()
-            .filter(|it| !it.starts_with(['+', '-']))?;
-        // Most clients would read a larger one as negative.
-        digits.parse().ok().map(i64::unsigned_abs)
-    });
+    let mut lengths = items_of(fields, "content-length").map(parse_length);
     match lengths.next() {
         None => Ok(Framing::UntilClose),
-        Some(Some(first)) if lengths.all(|it| it == Some(first)) => Ok(Framing::Length(first)),
+        Some(Some(first)) if lengths.all(|length| length == Some(first)) => {
+            Ok(Framing::Length(first))
+        }
         Some(_) => Err(Http1Error::Invalid("an invalid Content-Length")),
     }
+}
+
+fn parse_length(digits: &[u8]) -> Option<u64> {
+    let digits = str::from_utf8(digits).ok()?;
+    if digits.starts_with(['+', '-']) {
+        return None;
+    }
+    // The length must fit into an `i64`, because most clients would read a larger one as negative.
+    digits.parse().ok().map(i64::unsigned_abs)
 }
 
 /// Replaces the contents of `map` with fields that were parsed from `source`.

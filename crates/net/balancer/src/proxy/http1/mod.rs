@@ -39,15 +39,15 @@ pub struct Http1 {
     pub address: String,
     probe: Probe,
     reader: Reader<ReadHalf<InstanceStream>>,
-    /// Empty while a request is being written, and after that has failed.
+    /// The writer is absent while a request is being written, and after a write has failed.
     writer: Rc<RefCell<Option<Writer>>>,
     /// Sends the rest of a request whose response has already begun.
     upload: Option<JoinHandle<Result<(), Http1Error>>>,
-    /// The client of the last request, if it has HTTP/1.
+    /// The connection of the client that sent the last request, if that client uses HTTP/1.
     client: Option<Arc<Http1Link>>,
 }
 
-/// Why there is no complete response.
+/// Why an instance has not delivered a complete response.
 #[derive(Debug, thiserror::Error)]
 pub enum Http1Error {
     #[error("connection closed before message completed")]
@@ -89,7 +89,8 @@ impl Http1 {
         self.probe.is_retired()
     }
 
-    /// False if the instance has closed the connection, is about to, or has sent stray bytes.
+    /// Returns false if the instance has closed the connection, has announced that it will, or has
+    /// sent unexpected bytes.
     pub fn is_open(&mut self) -> bool {
         self.reader.is_open()
     }
@@ -98,7 +99,7 @@ impl Http1 {
     /// request's headers.
     ///
     /// # Errors
-    /// If there is no valid head. The request is then unchanged.
+    /// Fails if no valid response head arrives. The request is unchanged in that case.
     pub async fn send(
         &mut self,
         request: &mut Request<RequestBody>,
@@ -116,20 +117,28 @@ impl Http1 {
         let pass_on = |status, headers| interim.pass_on(status, headers);
         let on_wait = || pass_half_close(client.as_deref(), slot);
         if request.body().is_end_stream() {
-            // An instance that has stopped reading may still have said why.
-            if writer.flush().await.is_ok() {
+            // Read the response even if the write fails, because an instance that has stopped
+            // reading may still have sent an error response.
+            let flushed = writer.flush().await;
+            if flushed.is_ok() {
                 slot.replace(Some(writer));
             }
             return reader.head(request, pass_on, on_wait).await;
         }
+
         let slot = Rc::clone(slot);
         let mut body = request.body().clone();
         let mut upload = Box::pin(async move {
             match writer.send_body(&mut body, body_format).await {
-                Ok(()) => drop(slot.replace(Some(writer))),
-                // Many clients read the response only after they have sent everything.
+                Ok(()) => {
+                    slot.replace(Some(writer));
+                }
+                // The instance has stopped reading. Discard the rest of the body, because many
+                // clients read the response only after they have sent everything.
                 Err(Http1Error::Io(_)) => {
-                    while let Some(Ok(_)) = poll_fn(|it| Pin::new(&mut body).poll_frame(it)).await {
+                    while let Some(Ok(_)) =
+                        poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+                    {
                     }
                 }
                 Err(error) => return Err(error),
@@ -139,7 +148,13 @@ impl Http1 {
         let mut head = pin!(reader.head(request, pass_on, on_wait));
         tokio::select! {
             biased;
-            head = &mut head => head.inspect(|_| self.upload = Some(spawn_local(upload))),
+            head = &mut head => {
+                // The instance has responded early, so the upload continues in its own task.
+                if head.is_ok() {
+                    self.upload = Some(spawn_local(upload));
+                }
+                head
+            }
             sent = &mut upload => {
                 sent?;
                 head.await
@@ -147,12 +162,13 @@ impl Http1 {
         }
     }
 
-    /// The next part of the response's body. It fails if the request's body does.
+    /// Reads the next frame of the response's body. Fails if the client's request body has failed.
     pub fn poll_frame(
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Http1Error>>> {
-        if let Some(Poll::Ready(ended)) = self.upload.as_mut().map(|it| Pin::new(it).poll(context))
+        if let Some(upload) = &mut self.upload
+            && let Poll::Ready(ended) = Pin::new(upload).poll(context)
         {
             self.upload = None;
             ended.unwrap_or(Ok(()))?;
@@ -170,13 +186,15 @@ impl Http1 {
     }
 
     pub fn abort_upload(&self) {
-        self.upload.iter().for_each(JoinHandle::abort);
+        if let Some(upload) = &self.upload {
+            upload.abort();
+        }
     }
 
     /// After `101 Switching Protocols`, copies bytes both ways until both sides have closed.
     pub async fn tunnel(&mut self, client: (impl AsyncRead + AsyncWrite, Probe)) {
         if let Some(upload) = self.upload.take() {
-            // After a failure there is no writer.
+            // A failed upload does not return the writer, so the check below covers its error.
             let _ = upload.await;
         }
         let Some(mut writer) = self.writer.take() else {
@@ -188,7 +206,8 @@ impl Http1 {
     }
 }
 
-/// Only the instance can decide whether a client that has closed its side is still worth an answer.
+/// Forwards a client's half-close to the instance by dropping the writer. Only the instance can
+/// decide whether such a client should still get a response.
 fn pass_half_close(client: Option<&Http1Link>, writer: &RefCell<Option<Writer>>) {
     if client.is_some_and(Http1Link::has_half_closed) {
         writer.take();
@@ -196,7 +215,7 @@ fn pass_half_close(client: Option<&Http1Link>, writer: &RefCell<Option<Writer>>)
 }
 
 impl Drop for Http1 {
-    /// Only an instance whose response is complete gets the rest of its request.
+    /// Aborts the upload of the request, unless the instance has sent its complete response.
     fn drop(&mut self) {
         if self.bytes_left() != Some(0) {
             self.abort_upload();

@@ -17,14 +17,14 @@ use super::framing::Framing;
 use super::head::{self, Head};
 use crate::limits::Limits;
 
-/// Reads grow from this size while they fill the buffer.
+/// The initial size of a read. The size grows while reads keep filling the buffer.
 const READ_BYTES_MIN: usize = 4 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
 
 pub struct Reader<S> {
     stream: S,
     unread: Bytes,
-    /// Room for the next read. While that waits, the unread bytes are here.
+    /// The buffer for the next read. While that read is pending, it also holds the unread bytes.
     buffer: BytesMut,
     read_bytes: usize,
     framing: Framing,
@@ -47,25 +47,31 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         }
     }
 
-    /// Between responses, the instance must be silent. This usually needs no system call.
+    /// Returns true if the connection can carry another request, which requires the instance to be
+    /// silent between responses. The check usually needs no system call.
     pub fn is_open(&mut self) -> bool {
-        let stream = &mut self.stream;
-        // An exhausted budget of the task must not look like silence.
-        let read = unconstrained(poll_fn(|context| {
-            Pin::new(&mut *stream).poll_read(context, &mut ReadBuf::new(&mut [0]))
-        }));
-        self.keeps_alive = self.keeps_alive
-            && self.unread.is_empty()
-            && pin!(read)
-                .poll(&mut Context::from_waker(Waker::noop()))
-                .is_pending();
+        self.keeps_alive = self.keeps_alive && self.unread.is_empty() && self.is_silent();
         self.keeps_alive
     }
 
-    /// Waits for the final head of a response, and passes interim ones on.
+    /// Returns true if neither data nor the end of the stream is waiting to be read.
+    fn is_silent(&mut self) -> bool {
+        let stream = &mut self.stream;
+        // Without `unconstrained`, tokio returns `Pending` once the task has used up its scheduling
+        // budget, which would look like silence.
+        let read = unconstrained(poll_fn(|context| {
+            Pin::new(&mut *stream).poll_read(context, &mut ReadBuf::new(&mut [0]))
+        }));
+        pin!(read)
+            .poll(&mut Context::from_waker(Waker::noop()))
+            .is_pending()
+    }
+
+    /// Waits for the head of the final response. Calls `pass_on` for each interim response, and
+    /// `on_wait` whenever a read is pending.
     ///
     /// # Errors
-    /// If there is no valid one.
+    /// Fails if no valid head arrives.
     pub async fn head<B>(
         &mut self,
         request: &mut Request<B>,
@@ -75,7 +81,9 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         loop {
             let more = poll_fn(|context| {
                 let more = self.poll_more(context);
-                more.is_pending().then(&on_wait);
+                if more.is_pending() {
+                    on_wait();
+                }
                 more
             });
             more.await?;
@@ -93,7 +101,7 @@ impl<S: AsyncRead + Unpin> Reader<S> {
                     Head::Interim(status, headers) => pass_on(status, headers),
                 }
             }
-            // Endless interim responses must not keep the task from its timer.
+            // Yield, so that an endless series of interim responses cannot starve the timeout.
             tokio::task::yield_now().await;
         }
     }
@@ -113,7 +121,7 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         }
     }
 
-    /// What has arrived after a response, and the stream with the rest.
+    /// Returns the bytes that have been read past the response, and the stream that has the rest.
     pub fn rest(&mut self) -> (&[u8], &mut S) {
         (&self.unread, &mut self.stream)
     }
@@ -136,18 +144,18 @@ impl<S: AsyncRead + Unpin> Reader<S> {
         }
     }
 
-    /// Adds at least one byte to the unread ones.
+    /// Reads at least one more byte from the stream, and appends it to `unread`.
     fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Http1Error>> {
         self.buffer
             .extend_from_slice(&std::mem::take(&mut self.unread));
-        let room = self.read_bytes.min(self.head_bytes_max - self.buffer.len());
-        if room == 0 {
+        let read_bytes_max = self.read_bytes.min(self.head_bytes_max - self.buffer.len());
+        if read_bytes_max == 0 {
             return Poll::Ready(Err(Http1Error::Invalid(
                 "more headers than max_header_bytes allows",
             )));
         }
-        self.buffer.reserve(room);
-        let mut limited = (&mut self.buffer).limit(room);
+        self.buffer.reserve(read_bytes_max);
+        let mut limited = (&mut self.buffer).limit(read_bytes_max);
         let count = ready!(pin!(self.stream.read_buf(&mut limited)).poll(context))?;
         self.read_bytes = (2 * count)
             .max(self.read_bytes / 2)

@@ -1,6 +1,6 @@
 //! Writes requests to an instance.
 //!
-//! Invariant: only this file says where a body ends, whatever the request's headers claim.
+//! Invariant: only this file determines a body's framing, whatever the request's headers claim.
 //! Source: RFC 9112, sections 3, 6 and 7.1.
 
 use std::future::poll_fn;
@@ -18,7 +18,7 @@ use crate::proxy::head::headers::list_items;
 use crate::proxy::tls::InstanceStream;
 use crate::proxy::upload::RequestBody;
 
-/// Shorter parts of a body are joined, if they have already arrived.
+/// Body frames that have already arrived are combined into writes of at least this size.
 const WRITE_BYTES_MIN: usize = 8 << 10;
 
 pub struct Writer {
@@ -27,7 +27,7 @@ pub struct Writer {
     is_upgraded: bool,
 }
 
-/// What the head of a request has announced.
+/// The framing that the head of a request has announced for its body.
 pub enum BodyFormat {
     Length(u64),
     Chunked { trailers: Vec<HeaderName> },
@@ -42,7 +42,7 @@ impl Writer {
         }
     }
 
-    /// The stream for another protocol, which then decides how it ends.
+    /// Hands the stream to an upgraded protocol, which becomes responsible for shutting it down.
     pub fn upgrade(&mut self) -> &mut WriteHalf<InstanceStream> {
         self.is_upgraded = true;
         &mut self.stream
@@ -57,7 +57,7 @@ impl Writer {
             self.put([b"?", query.as_bytes()]);
         }
         self.put([b" HTTP/1.1\r\n"]);
-        // Some servers need a length for these, even without a body.
+        // Some servers require a `Content-Length` for these methods, even if there is no body.
         let mut announces_body = matches!(
             *request.method(),
             Method::POST | Method::PUT | Method::PATCH
@@ -85,7 +85,7 @@ impl Writer {
     /// Sends the buffer, and then the body as it arrives.
     ///
     /// # Errors
-    /// If the client's body is broken, or the instance stops reading.
+    /// Fails if the client's body is broken, or the instance stops reading.
     pub async fn send_body(
         &mut self,
         body: &mut RequestBody,
@@ -97,6 +97,7 @@ impl Writer {
                 self.flush().await?;
             }
             let mut next = |context: &mut Context<'_>| Pin::new(&mut *body).poll_frame(context);
+            // Flush the buffer only if the next frame has not arrived yet.
             let frame = match poll_fn(|context| Poll::Ready(next(context))).await {
                 Poll::Ready(frame) => frame,
                 Poll::Pending => {
@@ -127,7 +128,7 @@ impl Writer {
     }
 
     /// # Errors
-    /// If the connection is broken.
+    /// Fails if the connection is broken.
     pub async fn flush(&mut self) -> io::Result<()> {
         self.stream.write_all(&self.buffer).await?;
         self.buffer.clear();
@@ -156,14 +157,14 @@ impl Writer {
     }
 
     fn put<const N: usize>(&mut self, parts: [&[u8]; N]) {
-        parts
-            .iter()
-            .for_each(|part| self.buffer.extend_from_slice(part));
+        for part in &parts {
+            self.buffer.extend_from_slice(part);
+        }
     }
 }
 
 impl Drop for Writer {
-    /// Ends TLS cleanly, if that needs no waiting.
+    /// Shuts the stream down, including TLS, as far as that is possible without waiting.
     fn drop(&mut self) {
         if !self.is_upgraded {
             let mut context = Context::from_waker(Waker::noop());
@@ -176,7 +177,7 @@ fn announced_trailers(headers: &HeaderMap) -> Vec<HeaderName> {
     let names = headers
         .get_all(header::TRAILER)
         .iter()
-        .flat_map(|it| list_items(it.as_bytes()));
+        .flat_map(|value| list_items(value.as_bytes()));
     names
         .filter_map(|name| HeaderName::from_bytes(name).ok())
         .collect()

@@ -1,8 +1,8 @@
-//! Stands between a socket and h2, so that ordinary traffic does not look like a flood to that, and
-//! to learn what h2 does not tell.
+//! A layer between a socket and h2. It paces incoming frames, so that ordinary traffic does not
+//! look like a flood to h2, and it observes facts about the peer that h2 does not expose.
 //!
-//! h2 reads all that has arrived before any stream gets a turn, and keeps 250 bytes for each frame.
-//! It also ends a connection at the 101st empty DATA frame.
+//! h2 reads everything that has arrived before any stream gets a turn, and stores 250 bytes for
+//! each frame. It also closes a connection at the 101st empty DATA frame.
 //! Source: RFC 9113, sections 4.1 and 5.5.
 
 use std::io::{self, IoSlice};
@@ -16,25 +16,25 @@ use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
 
-/// What a client sends first.
+/// The connection preface, which every HTTP/2 client sends first.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// A connection whose reader gets a limited number of frames before other tasks run.
 pub struct PacedFrames<S> {
     stream: S,
     unread: BytesMut,
-    /// So many of the unread bytes may be passed on.
+    /// How many bytes at the start of `unread` have been inspected and may be passed to h2.
     checked_bytes: usize,
-    /// The bytes between those and the next frame.
+    /// How many bytes remain between the inspected ones and the header of the next frame.
     payload_bytes: usize,
     frames_in_turn: usize,
     peer: Arc<Peer>,
 }
 
-/// What the streams of a connection must know of its other end.
+/// What the streams of an HTTP/2 connection need to know about the peer.
 #[derive(Default)]
 pub struct Peer {
-    /// 0 if it has announced no limit.
+    /// The peer's `SETTINGS_MAX_HEADER_LIST_SIZE`, or 0 if it has announced no limit.
     header_list_bytes_max: AtomicU32,
     has_refused_all: AtomicBool,
     is_blocked: AtomicBool,
@@ -42,13 +42,14 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// False for a head beyond its limit, at which many servers end the whole connection.
+    /// Returns false if a head of this size exceeds the peer's limit. Many servers would close the
+    /// whole connection on receiving such a head.
     pub(super) fn accepts(&self, header_list_bytes: usize) -> bool {
-        let most = self.header_list_bytes_max.load(Relaxed) as usize;
-        most == 0 || header_list_bytes <= most
+        let limit = self.header_list_bytes_max.load(Relaxed) as usize;
+        limit == 0 || header_list_bytes <= limit
     }
 
-    /// True if it has ended the connection without accepting any stream.
+    /// Returns true if the peer has sent GOAWAY without having accepted any stream.
     pub(super) fn has_refused_all(&self) -> bool {
         self.has_refused_all.load(Relaxed)
     }
@@ -57,7 +58,8 @@ impl Peer {
         self.is_blocked.load(Relaxed)
     }
 
-    /// Waits while the socket takes nothing. h2 limits the bytes that wait, but not the frames.
+    /// Waits until the socket accepts data again. Senders must wait here because h2 limits the
+    /// bytes that it buffers, but not the number of frames.
     pub(in crate::proxy) async fn writable(&self) {
         while self.is_blocked() {
             self.unblocked.notified().await;
@@ -65,7 +67,8 @@ impl Peer {
     }
 
     fn after_write<T>(&self, written: Poll<T>) -> Poll<T> {
-        if self.is_blocked.swap(written.is_pending(), Relaxed) && written.is_ready() {
+        let was_blocked = self.is_blocked.swap(written.is_pending(), Relaxed);
+        if was_blocked && written.is_ready() {
             self.unblocked.notify_waiters();
         }
         written
@@ -82,9 +85,9 @@ impl Peer {
 }
 
 impl<S> PacedFrames<S> {
-    /// `begun` has been read from the client already.
-    pub fn of_client(stream: S, begun: &[u8]) -> PacedFrames<S> {
-        let unread = begun.into();
+    /// Wraps a connection from a client. `prefix` contains the bytes that have already been read.
+    pub fn of_client(stream: S, prefix: &[u8]) -> PacedFrames<S> {
+        let unread = prefix.into();
         let payload_bytes = PREFACE.len();
         PacedFrames {
             unread,
@@ -110,6 +113,7 @@ impl<S> PacedFrames<S> {
         self.peer.clone()
     }
 
+    /// Inspects the frames in `unread`, up to the limit of this turn, and advances `checked_bytes`.
     fn check(&mut self) {
         while self.frames_in_turn < FRAMES_PER_TURN {
             let payload_bytes = self
@@ -126,11 +130,13 @@ impl<S> PacedFrames<S> {
             };
             let length = (&head[..]).get_uint(3).try_into().unwrap_or(usize::MAX);
             match head {
+                // An empty DATA frame without flags has no effect, so it is hidden from h2.
                 [0, 0, 0, kind @ DATA, 0, ..] => *kind = IGNORED,
                 [0, 0, _, SETTINGS, ..] => match rest.get(..length) {
                     Some(payload) => self.peer.take_settings(payload),
                     None => return,
                 },
+                // The payload of GOAWAY starts with the id of the last stream that was accepted.
                 [_, _, _, GOAWAY, ..] if length >= 4 => match rest.first_chunk() {
                     Some(last) => self.peer.has_refused_all.store(*last == [0; 4], Relaxed),
                     None => return,
@@ -159,7 +165,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for PacedFrames<S> {
                 return Poll::Pending;
             }
             this.unread.reserve(READ_BYTES);
-            if ready!(pin!(this.stream.read_buf(&mut this.unread)).poll(context))? == 0 {
+            let read_bytes = ready!(pin!(this.stream.read_buf(&mut this.unread)).poll(context))?;
+            if read_bytes == 0 {
                 break;
             }
             this.check();
@@ -209,10 +216,10 @@ const DATA: u8 = 0;
 const SETTINGS: u8 = 4;
 const GOAWAY: u8 = 7;
 const MAX_HEADER_LIST_SIZE: u8 = 6;
-/// A type of frame that is not assigned, so h2 skips it.
+/// An unassigned frame type. h2 skips frames of this type.
 const IGNORED: u8 = 0xee;
 const FRAMES_PER_TURN: usize = 256;
-/// One record of TLS, and the usual frame.
+/// The size of a read, which matches one TLS record and the default maximum size of a frame.
 const READ_BYTES: usize = 16 << 10;
 
 #[cfg(test)]
@@ -237,10 +244,10 @@ mod tests {
                 sent.extend(frame(kind));
                 expected.extend(frame(if kind + flags + length == 0 { IGNORED } else { kind }));
             }
-            let (begun, rest) = sent.split_at(begun_bytes);
+            let (prefix, rest) = sent.split_at(begun_bytes);
             let (first, second) = rest.split_at(part_bytes.min(rest.len()));
             let stream = tokio::io::AsyncReadExt::chain(first, second);
-            let mut paced = PacedFrames::of_client(stream, begun);
+            let mut paced = PacedFrames::of_client(stream, prefix);
             let (mut read, mut turns) = (Vec::<u8>::new(), 1);
             loop {
                 let mut part = vec![0; part_bytes];

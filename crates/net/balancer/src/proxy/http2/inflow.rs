@@ -1,7 +1,7 @@
-//! The body of a stream as it arrives.
+//! Receives the body of an HTTP/2 stream.
 //!
-//! Its frames are joined at once, so that many small ones need no more memory than their data. The
-//! sender's window opens only when that is passed on.
+//! Incoming frames are merged immediately, so that many small frames take no more memory than their
+//! data. The sender's flow-control window only reopens when the data has been forwarded.
 //! Invariant: at most one window of data waits here.
 
 use std::cell::RefCell;
@@ -21,9 +21,9 @@ use crate::proxy::instance::errors::BoxError;
 
 pub struct Inflow {
     arrived: Rc<RefCell<Arrived>>,
-    /// None without `Content-Length`.
+    /// The unread part of the announced `Content-Length`, or `None` without that header.
     bytes_left: Option<u64>,
-    /// None if all had arrived with the head.
+    /// The task that takes frames out of h2. There is none if the whole body arrived with the head.
     _collector: Option<AbortOnDropHandle<()>>,
 }
 
@@ -52,11 +52,13 @@ impl Inflow {
             .collect(&mut Context::from_waker(Waker::noop()))
             .is_ready();
         let arrived = Rc::new(RefCell::new(arrived));
-        let collector = (!has_all).then(|| {
+        let collector = if has_all {
+            None
+        } else {
             let arrived = arrived.clone();
             let collect = poll_fn(move |context| arrived.borrow_mut().collect(context));
-            AbortOnDropHandle::new(spawn_local(collect))
-        });
+            Some(AbortOnDropHandle::new(spawn_local(collect)))
+        };
         let bytes_left = head
             .get(CONTENT_LENGTH)
             .and_then(|text| text.to_str().ok()?.parse().ok());
@@ -81,7 +83,7 @@ impl Inflow {
             1..=PART_BYTES_MAX => std::mem::take(&mut arrived.data),
             _ => arrived.data.split_to(PART_BYTES_MAX),
         };
-        // This fails only for a stream that has ended.
+        // Reopening the window only fails for a stream that has already ended.
         let _ = arrived.stream.flow_control().release_capacity(data.len());
         self.bytes_left = self
             .bytes_left
@@ -94,7 +96,7 @@ impl Inflow {
         arrived.has_ended && arrived.data.is_empty() && arrived.last.is_none()
     }
 
-    /// The rest of the length that the head has announced.
+    /// Returns how many bytes of the body remain to be read, if that is known.
     pub fn bytes_left(&self) -> Option<u64> {
         if self.is_end_stream() {
             Some(0)
@@ -105,12 +107,11 @@ impl Inflow {
 }
 
 impl Arrived {
-    /// Takes all frames out of h2. Ready at the end of the stream.
+    /// Moves all available frames out of h2, and wakes the reader. Is ready when the stream ends.
     fn collect(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let end = self.poll_end(context);
-        if (end.is_ready() || !self.data.is_empty())
-            && let Some(reader) = self.reader.take()
-        {
+        let has_news = end.is_ready() || !self.data.is_empty();
+        if has_news && let Some(reader) = self.reader.take() {
             reader.wake();
         }
         self.last = ready!(end).transpose();
@@ -134,5 +135,6 @@ impl Arrived {
     }
 }
 
-/// A part leaves the window when the reader takes it, so it must be much smaller than the window.
+/// The most data that the reader takes at once. Taken data no longer counts against the
+/// flow-control window, so this must be much smaller than the window.
 const PART_BYTES_MAX: usize = 32 << 10;

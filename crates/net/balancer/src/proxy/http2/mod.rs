@@ -1,7 +1,7 @@
-//! HTTP/2 with clients and with instances, directly on `h2` (ADR 35).
+//! HTTP/2 for connections from clients and to instances, built directly on `h2` (ADR 35).
 //!
-//! Invariant: whatever happens to one stream, the others on its connection go on. Between two
-//! proxies they belong to different clients.
+//! Invariant: whatever happens to one stream, the other streams of its connection continue. On a
+//! connection between two proxies, the streams belong to different clients.
 
 mod frames;
 mod inflow;
@@ -19,26 +19,31 @@ pub(super) use self::pool::{Http2, Http2Body, Pool};
 macro_rules! with_limits {
     ($builder:expr, $limits:expr) => {{
         use $crate::proxy::http2::*;
-        let (streams, window) = ($limits.streams_max(), $limits.stream_window_bytes);
+        let streams = $limits.streams_max();
+        let window = $limits.stream_window_bytes;
         $builder
             .initial_window_size(window)
             .initial_connection_window_size(streams * window)
             .max_send_buffer_size(SEND_BYTES_MAX)
             .max_header_list_size(($limits.max_header_bytes * 4).max(HEADER_BLOCK_BYTES_MIN))
-            // Few frames wait in h2, since they are paced and taken out at once.
+            // h2's limit on buffered DATA frames is unnecessary, because `PacedFrames` passes on
+            // only a few at a time, and `Inflow` takes them out of h2 immediately.
             .data_frame_budget(usize::MAX)
-            // Clients cancel many calls together, and data for those may be under way.
+            // Clients may cancel many calls at once, while data for those is still in flight.
             .max_pending_accept_reset_streams(RESETS_MAX)
             .max_concurrent_reset_streams(RESETS_MAX)
     }};
 }
 pub(super) use with_limits;
 
-/// True for a head or trailers beyond the limit. HTTP/2 counts more for each field than HTTP/1.1.
+/// Returns true if a head or trailers exceed the limits. The byte limit is a quarter higher than
+/// for HTTP/1.1, because HTTP/2 counts more overhead for each field.
 pub(super) fn is_too_large(fields: &HeaderMap, header_bytes_max: u32) -> bool {
     fields.len() > FIELDS_MAX || list_bytes(fields) > header_bytes_max as usize / 4 * 5
 }
 
+/// Returns the size of a list of header fields, as HTTP/2 counts it.
+///
 /// Source: RFC 9113, section 6.5.2.
 pub(super) fn list_bytes(fields: &HeaderMap) -> usize {
     fields
@@ -47,11 +52,11 @@ pub(super) fn list_bytes(fields: &HeaderMap) -> usize {
         .sum()
 }
 
-/// A map of headers panics at about 24,000.
+/// Limits the fields in a head or in trailers, because `HeaderMap` panics at about 24,000 entries.
 const FIELDS_MAX: usize = 10_000;
-/// What a stream may have waiting for the socket.
+/// Limits the data that one stream may buffer while it waits for the socket.
 pub(super) const SEND_BYTES_MAX: usize = 64 << 10;
-/// h2 ends a connection at a much longer head than it accepts. So it accepts more than the proxy,
-/// which ends only the stream.
+/// h2 closes the whole connection if a head is far beyond its limit. Its limit is therefore set
+/// much higher than that of the proxy, which rejects only the one stream.
 pub(super) const HEADER_BLOCK_BYTES_MIN: u32 = 1 << 20;
 pub(super) const RESETS_MAX: usize = 4096;

@@ -1,6 +1,6 @@
-//! Sends a body on a stream, as fast as the reader takes it.
+//! Sends a body on an HTTP/2 stream, as fast as the receiver accepts it.
 //!
-//! Invariant: a body that is incomplete ends with a reset, so that it never looks whole.
+//! Invariant: an incomplete body ends with a reset, so that it never looks complete.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -16,7 +16,8 @@ use super::{Peer, list_bytes};
 use crate::proxy::head::headers::prepare_for_http2;
 use crate::proxy::instance::errors::BoxError;
 
-/// `on_pause` runs whenever the reader has no room. If it completes, the stream is given up.
+/// Sends a whole body. Whenever flow control blocks the stream, the future from `on_pause` runs. If
+/// that future completes, the stream is reset.
 pub async fn send_body<B, F>(
     stream: &mut SendStream<Bytes>,
     peer: &Peer,
@@ -30,15 +31,16 @@ pub async fn send_body<B, F>(
         let cause = error
             .downcast_ref::<h2::Error>()
             .filter(|cause| cause.is_reset());
-        // With these two, the reader would take the body for complete, or the request for unseen.
-        let is_clear =
-            |reason: &Reason| ![Reason::NO_ERROR, Reason::REFUSED_STREAM].contains(reason);
-        let reason = cause.and_then(h2::Error::reason).filter(is_clear);
+        // `NO_ERROR` would tell the receiver that the body is complete, and `REFUSED_STREAM` that
+        // the request was never processed, so these two reasons are not passed on.
+        let reason = cause
+            .and_then(h2::Error::reason)
+            .filter(|reason| ![Reason::NO_ERROR, Reason::REFUSED_STREAM].contains(reason));
         stream.send_reset(reason.unwrap_or(Reason::INTERNAL_ERROR));
     }
 }
 
-/// It is no error if the reader ends the stream.
+/// Sends the data and the trailers of a body. A reset by the receiver does not count as an error.
 async fn send_frames<B, F>(
     stream: &mut SendStream<Bytes>,
     peer: &Peer,
@@ -78,7 +80,11 @@ where
         while !data.is_empty() {
             tokio::select! {
                 biased;
-                has_room = room(stream, peer, data.len()) => if !has_room { return Ok(()) },
+                is_open = wait_for_capacity(stream, peer, data.len()) => {
+                    if !is_open {
+                        return Ok(());
+                    }
+                }
                 () = on_pause() => return Err("the reader has paused for too long".into()),
             }
             let part = data.split_to(data.len().min(stream.capacity()));
@@ -91,16 +97,22 @@ where
     }
 }
 
-/// Waits until some of these bytes can be sent. False if the reader ends the stream.
-async fn room(stream: &mut SendStream<Bytes>, peer: &Peer, bytes: usize) -> bool {
+/// Waits until at least some of `bytes` can be sent. Returns false if the receiver has closed the
+/// stream.
+async fn wait_for_capacity(stream: &mut SendStream<Bytes>, peer: &Peer, bytes: usize) -> bool {
     tokio::select! {
         biased;
         () = peer.writable() => {}
         _ = poll_fn(|context| stream.poll_reset(context)) => return false,
     }
     stream.reserve_capacity(bytes);
-    stream.capacity() > 0 || matches!(poll_fn(|it| stream.poll_capacity(it)).await, Some(Ok(_)))
+    if stream.capacity() > 0 {
+        return true;
+    }
+    let granted = poll_fn(|context| stream.poll_capacity(context)).await;
+    matches!(granted, Some(Ok(_)))
 }
 
-/// After so many, the connection gets a turn, and finds out whether its socket takes them.
+/// A stream yields after this many frames, so that the connection's task can write them and notice
+/// whether the socket is blocked.
 const FRAMES_PER_TURN: u32 = 64;

@@ -1,4 +1,4 @@
-//! The connections with HTTP/2 to one instance, and the requests on them.
+//! The pool of HTTP/2 connections to one instance, and the requests on those connections.
 //!
 //! Invariant: no request waits for a stream. If all connections are full, another one is opened.
 
@@ -35,7 +35,7 @@ use crate::proxy::upload::{RequestBody, head_of};
 #[derive(Default)]
 pub struct Pool {
     open: RefCell<Vec<Rc<Connection>>>,
-    /// All requests that find no room wait for the same new connection.
+    /// The connection that is being opened. All requests that find no free stream wait for it.
     opening: RefCell<Option<watch::Receiver<Option<Opened>>>>,
 }
 
@@ -47,39 +47,41 @@ struct Connection {
     peer: Arc<Peer>,
     probe: Probe,
     task: JoinHandle<()>,
-    /// Each upload that its instance does not read has a copy.
+    /// Each upload that the instance has stopped reading holds a clone, so the reference count
+    /// shows whether there is such an upload.
     paused: Rc<()>,
 }
 
-/// The room for one stream on a connection, until all copies are dropped.
+/// Reserves one stream on a connection, until all clones of this value are dropped.
 #[derive(Clone)]
 pub struct Http2(Rc<Slot>);
 
-/// Each counts as one reference to its connection.
+/// Holds exactly one reference to a connection for each reserved stream, so that the connection's
+/// reference count gives the number of its streams.
 struct Slot(Rc<Connection>);
 
 /// The body of an instance's response.
 pub struct Http2Body {
     pub inflow: Inflow,
-    /// Sends the body of the request, until this is dropped.
+    /// The task that sends the request's body. Dropping this handle aborts the upload.
     upload: Option<AbortOnDropHandle<()>>,
     _stream: Http2,
 }
 
 impl Pool {
-    /// Room on an open connection.
+    /// Reserves a stream on an open connection, if one has capacity.
     pub fn take(&self) -> Option<Http2> {
         let open = self.open.borrow();
         let usable = open
             .iter()
-            .find(|connection| connection.has_room() && connection.is_usable());
+            .find(|connection| connection.has_capacity() && connection.is_usable());
         usable.map(|connection| Http2(Rc::new(Slot(connection.clone()))))
     }
 
-    /// Room on any connection, or on a new one.
+    /// Reserves a stream, and opens a new connection if all existing ones are full.
     ///
     /// # Errors
-    /// If the instance accepts none, or does not begin with HTTP/2 in time.
+    /// Fails if the instance is unreachable, or does not complete the HTTP/2 handshake in time.
     pub async fn connect(
         self: Rc<Self>,
         dialer: &Dialer,
@@ -90,30 +92,42 @@ impl Pool {
             if let Some(stream) = self.take() {
                 return Ok(stream);
             }
-            let start = || {
-                self.clone()
-                    .start_opening(dialer.clone(), address.to_owned())
-            };
-            let mut opening = self.opening.borrow_mut().get_or_insert_with(start).clone();
+            let mut opening = self
+                .opening
+                .borrow_mut()
+                .get_or_insert_with(|| {
+                    self.clone()
+                        .start_opening(dialer.clone(), address.to_owned())
+                })
+                .clone();
             let opened = opening
                 .wait_for(Option::is_some)
                 .await
                 .ok()
-                .and_then(|it| it.clone());
-            let connection = opened.ok_or_else(closed)??.upgrade();
-            connection
-                .filter(|connection| connection.is_open())
-                .ok_or_else(closed)?;
+                .and_then(|opened| opened.clone());
+            let Some(result) = opened else {
+                return Err(closed());
+            };
+            let is_open = result?
+                .upgrade()
+                .is_some_and(|connection| connection.is_open());
+            if !is_open {
+                return Err(closed());
+            }
         }
     }
 
-    /// Drops those that have ended or are retired, and idle ones other than the first. Open
-    /// requests keep their connection.
+    /// Drops the connections that are closed or retired, and all idle ones except the first.
+    /// Requests in progress keep their connection alive.
     pub fn close_unused(&self) {
         let mut is_first = true;
         self.open.borrow_mut().retain(|connection| {
-            connection.is_usable()
-                && (std::mem::take(&mut is_first) || Rc::strong_count(connection) > 1)
+            if !connection.is_usable() {
+                return false;
+            }
+            let should_keep = is_first || Rc::strong_count(connection) > 1;
+            is_first = false;
+            should_keep
         });
     }
 
@@ -129,7 +143,9 @@ impl Pool {
             self.open
                 .borrow_mut()
                 .retain(|connection| connection.is_usable());
-            self.open.borrow_mut().extend(opened.iter().cloned());
+            if let Ok(connection) = &opened {
+                self.open.borrow_mut().push(connection.clone());
+            }
             result.send_replace(Some(opened.map(|connection| Rc::downgrade(&connection))));
         });
         opening
@@ -137,7 +153,7 @@ impl Pool {
 }
 
 impl Connection {
-    /// Waits for the instance's settings, which have its limit of streams.
+    /// Connects to an instance, and waits for its SETTINGS frame, which contains its stream limit.
     async fn open(dialer: &Dialer, address: &str) -> Result<Connection, ConnectError> {
         let stream = dialer.connect(address, true).await?;
         let limits = dialer.limits;
@@ -149,7 +165,8 @@ impl Connection {
             with_limits!(builder, &limits)
                 .enable_push(false)
                 .initial_max_send_streams(0);
-            // The limit counts for a connection's whole life, whichever client has caused an error.
+            // h2 counts reset streams over the whole life of a connection, whichever client caused
+            // the error, so a shared connection must not have this limit.
             builder.max_local_error_reset_streams(None);
             let (sender, mut connection) = builder.handshake(frames).await?;
             let settings = poll_fn(|context| match Pin::new(&mut connection).poll(context) {
@@ -171,7 +188,7 @@ impl Connection {
                 )));
             }
         };
-        // Each stream gets the error.
+        // The connection's error can be ignored here, because each of its streams receives it too.
         let task = spawn_boxed(async move { drop(connection.await) });
         Ok(Connection {
             sender: sender.into(),
@@ -183,20 +200,25 @@ impl Connection {
         })
     }
 
-    /// In many servers, one unread upload fills the window of the whole connection.
-    fn has_room(self: &Rc<Self>) -> bool {
-        let own_max = self.limits.streams_max() as usize;
-        let most = self.sender.borrow().current_max_send_streams().min(own_max);
-        // One reference is the pool's.
-        Rc::strong_count(self) <= most && Rc::strong_count(&self.paused) == 1
+    /// Returns true if the connection can take another stream. It takes none while an upload is
+    /// stalled, because in many servers one unread upload fills the whole connection's window.
+    fn has_capacity(self: &Rc<Self>) -> bool {
+        let configured_max = self.limits.streams_max() as usize;
+        let streams_max = self
+            .sender
+            .borrow()
+            .current_max_send_streams()
+            .min(configured_max);
+        // Each stream holds one reference to the connection, and the pool holds one more.
+        Rc::strong_count(self) <= streams_max && Rc::strong_count(&self.paused) == 1
     }
 
-    /// True if new requests may take it.
+    /// Returns true if new requests may use this connection.
     fn is_usable(&self) -> bool {
         self.is_open() && !self.probe.is_retired()
     }
 
-    /// False after GOAWAY.
+    /// Returns false once the connection has closed, or the instance has sent GOAWAY.
     fn is_open(&self) -> bool {
         let ready = self
             .sender
@@ -210,7 +232,7 @@ impl Http2 {
     /// Sends a request, and waits for the head of the response.
     ///
     /// # Errors
-    /// If there is none.
+    /// Fails if the request cannot be sent, or no valid response head arrives.
     pub async fn send(
         self,
         request: &Request<RequestBody>,
@@ -229,15 +251,22 @@ impl Http2 {
         {
             return Err(SendError::TooLarge);
         }
-        // A sender of its own, since each can have only one request that is not yet under way.
+
+        // The sender is cloned, because each `SendRequest` can have only one pending request.
         let sent = connection
             .sender
             .borrow()
             .clone()
             .send_request(head, body.is_end_stream());
         let (response, stream) = sent.map_err(|error| SendError::Client(error.into()))?;
-        let upload = (!body.is_end_stream()).then(|| self.clone().upload(stream, body.clone()));
-        let upload = upload.map(spawn_local).map(AbortOnDropHandle::new);
+        let upload = if body.is_end_stream() {
+            drop(stream);
+            None
+        } else {
+            let task = spawn_local(self.clone().upload(stream, body.clone()));
+            Some(AbortOnDropHandle::new(task))
+        };
+
         let (head, stream) = final_head(response, interim)
             .await
             .map_err(|error| send_error(error, &connection.peer))?
@@ -270,7 +299,7 @@ impl Http2 {
 }
 
 impl Http2Body {
-    /// The instance gets the rest of its request after the end of the response.
+    /// Lets the upload of the request continue in the background after the response has ended.
     pub fn continue_upload(self) {
         if let Some(upload) = self.upload {
             upload.detach();
@@ -278,7 +307,7 @@ impl Http2Body {
     }
 }
 
-/// What the method and the parts of the URI count in a head.
+/// Returns how much a request's pseudo-headers add to the size of its header list.
 fn target_bytes(head: &Request<()>) -> usize {
     let uri = head.uri();
     let fields = [
@@ -304,25 +333,35 @@ async fn final_head(
     response.await
 }
 
+/// Classifies an h2 error by what it says about whether the instance has processed the request.
+///
 /// Source: RFC 9113, section 8.7.
 fn send_error(error: h2::Error, peer: &Peer) -> SendError {
-    match (error.is_reset(), error.is_remote()) {
-        (false, true) if error.is_go_away() && peer.has_refused_all() => {
-            SendError::Refused(error.into())
+    if !error.is_reset() {
+        let is_remote_go_away = error.is_remote() && error.is_go_away();
+        if !is_remote_go_away {
+            return SendError::Broken(error.into());
         }
-        (false, true) if error.is_go_away() => SendError::GoneAway(error.into()),
-        (false, _) => SendError::Broken(error.into()),
-        (true, true) if error.reason() == Some(Reason::REFUSED_STREAM) => {
-            SendError::Refused(error.into())
+        if peer.has_refused_all() {
+            return SendError::Refused(error.into());
         }
-        (true, true) if error.reason() == Some(Reason::CANCEL) => {
-            SendError::Cancelled(error.into())
-        }
-        (true, true) => SendError::Reset(error.into()),
-        (true, false) if error.is_library() => SendError::Invalid(error.into()),
-        (true, false) => SendError::Client("the client sent an incomplete or invalid body".into()),
+        return SendError::GoneAway(error.into());
+    }
+    if error.is_remote() {
+        return match error.reason() {
+            Some(Reason::REFUSED_STREAM) => SendError::Refused(error.into()),
+            Some(Reason::CANCEL) => SendError::Cancelled(error.into()),
+            _ => SendError::Reset(error.into()),
+        };
+    }
+    // The reset is local: h2 has rejected the response, or the upload has failed.
+    if error.is_library() {
+        SendError::Invalid(error.into())
+    } else {
+        SendError::Client("the client sent an incomplete or invalid body".into())
     }
 }
 
-/// A shorter wait for the window is part of any large upload.
+/// An upload counts as stalled after waiting this long for the flow-control window. Shorter waits
+/// are normal in any large upload.
 const PAUSE_MIN: Duration = Duration::from_millis(50);

@@ -1,8 +1,8 @@
-//! Sends a request to one instance, and tells whether it may be sent again.
+//! Sends a request to one instance, and determines whether it is safe to retry after a failure.
 //!
-//! That is so if the instance did not get it or has not begun with it, or if carrying it out twice
-//! changes nothing. An instance that is only slow would carry it out twice, so a request is not
-//! sent again after a timeout.
+//! A retry is safe if the instance did not receive the request or has not started to process it, or
+//! if the request is idempotent. A request is never retried after a timeout, because an instance
+//! that is merely slow still processes it.
 //! Source: RFC 9110, section 9.2.2; RFC 9112, section 9.3.1.
 
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::rounds;
 use crate::settings::LoadBalancer;
 use crate::target::RequestResult;
 
-/// A request to an instance.
+/// One attempt to send a request to a particular instance.
 pub struct Attempt<'a> {
     pub upstreams: &'a Upstreams,
     pub settings: &'a LoadBalancer,
@@ -27,58 +27,61 @@ pub struct Attempt<'a> {
     pub interim: &'a Interim<'a>,
 }
 
-/// Why an instance gave no answer.
-pub struct Failed {
+/// Why an attempt has produced no response.
+pub struct AttemptError {
     pub cause: Cause,
-    /// None if the instance is not to blame.
+    /// What the failure says about the instance's health. `None` if the instance is not to blame.
     pub result: Option<RequestResult>,
     pub reason: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// There is no connection.
+    /// No connection to the instance could be established.
     Unreachable,
-    /// The instance has accepted one, and then failed before it got the request.
+    /// The instance accepted a connection, but the connection failed before the request was sent.
     Unusable,
-    /// The instance has not begun with the request, and may take it the next time.
+    /// The instance has not started to process the request, and may accept it next time.
     Refused,
-    /// The instance has ended the request, and may have carried it out.
+    /// The instance aborted the request, and may have processed it.
     Broken,
-    /// The same, on purpose.
+    /// The instance cancelled the request on purpose, and may have processed it.
     Cancelled,
-    /// Its response is not valid.
+    /// The instance's response is invalid.
     Invalid,
-    /// A timeout, or the client's fault.
+    /// The request timed out or the client is at fault. The client gets this status, with no retry.
     Final(StatusCode),
 }
 
 impl Attempt<'_> {
-    /// Sends a request, and waits for the head of its answer. `own` is the client's connection.
+    /// Sends a request, and waits for the head of its response. `dedicated` is a connection that is
+    /// reserved for this client, which is used in preference to the pool.
     ///
     /// # Errors
-    /// If there is none.
+    /// Fails if no valid response head arrives in time.
     pub async fn send(
         &self,
         request: &mut Request<RequestBody>,
-        own: Option<Connection>,
-    ) -> Result<Response<InstanceBody>, Failed> {
+        dedicated: Option<Connection>,
+    ) -> Result<Response<InstanceBody>, AttemptError> {
         let wants_http2 = request.version() == Version::HTTP_2;
         let is_safe = is_safe(request);
         let reuse = || self.upstreams.take(self.address, wants_http2);
-        let mut open = own.or_else(reuse);
+        let mut open = dedicated.or_else(reuse);
         loop {
             let was_open = open.is_some();
             let connection = match open {
                 Some(connection) => connection,
-                // Boxed, so that requests do not carry the memory of a TLS handshake.
+                // The future is boxed, so that only requests that connect need the memory for a TLS
+                // handshake.
                 None => Box::pin(self.upstreams.connect(self.address, wants_http2)).await?,
             };
             if was_open && !wants_http2 {
                 if is_safe {
                     rounds::before_write().await;
                 } else {
-                    // The instance may have closed it just now, and the request cannot be repeated.
+                    // This request cannot be retried, so yield first, which lets the runtime notice
+                    // if the instance has just closed the idle connection.
                     yield_now().await;
                 }
             }
@@ -90,21 +93,24 @@ impl Attempt<'_> {
                     Ok(response) => return Ok(response),
                     Err(error) => error,
                 },
-                () = body.silence(time) => return Err(Failed::late(&body, wants_http2, time)),
-            };
-            open = match error {
-                // The instance has only done as the client did.
-                _ if self
-                    .interim
-                    .link()
-                    .is_some_and(|link| link.has_half_closed()) =>
-                {
-                    return Err(SendError::Client("the client has closed its side".into()).into());
+                () = body.silence(time) => {
+                    return Err(AttemptError::timeout(&body, wants_http2, time));
                 }
+            };
+
+            // If the client has half-closed, the instance has merely followed suit.
+            if self
+                .interim
+                .link()
+                .is_some_and(|link| link.has_half_closed())
+            {
+                return Err(SendError::Client("the client has closed its side".into()).into());
+            }
+            open = match error {
                 SendError::GoneAway(_) if body.can_restart() => reuse(),
                 error if !was_open || !body.can_restart() => return Err(error.into()),
                 SendError::NotSent => reuse(),
-                // Other idle connections are probably closed too.
+                // The other idle connections are probably closed too, so open a new one.
                 SendError::Broken(_) if is_safe && self.settings.retries > 0 => None,
                 error => return Err(error.into()),
             };
@@ -113,14 +119,15 @@ impl Attempt<'_> {
     }
 }
 
-impl Failed {
-    /// There was no answer in time.
-    pub fn late(body: &RequestBody, wants_http2: bool, time: Duration) -> Failed {
+impl AttemptError {
+    /// Describes a timeout, and blames it on the client if the instance was waiting for the body.
+    pub fn timeout(body: &RequestBody, wants_http2: bool, time: Duration) -> AttemptError {
         let is_client_slow = body.waits_for_client() && !body.is_complete();
-        let status = match is_client_slow {
-            // Clients of gRPC often keep their side open. They know only 504 as a timeout.
-            true if !wants_http2 => StatusCode::REQUEST_TIMEOUT,
-            _ => StatusCode::GATEWAY_TIMEOUT,
+        // gRPC clients often keep their side of a stream open, and only recognize 504 as a timeout.
+        let status = if is_client_slow && !wants_http2 {
+            StatusCode::REQUEST_TIMEOUT
+        } else {
+            StatusCode::GATEWAY_TIMEOUT
         };
         let (result, reason) = if is_client_slow {
             (None, format!("no request data received for {time:?}"))
@@ -130,7 +137,7 @@ impl Failed {
                 format!("no answer within {time:?}"),
             )
         };
-        Failed {
+        AttemptError {
             cause: Cause::Final(status),
             result,
             reason,
@@ -138,14 +145,14 @@ impl Failed {
     }
 }
 
-impl From<ConnectError> for Failed {
-    fn from(error: ConnectError) -> Failed {
+impl From<ConnectError> for AttemptError {
+    fn from(error: ConnectError) -> AttemptError {
         let (cause, result) = match error {
             ConnectError::Unreachable(_) => (Cause::Unreachable, Some(RequestResult::Unreachable)),
             ConnectError::Exhausted(_) => (Cause::Unreachable, None),
             ConnectError::NoHttp2(_) => (Cause::Unusable, Some(RequestResult::Failed)),
         };
-        Failed {
+        AttemptError {
             cause,
             result,
             reason: error.to_string(),
@@ -153,23 +160,25 @@ impl From<ConnectError> for Failed {
     }
 }
 
-impl From<SendError> for Failed {
-    fn from(error: SendError) -> Failed {
+impl From<SendError> for AttemptError {
+    fn from(error: SendError) -> AttemptError {
         let blamed = Some(RequestResult::Failed);
         let (cause, result, reason) = match error {
             SendError::NotSent => (Cause::Unusable, blamed, "it closed the connection".into()),
-            SendError::GoneAway(why) | SendError::Refused(why) => (Cause::Refused, None, why),
+            SendError::GoneAway(source) | SendError::Refused(source) => {
+                (Cause::Refused, None, source)
+            }
             SendError::TooLarge => {
                 let cause = Cause::Final(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
                 (cause, None, "it does not accept such a long head".into())
             }
-            SendError::Broken(why) => (Cause::Broken, blamed, why),
-            SendError::Cancelled(why) => (Cause::Cancelled, None, why),
-            SendError::Reset(why) => (Cause::Broken, None, why),
-            SendError::Invalid(why) => (Cause::Invalid, blamed, why),
-            SendError::Client(why) => (Cause::Final(StatusCode::BAD_REQUEST), None, why),
+            SendError::Broken(source) => (Cause::Broken, blamed, source),
+            SendError::Cancelled(source) => (Cause::Cancelled, None, source),
+            SendError::Reset(source) => (Cause::Broken, None, source),
+            SendError::Invalid(source) => (Cause::Invalid, blamed, source),
+            SendError::Client(source) => (Cause::Final(StatusCode::BAD_REQUEST), None, source),
         };
-        Failed {
+        AttemptError {
             cause,
             result,
             reason: reason.to_string(),
@@ -178,7 +187,8 @@ impl From<SendError> for Failed {
 }
 
 impl Cause {
-    /// In the mesh, routes name the statuses that Envoy gives.
+    /// Returns the status for the client. The mesh uses the same statuses as Envoy, because its
+    /// routes refer to those statuses.
     pub fn status(self, is_mesh: bool) -> StatusCode {
         match self {
             Cause::Unreachable | Cause::Refused => StatusCode::SERVICE_UNAVAILABLE,
@@ -192,7 +202,8 @@ impl Cause {
         }
     }
 
-    /// None if it is the client's doing, or the instance's own decision.
+    /// Returns the failure to report to the exchange, or `None` if the client is at fault or the
+    /// instance has cancelled the request on purpose.
     pub fn failure(self) -> Option<Failure> {
         match self {
             Cause::Unreachable | Cause::Unusable | Cause::Refused => Some(Failure::Unreachable),
@@ -202,7 +213,7 @@ impl Cause {
         }
     }
 
-    /// True if another attempt does no harm.
+    /// Returns true if the request can be retried safely after a failure with this cause.
     pub fn is_safe_to_repeat(self, request: &Request<RequestBody>) -> bool {
         match self {
             Cause::Unreachable | Cause::Unusable | Cause::Refused => true,
@@ -212,7 +223,7 @@ impl Cause {
     }
 }
 
-/// True if carrying a request out twice changes nothing.
+/// Returns true if processing a request twice has the same effect as processing it once.
 fn is_safe(request: &Request<RequestBody>) -> bool {
     request.method().is_idempotent()
 }

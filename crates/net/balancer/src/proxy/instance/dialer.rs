@@ -20,22 +20,23 @@ pub struct Dialer {
     pub tls: Option<InstanceTls>,
     pub connect_timeout: Duration,
     pub limits: Limits,
-    /// What each connection starts with, before any TLS.
+    /// Bytes to send at the start of each connection, before any TLS handshake.
     pub preamble: Option<Arc<[u8]>>,
 }
 
 impl Dialer {
-    /// Connects to an instance by TCP, and by TLS if it needs that.
+    /// Connects to an instance over TCP, and performs a TLS handshake if TLS is configured.
     ///
     /// # Errors
-    /// The reason.
+    /// Fails if the instance is unreachable, or this process has run out of descriptors or ports.
     pub async fn connect(
         &self,
         address: &str,
         wants_http2: bool,
     ) -> Result<InstanceStream, ConnectError> {
         let connects = async {
-            // No pings of HTTP/2 watch it: servers of gRPC close a connection with many.
+            // TCP keepalive detects a dead instance. HTTP/2 pings are not used, because gRPC
+            // servers close a connection that sends many of them.
             let stream = TcpStream::connect(address).await?;
             let mut socket = Socket::new(stream, self.limits.dead_peer_timeout, None);
             if let Some(preamble) = &self.preamble {
@@ -47,17 +48,25 @@ impl Dialer {
             }
         };
         let time = self.connect_timeout;
-        let late = |_| ConnectError::Unreachable(format!("no connection within {time:?}"));
-        let failed = |error: io::Error| match Errno::from_io_error(&error) {
-            // On macOS, this is also the error for port 0.
-            Some(Errno::ADDRNOTAVAIL) if address.ends_with(":0") => {
-                ConnectError::Unreachable(error.to_string())
-            }
-            Some(Errno::MFILE | Errno::NFILE | Errno::ADDRNOTAVAIL) => {
-                ConnectError::Exhausted(error.to_string())
-            }
-            _ => ConnectError::Unreachable(error.to_string()),
-        };
-        timeout(time, connects).await.map_err(late)?.map_err(failed)
+        match timeout(time, connects).await {
+            Ok(connected) => connected.map_err(|error| connect_error(&error, address)),
+            Err(_) => Err(ConnectError::Unreachable(format!(
+                "no connection within {time:?}"
+            ))),
+        }
+    }
+}
+
+/// Distinguishes an unreachable instance from a shortage of resources in this process.
+fn connect_error(error: &io::Error, address: &str) -> ConnectError {
+    match Errno::from_io_error(error) {
+        // On macOS, connecting to port 0 also fails with this error.
+        Some(Errno::ADDRNOTAVAIL) if address.ends_with(":0") => {
+            ConnectError::Unreachable(error.to_string())
+        }
+        Some(Errno::MFILE | Errno::NFILE | Errno::ADDRNOTAVAIL) => {
+            ConnectError::Exhausted(error.to_string())
+        }
+        _ => ConnectError::Unreachable(error.to_string()),
     }
 }

@@ -2,26 +2,27 @@
 
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Why a request has no answer. From `Broken` on, it may have been carried out.
+/// Why a request has no response. With `Broken` and all later variants, the instance may have
+/// processed the request.
 #[derive(Debug)]
 pub enum SendError {
-    /// The connection had ended before.
+    /// The connection was already closed, so the request was not sent.
     NotSent,
-    /// Its head is longer than the instance accepts.
+    /// The request's head is larger than the instance accepts.
     TooLarge,
-    /// The instance closes the connection after earlier requests, and did not get to this one.
+    /// The instance sent GOAWAY after serving earlier requests, and did not process this one.
     GoneAway(BoxError),
-    /// The instance says that it has not begun with it.
+    /// The instance reports that it has not started to process the request.
     Refused(BoxError),
-    /// The connection has ended.
+    /// The connection closed or failed during the request.
     Broken(BoxError),
-    /// The instance has given the request up, as at its deadline.
+    /// The instance cancelled the request, for example at its gRPC deadline.
     Cancelled(BoxError),
-    /// Only this request has ended, which may be its own fault.
+    /// Only this request's stream was reset, which may be the fault of the request itself.
     Reset(BoxError),
     /// The response is not valid.
     Invalid(BoxError),
-    /// The client did not send all of it, or not correctly.
+    /// The client sent an incomplete or invalid request.
     Client(BoxError),
 }
 
@@ -30,7 +31,7 @@ pub enum SendError {
 pub enum ConnectError {
     #[error("{0}")]
     Unreachable(String),
-    /// This process has no file or port left, so the instance is not to blame.
+    /// This process has run out of file descriptors or ports, so the instance is not to blame.
     #[error("{0}")]
     Exhausted(String),
     #[error("it does not begin with HTTP/2: {0}")]

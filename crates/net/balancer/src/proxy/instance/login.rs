@@ -1,6 +1,7 @@
-//! NTLM and Negotiate log in a connection, not a request.
+//! Reserves connections to instances for clients that use NTLM or Negotiate. These schemes
+//! authenticate a whole connection rather than a single request.
 //!
-//! Invariant: a connection that has carried such credentials never serves another client.
+//! Invariant: a connection that has carried these credentials never serves another client.
 //! Source: RFC 4559, section 6.
 
 use std::cell::RefCell;
@@ -8,12 +9,13 @@ use std::sync::Arc;
 
 use hyper::header::{AUTHORIZATION, HeaderMap, PROXY_AUTHORIZATION};
 
+use crate::proxy::head::headers::list_items;
 use crate::proxy::http1::Http1;
 use crate::proxy::services::{Service, now};
 use crate::selection::Selection;
 use crate::target::Target;
 
-/// The connections to instances that belong to one connection of a client, the newest last.
+/// The authenticated connections to instances that belong to one client connection, oldest first.
 #[derive(Default)]
 pub struct Logins(RefCell<Vec<(Arc<Service>, Box<Http1>)>>);
 
@@ -26,7 +28,7 @@ impl Logins {
         all.push((service, connection));
     }
 
-    /// The client's connection to a service, if its instance still gets requests.
+    /// Takes the client's connection to a service, if its instance still receives requests.
     pub fn take<'a>(
         &self,
         service: &Service,
@@ -34,41 +36,45 @@ impl Logins {
     ) -> Option<(&'a Target, Box<Http1>)> {
         let mut all = self.0.borrow_mut();
         all.retain(|(_, connection)| !connection.is_retired());
-        let (at, target) = all
+        let (index, target) = all
             .iter()
             .enumerate()
-            .find_map(|(at, (known, connection))| {
-                let mut targets = selection.targets().filter(|_| known.name == service.name);
-                Some((
-                    at,
-                    targets.find(|target| target.instance.address == connection.address)?,
-                ))
+            .find_map(|(index, (known, connection))| {
+                if known.name != service.name {
+                    return None;
+                }
+                let mut targets = selection.targets();
+                let target =
+                    targets.find(|target| target.instance.address == connection.address)?;
+                Some((index, target))
             })?;
-        let (_, connection) = all.remove(at);
-        let is_usable = connection.has_sent() && !selection.has_expired(now());
-        is_usable.then_some((target, connection))
+        let (_, connection) = all.remove(index);
+        if !connection.has_sent() || selection.has_expired(now()) {
+            return None;
+        }
+        Some((target, connection))
     }
 }
 
-/// True if a request may log its connection in.
+/// Returns true if a request carries credentials that may authenticate its whole connection.
 pub fn has_credentials(headers: &HeaderMap) -> bool {
     let is_credential = |name| name == AUTHORIZATION || name == PROXY_AUTHORIZATION;
-    let is_scheme = |word: &[u8]| {
-        SCHEMES
-            .iter()
-            .any(|scheme| word.eq_ignore_ascii_case(scheme))
-    };
     let values = headers.iter().filter(|(name, _)| is_credential(*name));
     // An earlier proxy may have joined several values with commas.
-    let mut items =
-        values.flat_map(|(_, value)| crate::proxy::head::headers::list_items(value.as_bytes()));
-    items.any(|item| {
-        item.split(u8::is_ascii_whitespace)
-            .next()
-            .is_some_and(is_scheme)
-    })
+    let mut items = values.flat_map(|(_, value)| list_items(value.as_bytes()));
+    items.any(has_connection_scheme)
+}
+
+fn has_connection_scheme(credentials: &[u8]) -> bool {
+    let Some(first_word) = credentials.split(u8::is_ascii_whitespace).next() else {
+        return false;
+    };
+    SCHEMES
+        .iter()
+        .any(|scheme| first_word.eq_ignore_ascii_case(scheme))
 }
 
 const SCHEMES: [&[u8]; 4] = [b"ntlm", b"negotiate", b"kerberos", b"nego2"];
-/// A client may be logged in to several services behind one balancer.
+/// Limits the reserved connections per client, which may be logged in to several services behind
+/// one balancer.
 const LOGINS_MAX: usize = 8;

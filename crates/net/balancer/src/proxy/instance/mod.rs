@@ -1,4 +1,4 @@
-//! The way of a request to an instance: connections, attempts and retries.
+//! Delivers a request to an instance: connections, attempts and retries.
 
 pub mod attempt;
 pub mod dialer;

@@ -1,6 +1,6 @@
-//! Sends a request to one instance after the other, until there is an answer for the client.
+//! Tries one instance after another, until there is a response for the client.
 //!
-//! Invariant: a retry goes to an instance that has not had the request, as long as there is one.
+//! Invariant: a retry goes to an instance that has not been tried yet, as long as there is one.
 
 use std::future::pending;
 use std::rc::Rc;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use hyper::{Request, Response, Version};
 use tokio::time::sleep;
 
-use super::attempt::{Attempt, Cause, Failed};
+use super::attempt::{Attempt, AttemptError, Cause};
 use super::login::{self, Logins};
 use super::upstream::{Connection, InstanceBody, Upstreams};
 use crate::LoadBalancer;
@@ -34,19 +34,21 @@ pub struct Delivery<'a> {
     pub deadline: Option<&'a Deadline>,
 }
 
-type AttemptResult = Result<(Response<InstanceBody>, Lease), Failed>;
+type AttemptResult = Result<(Response<InstanceBody>, Lease), AttemptError>;
 
 #[derive(Default)]
 struct Attempts {
-    /// The ids of their instances.
+    /// The ids of the instances that have been tried.
     tried: Vec<String>,
     safe_retries: u32,
     retries_by_policy: u32,
 }
 
 impl Delivery<'_> {
+    /// Sends the request, with retries, and returns the response of the last attempt.
+    ///
     /// # Errors
-    /// If no instance has answered.
+    /// Fails if no instance is available, or the last attempt produces no response.
     pub async fn run(
         &self,
         request: &mut Request<RequestBody>,
@@ -61,30 +63,50 @@ impl Delivery<'_> {
         let is_http1 = request.version() != Version::HTTP_2;
         let result = loop {
             let selection = service.selection().await;
-            let login = self.logins.take(service, &selection);
-            let (target, own) = match login.filter(|_| is_http1 && last.is_none()) {
-                Some((target, own)) => (Some(target), Some(Connection::Http1(own))),
-                None => (
-                    self.select(&selection, &attempts.tried, last.as_deref()),
-                    None,
-                ),
+            let (target, dedicated) = match self.logins.take(service, &selection) {
+                Some((target, connection)) if is_http1 && last.is_none() => {
+                    (Some(target), Some(Connection::Http1(connection)))
+                }
+                unusable => {
+                    // A reserved connection that this attempt cannot use is closed.
+                    drop(unusable);
+                    (
+                        self.select(&selection, &attempts.tried, last.as_deref()),
+                        None,
+                    )
+                }
             };
             let Some(target) = target else {
-                let settings = self.settings;
-                break *last
-                    .ok_or_else(|| Refusal::no_instance(settings, &service.name, &selection))?;
+                match last {
+                    Some(result) => break *result,
+                    None => {
+                        return Err(Refusal::no_instance(
+                            self.settings,
+                            &service.name,
+                            &selection,
+                        ));
+                    }
+                }
             };
-            if last.take().is_some() {
+
+            if last.is_some() {
+                // Release the previous attempt's response before the next attempt starts.
+                drop(last.take());
                 request.body_mut().restart();
                 if policy.is_some() && attempts.tried.contains(&target.instance.id) {
                     Box::pin(sleep(back_off(attempts.tried.len()))).await;
                 }
             }
-            // A response with HTTP/1 takes over the memory of the headers.
-            let headers =
-                (is_http1 && policy.is_some()).then(|| Box::new(request.headers().clone()));
-            let result = self.attempt(request, target, own).await;
-            if !self.wants_retry(&result, request, &mut attempts) {
+            // An HTTP/1 response reuses the request's header map, so a retry policy, which can
+            // retry after a response, needs a copy of the headers.
+            let headers = if is_http1 && policy.is_some() {
+                Some(Box::new(request.headers().clone()))
+            } else {
+                None
+            };
+            let result = self.attempt(request, target, dedicated).await;
+            let will_retry = self.claim_retry(&result, request, &mut attempts);
+            if !will_retry {
                 break result;
             }
             attempts.tried.push(target.instance.id.clone());
@@ -93,8 +115,8 @@ impl Delivery<'_> {
             }
             last = Some(result.into());
         };
-        request.body().stop_keeping();
-        result.map_err(|Failed { cause, reason, .. }| {
+        request.body().stop_buffering();
+        result.map_err(|AttemptError { cause, reason, .. }| {
             let status = cause.status(self.route.is_mesh);
             let refusal =
                 Refusal::new(status, format!("an instance of {}: {reason}", service.name));
@@ -106,6 +128,7 @@ impl Delivery<'_> {
         })
     }
 
+    /// Selects the instance for the next attempt. `last` is the result of the previous attempt.
     fn select<'a>(
         &self,
         selection: &'a Selection,
@@ -127,30 +150,27 @@ impl Delivery<'_> {
         {
             return Some(pinned);
         }
-        let may_return = self.route.retries.is_some() && last.is_some()
-            || matches!(
-                last,
-                Some(Err(Failed {
-                    cause: Cause::Refused,
-                    ..
-                }))
-            );
-        let any = || {
-            may_return.then(|| {
-                selection.select(&selection::Request {
-                    tried: &[],
-                    ..choice
-                })
-            })
-        };
-        selection.select(&choice).or_else(|| any().flatten())
+        if let Some(target) = selection.select(&choice) {
+            return Some(target);
+        }
+
+        // No untried instance is left. An instance may be tried again if the route has a retry
+        // policy, or if the last instance only refused the stream.
+        let last = last?;
+        if self.route.retries.is_none() && !is_refused(last) {
+            return None;
+        }
+        selection.select(&selection::Request {
+            tried: &[],
+            ..choice
+        })
     }
 
     async fn attempt(
         &self,
         request: &mut Request<RequestBody>,
         target: &Target,
-        own: Option<Connection>,
+        dedicated: Option<Connection>,
     ) -> AttemptResult {
         let Delivery {
             settings,
@@ -163,11 +183,15 @@ impl Delivery<'_> {
         let open = target.begin();
         let body = request.body().clone();
         let sent_at = services::now();
-        let owner = match own.is_some() || login::has_credentials(request.headers()) {
-            false => Owner::Everybody(upstreams.clone()),
-            // The streams of one connection may belong to different users.
-            true if self.interim.link().is_none() => Owner::Nobody,
-            true => Owner::Client(self.logins.clone(), self.route.service.clone()),
+        let is_authenticated = dedicated.is_some() || login::has_credentials(request.headers());
+        let owner = if !is_authenticated {
+            Owner::Everybody(upstreams.clone())
+        } else if self.interim.link().is_none() {
+            // The streams of an HTTP/2 client may belong to different users, so none of them may
+            // reuse the authenticated connection.
+            Owner::Nobody
+        } else {
+            Owner::Client(self.logins.clone(), self.route.service.clone())
         };
         let is_grpc = is_http2 && is_grpc(request.headers());
         if self.route.host != InstanceHost::OfRequest {
@@ -176,6 +200,7 @@ impl Delivery<'_> {
         if let Some(exchange) = &self.route.exchange {
             exchange.note_instance(&target.instance);
         }
+
         let attempt = Attempt {
             upstreams,
             settings,
@@ -187,30 +212,33 @@ impl Delivery<'_> {
                 return pending().await;
             };
             Box::pin(deadline.reached()).await;
-            Failed::late(&body, is_http2, deadline.time)
+            AttemptError::timeout(&body, is_http2, deadline.time)
         };
         let sent = tokio::select! {
             biased;
             failed = overdue => Err(failed),
-            sent = attempt.send(request, own) => sent,
+            sent = attempt.send(request, dedicated) => sent,
         };
-        learn(&self.route.service.name, (target, sent_at), is_http2, &sent);
-        sent.map(|answer| {
-            let refused = (!answer.status().is_success()).then_some(body);
-            (
-                answer,
-                Lease {
-                    owner,
-                    is_grpc,
-                    refused,
-                    open,
-                },
-            )
-        })
+        record_outcome(&self.route.service.name, target, sent_at, is_http2, &sent);
+
+        let answer = sent?;
+        let refused = if answer.status().is_success() {
+            None
+        } else {
+            Some(body)
+        };
+        let lease = Lease {
+            owner,
+            is_grpc,
+            refused,
+            open,
+        };
+        Ok((answer, lease))
     }
 
-    /// Counts the retry, if there is to be one.
-    fn wants_retry(
+    /// Decides whether to retry after this result. A retry is counted in `attempts`, and charged to
+    /// the service's retry budget.
+    fn claim_retry(
         &self,
         result: &AttemptResult,
         request: &Request<RequestBody>,
@@ -229,77 +257,88 @@ impl Delivery<'_> {
             _ => return false,
         };
         *count += 1;
-        // A refused stream has cost its instance nothing.
-        let is_free = matches!(
-            result,
-            Err(Failed {
-                cause: Cause::Refused,
-                ..
-            })
-        );
-        *count <= count_max
-            && request.body().can_restart()
-            && (is_free || self.route.service.retries.spend())
+        if *count > count_max || !request.body().can_restart() {
+            return false;
+        }
+        // A refused stream has cost its instance nothing, so its retry needs no budget.
+        is_refused(result) || self.route.service.retries.spend()
     }
 }
 
+fn is_refused(result: &AttemptResult) -> bool {
+    result
+        .as_ref()
+        .is_err_and(|error| error.cause == Cause::Refused)
+}
+
+/// Returns true if a route's retry policy covers the result of an attempt.
+///
 /// Source: Envoy 1.39 documentation, "Router", the header `x-envoy-retry-on`.
 fn asks_for_retry(policy: &RetryPolicy, result: &AttemptResult) -> bool {
     match result {
         Ok((answer, lease)) => {
             let status = answer.status().as_u16();
-            // A client of gRPC takes these statuses of a proxy for UNAVAILABLE.
-            let implied =
-                (lease.is_grpc && (502..=504).contains(&status)).then_some(GRPC_UNAVAILABLE);
-            let sent = answer
+            let sent_code = answer
                 .headers()
                 .get(GRPC_STATUS)
                 .and_then(|code| code.to_str().ok());
-            let of_grpc = sent.or(implied).and_then(|code| code.parse().ok());
-            let of_http = sent.is_none().then_some(status.into());
-            [of_grpc, of_http]
-                .iter()
-                .flatten()
-                .any(|status| policy.statuses.contains(status))
+            if let Some(code) = sent_code {
+                return lists_grpc_code(policy, code);
+            }
+            // A gRPC client interprets these statuses of a proxy as `UNAVAILABLE`.
+            let implies_unavailable = lease.is_grpc && (502..=504).contains(&status);
+            if implies_unavailable && lists_grpc_code(policy, GRPC_UNAVAILABLE) {
+                return true;
+            }
+            policy.statuses.contains(&status.into())
         }
-        Err(Failed {
+        Err(AttemptError {
             cause: Cause::Final(_),
             ..
         }) => false,
-        // As `5xx` and `gateway-error` do. A single status stands only for responses.
+        // A policy that lists all of 502 to 504 also covers a missing response, as Envoy's `5xx`
+        // and `gateway-error` do. An individual status only matches actual responses.
         Err(_) => policy.on_reset || (502..=504).all(|status| policy.statuses.contains(&status)),
     }
 }
 
-/// The pause before an instance gets a request again.
+fn lists_grpc_code(policy: &RetryPolicy, code: &str) -> bool {
+    code.parse()
+        .is_ok_and(|code| policy.statuses.contains(&code))
+}
+
+/// Returns a random, exponentially growing delay before the same instance is tried again.
 fn back_off(attempts: usize) -> Duration {
     let ms_max = (BACK_OFF_MS_FIRST << (attempts.min(8) - 1)).min(BACK_OFF_MS_MAX);
     Duration::from_millis(random() % ms_max)
 }
 
-/// Learns from a request that an instance got at this time.
-fn learn(
+/// Updates an instance's statistics with the outcome of an attempt, which may eject the instance.
+fn record_outcome(
     service: &str,
-    (target, sent_at): (&Target, Duration),
+    target: &Target,
+    sent_at: Duration,
     is_http2: bool,
-    sent: &Result<Response<InstanceBody>, Failed>,
+    sent: &Result<Response<InstanceBody>, AttemptError>,
 ) {
     let status;
     let (result, reason) = match sent {
         Ok(answer) => {
             status = answer.status();
-            let of_grpc = is_http2
-                .then(|| answer.headers().get(GRPC_STATUS))
-                .flatten();
+            let grpc_code = if is_http2 {
+                answer.headers().get(GRPC_STATUS)
+            } else {
+                None
+            };
             match status.as_u16() {
                 502..=504 => (RequestResult::Failed, status.as_str()),
-                _ if of_grpc.is_some_and(|code| code == GRPC_UNAVAILABLE) => {
+                _ if grpc_code.is_some_and(|code| code == GRPC_UNAVAILABLE) => {
                     (RequestResult::Failed, "UNAVAILABLE")
                 }
                 _ => (RequestResult::Good, ""),
             }
         }
-        Err(Failed {
+        Err(AttemptError {
             result: Some(result),
             reason,
             ..
@@ -308,7 +347,8 @@ fn learn(
     };
     match result {
         RequestResult::Good if sent.as_ref().is_ok_and(is_success) => target.add_protocol(is_http2),
-        // Otherwise a client could eject it for all others, by asking for gRPC or for an upgrade.
+        // A failure over an HTTP version that the instance does not support is not counted.
+        // Otherwise, one client could eject it for everyone by asking for gRPC or for an upgrade.
         RequestResult::Failed if target.lacks_protocol(is_http2) => return,
         _ => {}
     }
@@ -329,11 +369,16 @@ fn learn(
     }
 }
 
-/// A refusal may be that of a sidecar, and then says nothing about the application's protocols.
+/// Returns true if a response shows that the application supports the request's HTTP version. An
+/// error response does not show that, because it may come from a sidecar.
 fn is_success(answer: &Response<InstanceBody>) -> bool {
-    answer.status().as_u16() < 400 && answer.headers().get(GRPC_STATUS).is_none_or(|it| it == "0")
+    answer.status().as_u16() < 400
+        && answer
+            .headers()
+            .get(GRPC_STATUS)
+            .is_none_or(|code| code == "0")
 }
 
-/// Envoy's defaults.
+/// The bounds of the delay between retries, which are Envoy's defaults.
 const BACK_OFF_MS_FIRST: u64 = 25;
 const BACK_OFF_MS_MAX: u64 = 250;

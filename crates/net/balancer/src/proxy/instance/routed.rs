@@ -1,5 +1,5 @@
-//! Finds the connections that may carry a request: those for the balancer's own rules, for a family
-//! of a router's backends, or for one client alone.
+//! Finds the connection pools that may carry a request. There are separate pools for the balancer's
+//! own rules, for each family of a router's backends, and for each client that needs a preamble.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,28 +11,29 @@ use crate::proxy::router::{Addresses, Backend, Family};
 use crate::proxy::rules::Rules;
 use crate::proxy::services::now;
 
-/// The rules in force, and this thread's connections for them.
-pub struct Current {
+/// A set of rules, together with this thread's connections to the instances under those rules.
+pub struct RulesAndPools {
     pub rules: Arc<Rules>,
     pub upstreams: Rc<Upstreams>,
 }
 
-/// The connections for each family of a router's backends, by the family's address in memory.
+/// The connection pools for each family of backends, keyed by the family's memory address.
 #[derive(Default)]
 pub struct RoutedUpstreams(RefCell<BTreeMap<usize, Routed>>);
 
-type Routed = (Weak<Family>, Rc<Current>);
+type Routed = (Weak<Family>, Rc<RulesAndPools>);
 
-/// One client's connections to the backends with a preamble. They end with the client's.
-pub struct OwnUpstreams {
+/// One client's private connections to backends that send a preamble, such as a PROXY protocol
+/// header. These connections close with the client's own connection.
+pub struct PrivateUpstreams {
     addresses: Addresses,
     routed: RoutedUpstreams,
 }
 
-impl Current {
-    pub fn new(rules: Arc<Rules>) -> Rc<Current> {
+impl RulesAndPools {
+    pub fn new(rules: Arc<Rules>) -> Rc<RulesAndPools> {
         let upstreams = Rc::new(Upstreams::new(rules.dialer()));
-        Rc::new(Current { rules, upstreams })
+        Rc::new(RulesAndPools { rules, upstreams })
     }
 
     /// Forgets unused services, and closes the idle connections to instances that are gone.
@@ -46,31 +47,27 @@ impl Current {
 }
 
 impl RoutedUpstreams {
-    /// A backend with a preamble gets the client's own connections instead.
-    pub fn of_backend(&self, backend: &Backend, own: &OwnUpstreams) -> Rc<Current> {
+    /// Returns the connection pools for a backend. A preamble identifies one client, so a backend
+    /// with a preamble uses that client's private pools instead of the shared ones.
+    pub fn of_backend(&self, backend: &Backend, private: &PrivateUpstreams) -> Rc<RulesAndPools> {
         let family = backend.family();
-        let new = || {
-            let upstreams = Rc::new(Upstreams::new(backend.dialer(own.addresses)));
-            (
-                Arc::downgrade(family),
-                Rc::new(Current {
-                    rules: backend.rules.clone(),
-                    upstreams,
-                }),
-            )
-        };
         let routed = if backend.preamble.is_some() {
-            &own.routed
+            &private.routed
         } else {
             self
         };
-        routed
-            .0
-            .borrow_mut()
+        let mut by_family = routed.0.borrow_mut();
+        let (_, current) = by_family
             .entry(Arc::as_ptr(family).addr())
-            .or_insert_with(new)
-            .1
-            .clone()
+            .or_insert_with(|| {
+                let upstreams = Rc::new(Upstreams::new(backend.dialer(private.addresses)));
+                let rules = backend.rules.clone();
+                (
+                    Arc::downgrade(family),
+                    Rc::new(RulesAndPools { rules, upstreams }),
+                )
+            });
+        current.clone()
     }
 
     /// Closes the idle connections to instances that are gone, and forgets backends that are gone.
@@ -83,9 +80,9 @@ impl RoutedUpstreams {
     }
 }
 
-impl OwnUpstreams {
-    pub fn new(addresses: Addresses) -> OwnUpstreams {
-        OwnUpstreams {
+impl PrivateUpstreams {
+    pub fn new(addresses: Addresses) -> PrivateUpstreams {
+        PrivateUpstreams {
             addresses,
             routed: RoutedUpstreams::default(),
         }

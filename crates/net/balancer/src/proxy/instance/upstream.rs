@@ -1,5 +1,5 @@
-//! The connections of one thread to the instances. A connection with HTTP/1.1 carries one request
-//! at a time and is kept for the next one; one with HTTP/2 carries many.
+//! One thread's connections to the instances. An HTTP/1.1 connection carries one request at a time
+//! and is kept for the next one, while an HTTP/2 connection carries many at once.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ pub struct Upstreams {
 /// The connections to one instance.
 #[derive(Default)]
 struct Upstream {
-    /// The connections with HTTP/1.1 that have no request.
+    /// The idle HTTP/1.1 connections, with the most recently used one last.
     idle: Vec<Idle>,
     http2: Option<Rc<Pool>>,
 }
@@ -40,14 +40,13 @@ pub enum Connection {
     Http2(Http2),
 }
 
-/// Where the body of an answer comes from.
+/// The source from which the body of an instance's response is read.
 pub enum InstanceBody {
     Http1(Box<Http1>),
     Http2(Box<Http2Body>),
 }
 
 impl Upstreams {
-    /// None yet.
     pub fn new(dialer: Dialer) -> Upstreams {
         Upstreams {
             dialer,
@@ -55,30 +54,29 @@ impl Upstreams {
         }
     }
 
-    /// An open connection with room for a request, if there is one.
+    /// Takes an open connection that can carry a request, if there is one.
     pub fn take(&self, address: &str, wants_http2: bool) -> Option<Connection> {
         let mut by_address = self.by_address.borrow_mut();
         let Upstream { idle, http2 } = by_address.get_mut(address)?;
         if wants_http2 {
             return http2.as_ref()?.take().map(Connection::Http2);
         }
-        // The newest first. The body of its last request may still be on its way, although it has
-        // its answer.
+        // Prefer the most recently used connection. Skip any that is still uploading the body of
+        // its previous request, which can outlast the response.
         let now = Instant::now();
         let time_max = self.dialer.limits.instance_idle_timeout;
-        let is_usable = |idle: &Idle| {
+        let usable = idle.iter().rposition(|idle| {
             idle.connection.has_sent()
                 && now < idle.since + time_max
                 && !idle.connection.is_retired()
-        };
-        let usable = idle.iter().rposition(is_usable)?;
+        })?;
         Some(Connection::Http1(idle.remove(usable).connection))
     }
 
     /// Connects to an instance.
     ///
     /// # Errors
-    /// If it accepts no connection in time.
+    /// Fails if the instance does not accept a connection in time.
     pub async fn connect(
         &self,
         address: &str,
@@ -105,7 +103,7 @@ impl Upstreams {
         upstream.http2.get_or_insert_default().clone()
     }
 
-    /// Keeps a connection whose request is over.
+    /// Returns a connection to the pool after its response, if it can be reused.
     pub fn keep(&self, mut connection: Box<Http1>) {
         if !connection.is_open() || self.dialer.limits.instance_idle_timeout.is_zero() {
             return;
@@ -131,8 +129,8 @@ impl Upstreams {
         }
     }
 
-    /// Closes the idle connections to all other addresses, and old ones. Requests under way end as
-    /// usual.
+    /// Closes the idle connections that have expired, or whose address `is_known` rejects. Requests
+    /// in progress finish normally.
     pub fn retain(&self, is_known: impl Fn(&str) -> bool) {
         let time_max = self.dialer.limits.instance_idle_timeout;
         self.by_address
@@ -151,10 +149,10 @@ impl Upstreams {
 }
 
 impl Connection {
-    /// Sends a request, and waits for the head of the answer.
+    /// Sends a request, and waits for the head of the response.
     ///
     /// # Errors
-    /// If there is none. The head of the request is then unchanged.
+    /// Fails if no valid response head arrives. The request's head is unchanged in that case.
     pub async fn send(
         self,
         request: &mut Request<RequestBody>,
@@ -163,7 +161,7 @@ impl Connection {
         let mut connection = match self {
             Connection::Http1(connection) => connection,
             Connection::Http2(stream) => {
-                // Boxed, so that other requests do not carry its memory.
+                // The future is boxed, so that HTTP/1.1 requests do not pay for its size.
                 let response = Box::pin(stream.send(request, interim)).await?;
                 return Ok(response.map(|body| InstanceBody::Http2(body.into())));
             }
@@ -182,5 +180,5 @@ impl Connection {
     }
 }
 
-/// The idle connections to one instance.
+/// Limits the idle HTTP/1.1 connections that one pool keeps to each instance.
 const IDLE_MAX: usize = 1024;

@@ -1,5 +1,5 @@
-//! Tells whether an instance has accepted a connection. One with TLS can refuse it after the
-//! handshake, which shows only in the first read.
+//! Reports whether an instance has accepted a connection. An instance that uses TLS can reject a
+//! connection after the handshake, and that only becomes visible at the first read.
 
 use std::io;
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use crate::proxy::tls::InstanceStream;
 
 pub(super) struct WatchedInstance<'a> {
     pub stream: InstanceStream,
-    /// None after the first read.
+    /// The exchange that is told the result of the first read. It is `None` after that read.
     pub exchange: Option<&'a dyn Exchange>,
 }
 

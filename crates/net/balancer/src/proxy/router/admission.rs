@@ -1,4 +1,4 @@
-//! The start of a connection: what happens between its acceptance and its session.
+//! Admits a new connection: covers the steps from accepting its socket to creating its session.
 
 use std::io;
 use std::pin::Pin;
@@ -14,18 +14,18 @@ use super::{Addresses, Lifetime, Router, Session};
 use crate::proxy::socket::Socket;
 use crate::proxy::tls::ClientStream;
 
-/// Begins the connections of a listener, for an owner that must see their first bytes. A [`Router`]
-/// is enough if either all clients or none start with TLS.
+/// Sets up the connections of a listener, for an owner that needs to see their first bytes. A
+/// [`Router`] is enough if either all clients or none start with TLS.
 pub trait Admission: Send + Sync {
-    /// None closes the connection.
+    /// Performs any handshake and creates the session. Yielding `None` closes the connection.
     fn admit(self: Arc<Self>, arrival: Arrival) -> Pin<Box<dyn Future<Output = Option<Admitted>>>>;
 }
 
-/// A connection of which nothing has been read.
+/// A newly accepted connection, from which nothing has been read yet.
 pub struct Arrival {
     pub socket: Socket,
     pub addresses: Addresses,
-    /// The limit for the whole admission. The owner enforces it.
+    /// The time limit for the whole admission, which the `Admission` has to enforce itself.
     pub handshake_time_max: Duration,
 }
 
@@ -37,7 +37,7 @@ pub struct Admitted {
 }
 
 impl Admitted {
-    /// The session gets the bytes as the client sends them.
+    /// Admits a connection whose bytes reach the session as the client sends them, undecrypted.
     pub fn plain(socket: Socket, addresses: Addresses, session: Rc<dyn Session>) -> Admitted {
         Admitted {
             stream: Either::Left(socket),
@@ -58,7 +58,7 @@ impl Admitted {
         }
     }
 
-    /// Limits how long the connection is used. Without this, it may last for ever.
+    /// Limits how long the connection is used. By default, it may stay open indefinitely.
     pub fn set_lifetime(&mut self, lifetime: Lifetime) {
         match &mut self.stream {
             Either::Left(socket) => socket.set_lifetime(lifetime),
@@ -67,7 +67,8 @@ impl Admitted {
     }
 }
 
-/// Makes the handshake that a router wants, and asks it about the client.
+/// Adapts a `Router` to `Admission`: performs the TLS handshake if the router wants one, and then
+/// asks the router whether to serve the client.
 pub(in crate::proxy) struct ByRouter(pub Arc<dyn Router>);
 
 impl Admission for ByRouter {
@@ -83,11 +84,8 @@ async fn admit(router: Arc<dyn Router>, arrival: Arrival) -> Option<Admitted> {
         handshake_time_max,
     } = arrival;
     if !router.has_tls() {
-        return Some(Admitted::plain(
-            socket,
-            addresses,
-            router.admit(addresses, Ok(None))?,
-        ));
+        let session = router.admit(addresses, Ok(None))?;
+        return Some(Admitted::plain(socket, addresses, session));
     }
     let handshake = async {
         let start = LazyConfigAcceptor::new(Default::default(), socket).await?;
@@ -118,6 +116,10 @@ async fn admit(router: Arc<dyn Router>, arrival: Arrival) -> Option<Admitted> {
             }
             Some(Admitted::decrypted(stream, addresses, session))
         }
-        Err(error) => router.admit(addresses, Err(error)).and(None),
+        Err(error) => {
+            // The router is told about the failed handshake, but there is no connection to serve.
+            router.admit(addresses, Err(error));
+            None
+        }
     }
 }

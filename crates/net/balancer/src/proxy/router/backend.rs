@@ -1,7 +1,7 @@
 //! The sets of instances to which a router sends requests and connections.
 //!
-//! Invariant: a connection to an instance serves only one family, so it has the certificate that
-//! its requests expect.
+//! Invariant: a connection to an instance is only shared within one `Family` of backends, so its
+//! certificates are the ones that all of its requests expect.
 
 use std::collections::HashMap;
 use std::io;
@@ -20,7 +20,7 @@ use crate::proxy::tls::ServerNameSource;
 use crate::proxy::{Instances, Rules, TlsConfigs};
 use crate::{Instance, LoadBalancer, Selection};
 
-/// One set of instances.
+/// A set of instances to which a router can send requests or connections.
 pub struct Backend {
     pub(in crate::proxy) rules: Arc<Rules>,
     pub(in crate::proxy) service: Arc<Service>,
@@ -31,12 +31,12 @@ pub struct Backend {
     pub rewrites_host: bool,
     /// True to send the instance's address and port as `Host`.
     pub sends_address_as_host: bool,
-    /// Writes what each connection to an instance starts with, such as a header of the PROXY
-    /// protocol. Such a connection then serves only that client.
+    /// Produces the bytes that start each connection to an instance, such as a PROXY protocol
+    /// header. Such a connection serves only the client for which it was opened.
     pub preamble: Option<fn(Addresses) -> Vec<u8>>,
-    /// In place of `instance_server_name`, for a name that can change.
+    /// Overrides `instance_server_name`, for a TLS server name that can change.
     pub server_name: Option<ServerNameSource>,
-    /// Limits how long each connection with TLS is used.
+    /// Limits how long each TLS connection to an instance is used.
     pub lifetimes: Option<LifetimeSource>,
 }
 
@@ -44,21 +44,21 @@ pub struct Backend {
 /// each of them costs little. All must have the same `preamble`, `server_name` and `lifetimes`.
 pub struct Family {
     rules: Arc<Rules>,
-    /// How many instances of its backends have each address.
+    /// Maps each address to the number of instances with that address in the family's backends.
     addresses: Mutex<HashMap<String, u32>>,
 }
 
-/// Counts the addresses of a backend in its family, until this is dropped.
+/// Keeps a backend's addresses counted in its family, until the backend is dropped.
 struct Membership {
     family: Arc<Family>,
     service: Arc<Service>,
 }
 
 impl Backend {
-    /// A backend with a family of its own.
+    /// Creates a backend that is the only member of a new family.
     ///
     /// # Errors
-    /// If the settings name no service, or an invalid `instance_server_name`.
+    /// Fails if the settings specify no service, or an invalid `instance_server_name`.
     pub fn new(settings: LoadBalancer, tls: Option<Arc<ClientConfig>>) -> io::Result<Backend> {
         let (family, mut followed) = Family::new(settings, tls, Instance::default())?;
         let Rules {
@@ -73,7 +73,7 @@ impl Backend {
         Ok(Backend::of(family, service, instances))
     }
 
-    /// A backend in a family. It gets its instances by [`Backend::replace`].
+    /// Creates a backend in an existing family. Supply its instances with [`Backend::replace`].
     pub fn member(family: &Arc<Family>, service: &str) -> Backend {
         let service = family.rules.services.create(service);
         let instances = Instances::of(&service, false);
@@ -106,14 +106,14 @@ impl Backend {
         self.service.selection.borrow().clone()
     }
 
-    /// Uses other instances from the next request on.
+    /// Replaces the backend's instances, starting with the next request.
     pub fn replace(&self, selection: Selection) {
         self.family().add_addresses(&selection);
         let earlier = self.service.selection.send_replace(Arc::new(selection));
         self.family().remove_addresses(&earlier);
     }
 
-    /// How it connects to instances for a client.
+    /// Returns a dialer that connects to this backend's instances on behalf of a client.
     pub(in crate::proxy) fn dialer(&self, client: Addresses) -> Dialer {
         let mut dialer = self.rules.dialer();
         dialer.preamble = self.preamble.map(|write| write(client).into());
@@ -124,15 +124,19 @@ impl Backend {
         dialer
     }
 
-    /// For failover: 0 if it may have a working instance, 1 if it has doubtful ones, 2 if none.
+    /// Ranks the backend for failover: 0 if it has a working instance or its instances are not
+    /// known yet, 1 if all instances are ejected or their agents are away, and 2 if it has none.
     pub fn rank(&self) -> u8 {
         let selection = self.service.selection.borrow();
         let now = now();
-        let works = !selection.is_away() && selection.targets().any(|it| !it.is_ejected(now));
+        let works =
+            !selection.is_away() && selection.targets().any(|target| !target.is_ejected(now));
         if works || !selection.is_known {
             0
+        } else if selection.targets().next().is_some() {
+            1
         } else {
-            1 + u8::from(selection.targets().next().is_none())
+            2
         }
     }
 
@@ -142,11 +146,12 @@ impl Backend {
 }
 
 impl Family {
-    /// With `service = "*"`, its member named `*` serves the service that a request's host names,
-    /// and the receiver gets each such service, as in [`Rules::new`].
+    /// Creates a family without members. With `service = "*"`, a member named `*` selects the
+    /// service by the host of each request, and the returned channel yields each such service, as
+    /// in [`Rules::new`].
     ///
     /// # Errors
-    /// If `instance_server_name` is not a name.
+    /// Fails if `instance_server_name` is not a valid server name.
     pub fn new(
         settings: LoadBalancer,
         tls: Option<Arc<ClientConfig>>,
@@ -166,21 +171,24 @@ impl Family {
         ))
     }
 
-    /// Starts with the instances that another family knows of the services that requests name.
+    /// Copies the instances that an earlier family knows for the services selected by host name.
     pub fn inherit(&self, earlier: &Family) {
         self.rules.inherit(&earlier.rules);
     }
 
-    /// The services that requests have named.
+    /// Reports the status of the services that requests have selected by host name.
     pub fn named_services(&self, listen: SocketAddr) -> Vec<BalancedService> {
         self.rules.services.status(listen)
     }
 
-    /// The instances that a request for this service would find. Like that request, it makes the
-    /// family follow the service for a while. None until the catalog has been read.
+    /// Returns the instances that a request for this service would find, or `None` until the
+    /// catalog has been read. Like a request, this makes the family follow the service for a while.
     pub fn named_instances(&self, service: &str) -> Option<Vec<BalancedInstance>> {
         let selection = self.rules.services.get(service)?.selection.borrow().clone();
-        selection.is_known.then(|| selection.status(now()))
+        if !selection.is_known {
+            return None;
+        }
+        Some(selection.status(now()))
     }
 
     pub(in crate::proxy) fn has_address(&self, address: &str) -> bool {
@@ -201,7 +209,9 @@ impl Family {
         for address in selection.targets().map(|target| &target.instance.address) {
             match addresses.get_mut(address) {
                 Some(count @ 2..) => *count -= 1,
-                _ => drop(addresses.remove(address)),
+                _ => {
+                    addresses.remove(address);
+                }
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Lets a front door decide on requests. It may wait for its decision, and the requests pass as at
-//! a balancer without a router: with `Via`, `Max-Forwards` and the same statuses for failures.
+//! Lets an edge proxy route requests, asynchronously if it needs to. The requests are forwarded as
+//! in a balancer without a router: with `Via`, `Max-Forwards` and the same statuses for failures.
 
 use std::cell::OnceCell;
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ use crate::LoadBalancer;
 use crate::proxy::body::pass_on;
 use crate::proxy::connection::{Client, Interim};
 use crate::proxy::head::forwarded::origin;
-use crate::proxy::head::hops::answer_as_last;
+use crate::proxy::head::hops::apply_max_forwards;
 use crate::proxy::head::prepare::{
     InstanceHost, Route, add_hop, is_grpc, prepare_head, prepare_http2,
 };
@@ -28,12 +28,13 @@ use crate::proxy::services::random;
 use crate::proxy::upload::RequestBody;
 use crate::route::BY_HOST;
 
-/// Decides on the requests of one connection, in place of its session's `route`.
+/// Routes the HTTP requests of one connection, in place of its session's `route` method.
 pub trait Director {
-    /// Sees a request as its client has sent it, before the balancer changes any header.
+    /// Called with each request as its client sent it, before the balancer changes any header.
     fn inspect(&self, _head: &mut Parts) {}
 
-    /// `origin` is the address of the client, or the one that a trusted proxy names.
+    /// Decides where a request goes. `origin` is the address of the client, or the address that a
+    /// trusted proxy reports.
     fn direct<'a>(
         self: Rc<Self>,
         head: &'a mut Parts,
@@ -41,25 +42,26 @@ pub trait Director {
         dispatch: Dispatch<'a>,
     ) -> Direction<'a>;
 
-    /// The balancer answers this request without asking, such as one with an invalid host.
+    /// Called instead of `direct` for a request that the balancer responds to by itself, such as
+    /// one with an invalid host. The returned exchange is told about that response.
     fn observe(self: Rc<Self>, head: &mut Parts) -> Option<Rc<dyn Exchange>>;
 }
 
-/// Where a request goes, or the response for its client.
+/// A director's decision: either where to forward a request, or the response for its client.
 pub enum Direction<'a> {
     Now(Result<Forwarding, Refusal>),
-    /// It is dropped if the client leaves.
+    /// The decision needs to wait. The future is dropped if the client disconnects.
     Later(Pin<Box<dyn Future<Output = Result<Forwarding, Refusal>> + 'a>>),
 }
 
 #[non_exhaustive]
 pub struct Forwarding {
     pub backend: Arc<Backend>,
-    /// Requests with the same one go to the same instance, if the policy is to hash.
+    /// With the hash policy, requests with the same key go to the same instance.
     pub key: u64,
     /// The [pin](crate::Instance::pin) of the instance that gets the request if it can take one.
     pub pin: Option<u64>,
-    /// The client gets 413 as soon as its body is longer.
+    /// The client gets status 413 as soon as its request body exceeds this length.
     pub body_bytes_max: Option<u64>,
 }
 
@@ -85,22 +87,23 @@ impl Forwarding {
 }
 
 impl Dispatch<'_> {
-    /// The exchange learns all that happens to the request from now on. Only the first one counts.
+    /// Registers an exchange that is told about everything that happens to the request from now on.
+    /// Only the first call has an effect.
     pub fn watch(self, exchange: Rc<dyn Exchange>) {
         self.exchange.get_or_init(|| exchange);
     }
 
-    /// The filter edits the request's trailers before an instance gets them. Only the first one
-    /// counts, and it is not made for a request that cannot have trailers.
+    /// Installs a filter that edits the request's trailers before an instance receives them. Only
+    /// the first call has an effect, and `make` is not called if the request cannot have trailers.
     pub fn filter_trailers(self, make: impl FnOnce() -> Box<dyn Fn(&mut HeaderMap)>) {
         self.body.filter_trailers(make);
     }
 
-    /// Sends a request of the director's own, without a body. A response loses its body if that is
-    /// longer than the limit.
+    /// Sends an additional request without a body, for example to an authentication service. If the
+    /// response's body exceeds `body_bytes_max`, the response is returned with an empty body.
     ///
     /// # Errors
-    /// If no instance gives a complete response, or the request has been here before.
+    /// Fails if no instance sends a complete response, or if the request is in a forwarding loop.
     pub async fn call(
         self,
         backend: &Backend,
@@ -111,13 +114,15 @@ impl Dispatch<'_> {
             key: random(),
             ..route_to(backend, &mut head, false)?
         };
-        let current = self.routed.of_backend(backend, &self.client.own_upstreams);
+        let current = self
+            .routed
+            .of_backend(backend, &self.client.private_upstreams);
         route.service.retries.earn();
         let delivery = Delivery {
             settings: &current.rules.settings,
             upstreams: &current.upstreams,
             route: &route,
-            // A connection that it logs in ends with the call.
+            // If this call authenticates its connection, that connection is closed afterwards.
             logins: &Rc::default(),
             interim: &self.interim.silent(),
             deadline: None,
@@ -134,7 +139,7 @@ impl Dispatch<'_> {
         let body = body
             .collect(body_bytes_max)
             .await
-            .map_err(|why| broken(why.to_string()))?;
+            .map_err(|error| broken(error.to_string()))?;
         if body.is_none() {
             head.headers.remove(CONTENT_ENCODING);
         }
@@ -142,8 +147,8 @@ impl Dispatch<'_> {
     }
 }
 
-/// Makes a request ready for the backend that the director chooses. `settings` belong to the
-/// listener.
+/// Asks the director for a backend, and prepares the request for that backend. `settings` are the
+/// settings of the listener.
 pub(in crate::proxy) async fn prepare(
     director: &Rc<dyn Director>,
     settings: &LoadBalancer,
@@ -152,17 +157,20 @@ pub(in crate::proxy) async fn prepare(
 ) -> Result<(Arc<Backend>, Route), Refusal> {
     director.inspect(parts);
     let info = dispatch.client.info(settings);
-    let prepared = match answer_as_last(parts) {
+    let prepared = match apply_max_forwards(parts) {
         Some(answer) => Err(Refusal::of_response(answer.map(Bytes::from))),
         None => prepare_head(parts, Some(&info)),
     };
-    let upgrade = prepared.inspect_err(|_| {
-        director
-            .clone()
-            .observe(parts)
-            .into_iter()
-            .for_each(|exchange| dispatch.watch(exchange));
-    })?;
+    let upgrade = match prepared {
+        Ok(upgrade) => upgrade,
+        Err(refusal) => {
+            if let Some(exchange) = director.clone().observe(parts) {
+                dispatch.watch(exchange);
+            }
+            return Err(refusal);
+        }
+    };
+
     let origin = origin(&parts.headers, info.address, |proxy| settings.trusts(proxy));
     let Forwarding {
         backend,
@@ -173,9 +181,10 @@ pub(in crate::proxy) async fn prepare(
         Direction::Now(decided) => decided?,
         Direction::Later(deciding) => deciding.await?,
     };
-    body_bytes_max
-        .into_iter()
-        .for_each(|bytes_max| dispatch.body.limit(bytes_max));
+
+    if let Some(bytes_max) = body_bytes_max {
+        dispatch.body.limit(bytes_max);
+    }
     let route = route_to(&backend, parts, upgrade.is_some())?;
     let exchange = dispatch.exchange.get().cloned();
     Ok((
@@ -198,7 +207,8 @@ fn route_to(backend: &Backend, parts: &mut Parts, is_upgrade: bool) -> Result<Ro
     };
     let is_grpc = parts.version == Version::HTTP_2 && is_grpc(&parts.headers);
     add_hop(&service, parts)?;
-    if (is_grpc || backend.is_http2) && !is_upgrade {
+    let wants_http2 = is_grpc || backend.is_http2;
+    if wants_http2 && !is_upgrade {
         prepare_http2(parts, backend.rules.instance_tls.is_some())?;
     }
     Ok(Route {

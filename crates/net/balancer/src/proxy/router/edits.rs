@@ -1,9 +1,9 @@
-//! What routes do to headers, in the mesh and at a front door.
+//! The changes that routes make to headers, in the mesh and in the edge proxy.
 
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue};
 
-/// To set a header is to remove it, and then to append the new value.
+/// One change to a message's headers. To set a header, remove it and then append the new value.
 #[derive(Clone)]
 pub enum HeaderChange {
     Remove(HeaderName),
@@ -13,9 +13,13 @@ pub enum HeaderChange {
 impl HeaderChange {
     pub fn apply(&self, headers: &mut HeaderMap) {
         match self {
-            HeaderChange::Remove(name) => drop(headers.remove(name)),
-            // This fails only beyond many thousands of headers.
-            HeaderChange::Append(name, value) => drop(headers.try_append(name, value.clone())),
+            HeaderChange::Remove(name) => {
+                headers.remove(name);
+            }
+            HeaderChange::Append(name, value) => {
+                // Appending only fails if the map already contains many thousands of headers.
+                let _ = headers.try_append(name, value.clone());
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a router and the request path share about one request or connection.
+//! The types through which a router observes a request or a connection, and asks for retries.
 
 use std::net::SocketAddr;
 use std::task::{Context, Poll};
@@ -9,36 +9,39 @@ use hyper::{HeaderMap, StatusCode};
 use crate::Instance;
 use crate::proxy::refusal::Failure;
 
-/// A request or a connection under way, until it is dropped.
+/// Observes one request or TCP connection. The proxy drops the exchange when that has finished.
 pub trait Exchange {
-    /// The client gets this response. A connection has 200 if it has reached an instance.
+    /// Called with the response that the client is about to receive. For a TCP connection, the
+    /// status is 200 if an instance was reached.
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str);
 
-    /// The instances have failed: before `answer` if that is the balancer's own, or after it if the
-    /// body does not reach its end.
+    /// Called when the instances have failed: before `answer` if the balancer sends its own error
+    /// response, or after `answer` if the response's body is cut short.
     fn fail(&self, _failure: Failure) {}
 
-    /// The client has left before `answer`, or has closed its side and may still wait. The argument
-    /// is the time since the end of its body: zero during the upload, and None without a body.
+    /// Called if the client disconnects before `answer`, or half-closes and may still be waiting.
+    /// The argument is the time since the end of the request's body. It is zero during the upload,
+    /// and `None` if there is no body.
     fn note_departure(&self, _since_upload: Option<Duration>) {}
 
     fn note_trailers(&self, _trailers: &HeaderMap) {}
 
-    /// An attempt at this instance begins.
+    /// Called at the start of each attempt to reach an instance.
     fn note_instance(&self, _instance: &Instance) {}
 
-    /// The client has sent a part of its body, or of its data in a tunnel.
+    /// Called when a part of the request's body, or of a tunnel's data, arrives from the client.
     fn note_received(&self, _bytes: usize) {}
 
-    /// The same for a part that the client gets.
+    /// Called when a part of the response's body, or of a tunnel's data, is sent to the client.
     fn note_sent(&self, _bytes: usize) {}
 
-    /// For a whole connection, after `answer`. The instance accepts it with its first bytes or an
-    /// orderly close. It refuses it with a reset, a TLS alert, or an end without `close_notify`.
+    /// Reports whether the instance has accepted a TCP connection, after `answer`. Data or an
+    /// orderly close means acceptance. A reset, a TLS alert, or an end without `close_notify` means
+    /// rejection.
     fn note_acceptance(&self, _is_accepted: bool) {}
 
-    /// Ready once the router denies this request of an HTTP/2 client. Its stream then ends, and the
-    /// other streams of its connection go on.
+    /// Returns `Ready` once the router revokes this request of an HTTP/2 client. The request's
+    /// stream then ends, while the other streams of its connection continue.
     fn poll_revoked(&self, _context: &mut Context<'_>) -> Poll<()> {
         Poll::Pending
     }
@@ -51,12 +54,12 @@ pub struct Addresses {
     pub local: SocketAddr,
 }
 
-/// The retries that a route asks for, beyond those that are safe.
+/// The retries that a route asks for, in addition to those that are always safe.
 #[derive(Debug)]
 pub struct RetryPolicy {
     pub count: u32,
-    /// Of HTTP or of gRPC, whose codes are below 100.
+    /// The HTTP statuses and gRPC codes that trigger a retry. The gRPC codes are those below 100.
     pub statuses: Vec<u64>,
-    /// True to repeat any request that an instance has ended without a response.
+    /// True to retry any request that an instance has ended without a response.
     pub on_reset: bool,
 }

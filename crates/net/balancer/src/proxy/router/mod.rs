@@ -38,67 +38,72 @@ pub use super::tls::ServerNameSource;
 use super::tls::{ClientStream, instance_probe, socket_of};
 use super::{tcp, tunnel};
 
-/// Decides for one listener.
+/// Decides which clients may connect to one listener, and creates a [`Session`] for each.
 pub trait Router: Send + Sync {
     fn has_tls(&self) -> bool;
 
-    /// None if it serves no such name.
+    /// Returns the TLS configuration for a server name, or `None` if that name is not served.
     fn tls(&self, server_name: &str) -> Option<Arc<ServerConfig>>;
 
-    /// What the handshake for a name waits for, if anything. False closes the connection.
+    /// Optionally returns a future that the TLS handshake for a server name must wait for. If the
+    /// future yields false, the connection is closed.
     fn precondition(&self, _server_name: &str) -> Option<Pin<Box<dyn Future<Output = bool> + '_>>> {
         None
     }
 
-    /// Decides on a client by its handshake, if it has made one. None closes the connection.
+    /// Decides whether to serve a client, given the result of its TLS handshake, which is
+    /// `Ok(None)` on a listener without TLS. Returning `None` closes the connection.
     fn admit(
         self: Arc<Self>,
         addresses: Addresses,
         tls: io::Result<Option<&ServerConnection>>,
     ) -> Option<Rc<dyn Session>>;
 
-    /// How long an admitted client may use the connection of this handshake. None for no limit.
+    /// Returns how long an admitted client may use its TLS connection, or `None` for no limit.
     fn lifetime(&self, _tls: &ServerConnection) -> Option<Lifetime> {
         None
     }
 }
 
-/// Decides for one connection.
+/// Routes one client connection, or the HTTP requests on it.
 pub trait Session {
     fn is_http(&self) -> bool;
 
-    /// True if requests get `X-Forwarded-For`, and lose the client's own unless that is trusted.
+    /// Returns true if the proxy should add `X-Forwarded-For` and related headers to requests. They
+    /// replace the client's own, unless the client is a trusted proxy.
     fn names_client(&self) -> bool;
 
-    /// Where a request goes; without one, the whole connection. `origin` is the address of the
-    /// client, or the one that a trusted proxy names.
+    /// Chooses the backend for a request, or for the whole connection if `request` is `None`.
+    /// `origin` is the address of the client, or the address that a trusted proxy reports.
     ///
     /// # Errors
-    /// The response for the client.
+    /// Returns the response for the client if the request must not be forwarded.
     fn route(
         self: Rc<Self>,
         request: Option<&mut Parts>,
         origin: IpAddr,
     ) -> Result<Choice, Refusal>;
 
-    /// Ends when the connection must be closed.
+    /// Returns a future that completes when the connection must be closed.
     fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
 
-    /// With one, `route` gets no requests. It is asked for once.
+    /// Returns a director that routes the HTTP requests in place of `route`. The proxy calls this
+    /// once for each HTTP connection.
     fn director(self: Rc<Self>) -> Option<Rc<dyn Director>> {
         None
     }
 }
 
+/// A session's decision about where a request or a connection goes.
 pub struct Choice {
     pub backend: Arc<Backend>,
-    /// Requests with the same one go to the same instance, if the policy is to hash.
+    /// With the hash policy, requests with the same key go to the same instance.
     pub key: u64,
     pub exchange: Rc<dyn Exchange>,
     pub retries: Option<Arc<RetryPolicy>>,
 }
 
-/// Passes a whole connection on.
+/// Forwards a whole TCP connection to the backend that its session chooses.
 pub(super) async fn serve_tcp(
     session: Rc<dyn Session>,
     mut client: ClientStream,
@@ -109,7 +114,7 @@ pub(super) async fn serve_tcp(
         backend, exchange, ..
     }) = session.clone().route(None, ip)
     else {
-        // An orderly close tells the caller's proxy that this is a denial, and no failure.
+        // An orderly close tells the caller's proxy that this is a denial, not a failure.
         let _ = timeout(DENIAL_TIME_MAX, client.shutdown()).await;
         return;
     };
@@ -120,8 +125,8 @@ pub(super) async fn serve_tcp(
             Ok((instance, _open)) => {
                 drop(backend);
                 exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
-                let of_client = socket_of(&client).probe();
-                let of_instance = instance_probe(&instance);
+                let client_probe = socket_of(&client).probe();
+                let instance_probe = instance_probe(&instance);
                 let instance = WatchedInstance {
                     stream: instance,
                     exchange: Some(&*exchange),
@@ -130,13 +135,12 @@ pub(super) async fn serve_tcp(
                     stream: client,
                     exchange: Some(&*exchange),
                 };
-                tunnel::carry((client, of_client), (instance, of_instance)).await;
+                tunnel::carry((client, client_probe), (instance, instance_probe)).await;
             }
             Err(refusal) => {
-                refusal
-                    .failure
-                    .into_iter()
-                    .for_each(|failure| exchange.fail(failure));
+                if let Some(failure) = refusal.failure {
+                    exchange.fail(failure);
+                }
                 exchange.answer(refusal.status, &mut HeaderMap::new(), &refusal.text);
             }
         }
@@ -147,5 +151,5 @@ pub(super) async fn serve_tcp(
     }
 }
 
-/// A denied client gets this long to take the end of its connection.
+/// Limits how long the orderly shutdown of a denied client's connection may take.
 const DENIAL_TIME_MAX: Duration = Duration::from_secs(1);

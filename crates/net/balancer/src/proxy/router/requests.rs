@@ -1,4 +1,4 @@
-//! Prepares the HTTP requests that a router directs. They pass as they are, without `Via`.
+//! Prepares the HTTP requests that a `Session` routes. They are forwarded without a `Via` entry.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -16,7 +16,8 @@ use crate::proxy::head::prepare::{InstanceHost, Route, is_grpc, prepare_head, pr
 use crate::proxy::refusal::Refusal;
 use crate::proxy::upload::RequestBody;
 
-/// `settings` belong to the listener.
+/// Asks the session for a backend, and prepares the request for that backend. `settings` are the
+/// settings of the listener.
 pub(in crate::proxy) fn prepare(
     session: Rc<dyn Session>,
     settings: &LoadBalancer,
@@ -24,7 +25,11 @@ pub(in crate::proxy) fn prepare(
     client: &Client,
 ) -> Result<(Arc<Backend>, Route), Refusal> {
     let is_grpc = parts.version == Version::HTTP_2 && is_grpc(&parts.headers);
-    let info = session.names_client().then(|| client.info(settings));
+    let info = if session.names_client() {
+        Some(client.info(settings))
+    } else {
+        None
+    };
     let upgrade = prepare_head(parts, info.as_ref())?;
     let origin = match info {
         Some(info) => origin(&parts.headers, info.address, |proxy| settings.trusts(proxy)),
@@ -37,7 +42,8 @@ pub(in crate::proxy) fn prepare(
         retries,
     } = session.route(Some(parts), origin)?;
     parts.version = Version::HTTP_11;
-    if (is_grpc || backend.is_http2) && upgrade.is_none() {
+    let wants_http2 = is_grpc || backend.is_http2;
+    if wants_http2 && upgrade.is_none() {
         prepare_http2(parts, backend.rules.instance_tls.is_some())?;
     }
     let route = Route {
@@ -53,7 +59,8 @@ pub(in crate::proxy) fn prepare(
     Ok((backend, route))
 }
 
-/// Addresses a request to its instance; none if the host stays as it is.
+/// Replaces the host of a request with the name or the address of its instance. Returns `None` if
+/// the host is left unchanged.
 pub(in crate::proxy) fn rewrite_host(
     request: &mut Request<RequestBody>,
     wanted: InstanceHost,
@@ -71,11 +78,10 @@ pub(in crate::proxy) fn rewrite_host(
     let mut uri = request.uri().clone().into_parts();
     match &mut uri.authority {
         Some(authority) => *authority = host.parse().ok()?,
-        None => drop(
-            request
-                .headers_mut()
-                .insert(HOST, HeaderValue::from_str(host).ok()?),
-        ),
+        None => {
+            let value = HeaderValue::from_str(host).ok()?;
+            request.headers_mut().insert(HOST, value);
+        }
     }
     *request.uri_mut() = Uri::from_parts(uri).ok()?;
     Some(())

@@ -401,7 +401,7 @@ async fn the_end_of_a_full_balancer_takes_no_longer_than_it_may() {
     };
     let _clients: Vec<_> = (0..CONNECTIONS_MAX).map(connect).collect();
     let _last = world.connect();
-    world.proxy.shared.room.wanted().await;
+    world.proxy.shared.limiter.wanted().await;
     let (ended, end) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         drop(world);
