@@ -1,9 +1,9 @@
-//! The permissions that each write needs. A write that replaces a row needs them for the old
-//! row too, and needs the same permissions alone as in a transaction.
+//! The permissions that each write needs. A write that replaces a row also needs permission for
+//! the old row. A write needs the same permissions inside a transaction as it does on its own.
 //!
 //! Source: Consul 2.1 documentation, "ACL Required" of each route; recording acl/denied.
 
-// A new command does not compile until it has its permissions.
+// Wildcard arms are forbidden so that a new command does not compile until it has permissions.
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use tribune_api::catalog::rules::KIND_CONNECT_PROXY;
@@ -26,10 +26,11 @@ use crate::system::SystemCommand;
 use crate::txn::{KvOp, TxnOp, TxnOutcome, Verb};
 use crate::{Command, Outcome, Refusal, View, copies, prepared_query};
 
-/// Checks a write before it enters the log. Returns its outcome if it ends here.
+/// Checks the permissions for a write before it enters the log. Returns an outcome if the write
+/// can be answered without being logged, and `None` if it should be proposed.
 ///
 /// # Errors
-/// If a permission is missing.
+/// Fails if the caller lacks a permission that the write needs.
 pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<Outcome>, Denial> {
     match command {
         Command::Prepared(command) => return prepared_query::admit(view.tables(), rights, command),
@@ -42,15 +43,16 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
         Command::Session(SessionCommand::Destroy(id)) => match view.sessions().get(*id) {
             Some(row) => rights.require(Session.write(&row.node))?,
             None if rights.allows(Session.write("").and_below()) => {}
-            // A caller without permissions must not be able to fill the log.
+            // The session does not exist, so report success without a log entry. Otherwise a
+            // caller without permissions could fill the log.
             None => return Ok(Some(Outcome::Flag(true))),
         },
         Command::Catalog(command) => {
-            let refusal = CatalogWrite {
+            let catalog = CatalogWrite {
                 tables: view.catalog(),
                 rights,
-            }
-            .command(command)?;
+            };
+            let refusal = catalog.authorize_command(command)?;
             return Ok(refusal.map(Outcome::Refused));
         }
         Command::Txn(txn) => {
@@ -88,15 +90,15 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
         Command::Acl(AclCommand::Delete(AclKind::Token, id))
             if id.eq_ignore_ascii_case(rights.accessor()) =>
         {
-            // Whoever has logged in may log out.
-            if view
+            // A token may delete itself only if an auth method created it: that is a logout.
+            let is_logout = view
                 .acl()
                 .get(AclKind::Token, id)
-                .is_none_or(|row| row.method().is_empty())
-            {
+                .is_some_and(|row| !row.method().is_empty());
+            if !is_logout {
                 rights.require(Acl.write(""))?;
-                let why = "Deletion of the request's own token is not permitted".to_owned();
-                return Ok(Some(Outcome::Refused(Refusal::Acl(why))));
+                let message = "Deletion of the request's own token is not permitted".to_owned();
+                return Ok(Some(Outcome::Refused(Refusal::Acl(message))));
             }
         }
         Command::Backup(_) | Command::Acl(_) => rights.require(Acl.write(""))?,
@@ -104,10 +106,11 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
     Ok(None)
 }
 
-/// A proxy gets the requests for its destination, so it needs the right for that too.
+/// Checks that the caller may register a service instance. A proxy receives the requests for its
+/// destination service, so registering one also needs write permission for that service.
 ///
 /// # Errors
-/// If a permission is missing.
+/// Fails if the caller lacks either permission.
 pub fn may_write_service(rights: &Rights, row: &ServiceRow) -> Result<(), Denial> {
     rights.require(Service.write(&row.service))?;
     if row.kind == KIND_CONNECT_PROXY {
@@ -116,8 +119,8 @@ pub fn may_write_service(rights: &Rights, row: &ServiceRow) -> Result<(), Denial
     Ok(())
 }
 
-/// The outcome of a transaction with operations that are not allowed. Those that return rows pass:
-/// their results are filtered.
+/// Returns the failed outcome of a transaction if the caller lacks permission for any operation.
+/// Operations that only fetch rows are always allowed, because their results are filtered later.
 pub(crate) fn refused_ops(
     tables: &CatalogTables,
     rights: &Rights,
@@ -125,22 +128,23 @@ pub(crate) fn refused_ops(
 ) -> Option<Box<TxnOutcome>> {
     let errors: Vec<_> = op_denials(tables, rights, ops)
         .iter()
-        .map(|(at, why)| (*at, why.to_string()))
+        .map(|(position, denial)| (*position, denial.to_string()))
         .collect();
-    (!errors.is_empty()).then(|| {
-        Box::new(TxnOutcome {
-            errors,
-            ..TxnOutcome::default()
-        })
-    })
+    if errors.is_empty() {
+        return None;
+    }
+    Some(Box::new(TxnOutcome {
+        errors,
+        ..TxnOutcome::default()
+    }))
 }
 
-/// The operations of a transaction that are not allowed, by their number.
+/// Returns the position and the denial of each operation that the caller may not perform.
 pub fn op_denials(tables: &CatalogTables, rights: &Rights, ops: &[TxnOp]) -> Vec<(usize, Denial)> {
     let catalog = CatalogWrite { tables, rights };
-    let mut written = Vec::new();
+    let mut written_services = Vec::new();
     let mut errors = Vec::new();
-    for (number, op) in ops.iter().enumerate() {
+    for (position, op) in ops.iter().enumerate() {
         let result = match op {
             TxnOp::Kv(KvOp::Write(command)) => kv(rights, command),
             TxnOp::Kv(KvOp::CheckIndex(key, _) | KvOp::CheckSession(key, _)) => {
@@ -152,46 +156,51 @@ pub fn op_denials(tables: &CatalogTables, rights: &Rights, ops: &[TxnOp]) -> Vec
             | TxnOp::Service(Verb::Get, ..)
             | TxnOp::Check(Verb::Get, _)
             | TxnOp::Refused(_) => Ok(()),
-            TxnOp::Node(_, row) => catalog.node(row),
+            TxnOp::Node(_, row) => catalog.authorize_node(row),
             TxnOp::Service(_, node, row) => {
-                written.push((node, service_id_of(row)));
-                catalog.service(node, row)
+                written_services.push((node, service_id_of(row)));
+                catalog.authorize_service(node, row)
             }
-            TxnOp::Check(_, row) => catalog.check(
-                &row.node,
-                row,
-                written.contains(&(&row.node, row.service_id.clone())),
-            ),
+            TxnOp::Check(_, row) => {
+                let includes_service =
+                    written_services.contains(&(&row.node, row.service_id.clone()));
+                catalog.authorize_check(&row.node, row, includes_service)
+            }
         };
-        errors.extend(result.err().map(|why| (number, why)));
+        if let Err(denial) = result {
+            errors.push((position, denial));
+        }
     }
     errors
 }
 
+/// Checks the permission for a KV write. A recursive delete needs it for every key in the tree.
 pub(super) fn kv(rights: &Rights, command: &KvCommand) -> Result<(), Denial> {
     let need = Key.write(command.key());
     let is_tree = matches!(command, KvCommand::DeleteTree(_));
     rights.require(if is_tree { need.and_below() } else { need })
 }
 
+/// Checks the permissions for catalog writes, which depend on the rows that already exist.
 struct CatalogWrite<'a> {
     tables: &'a CatalogTables,
     rights: &'a Rights,
 }
 
 impl CatalogWrite<'_> {
-    /// The permissions for a row that does not exist are unknown, so such a write is refused.
-    fn command(&self, command: &CatalogCommand) -> Result<Option<Refusal>, Denial> {
+    /// Checks the permissions for a catalog command. Returns a refusal if the command refers to a
+    /// row that does not exist, because the permission needed for such a row is unknown.
+    fn authorize_command(&self, command: &CatalogCommand) -> Result<Option<Refusal>, Denial> {
         match command {
-            CatalogCommand::Register(register) => self.register(register),
-            CatalogCommand::Deregister(deregister) => self.deregister(deregister),
+            CatalogCommand::Register(register) => self.authorize_register(register),
+            CatalogCommand::Deregister(deregister) => self.authorize_deregister(deregister),
             CatalogCommand::Batch(commands) => {
                 for command in commands {
-                    // An agent may remove what is gone already.
-                    if let (Some(why), CatalogCommand::Register(_)) =
-                        (self.command(command)?, command)
-                    {
-                        return Ok(Some(why));
+                    let refusal = self.authorize_command(command)?;
+                    // A refused deregistration does not fail the batch, because an agent may
+                    // remove something that is already gone.
+                    if refusal.is_some() && matches!(command, CatalogCommand::Register(_)) {
+                        return Ok(refusal);
                     }
                 }
                 Ok(None)
@@ -199,136 +208,153 @@ impl CatalogWrite<'_> {
         }
     }
 
-    fn register(&self, register: &Register) -> Result<Option<Refusal>, Denial> {
-        let Register {
-            node: row,
-            service,
-            checks,
-            skip_node_update,
-        } = register;
-        let node = &row.node;
-        service
-            .iter()
-            .try_for_each(|service| self.service(node, service))?;
-        let stays = |old: &NodeRow| {
-            let NodeRow {
-                create_index,
-                modify_index,
-                ..
-            } = *old;
-            *skip_node_update
-                || *old
-                    == NodeRow {
-                        create_index,
-                        modify_index,
-                        ..row.clone()
-                    }
-        };
-        let is_node_only = service.is_none() && checks.is_empty();
-        if is_node_only || !self.tables.node(node).is_some_and(|old| stays(old)) {
-            self.node(row)?;
+    fn authorize_register(&self, register: &Register) -> Result<Option<Refusal>, Denial> {
+        let node = &register.node.node;
+        if let Some(service) = &register.service {
+            self.authorize_service(node, service)?;
         }
-        if let Err(why) =
-            refuse_strange_checks(|id| self.tables.service(node, id).is_some(), register)
-        {
-            return Ok(Some(why));
+
+        let is_node_only = register.service.is_none() && register.checks.is_empty();
+        if is_node_only || self.changes_node(register) {
+            self.authorize_node(&register.node)?;
         }
-        for check in checks {
-            let with_service = service
+
+        let has_service = |id: &ServiceId| self.tables.service(node, id).is_some();
+        if let Err(refusal) = refuse_strange_checks(has_service, register) {
+            return Ok(Some(refusal));
+        }
+        for check in &register.checks {
+            let includes_service = register
+                .service
                 .as_ref()
-                .is_some_and(|row| service_id_of(row) == check.service_id);
-            self.check(node, check, with_service)?;
+                .is_some_and(|service| service_id_of(service) == check.service_id);
+            self.authorize_check(node, check, includes_service)?;
         }
         Ok(None)
     }
 
-    /// The right for a node suffices to remove all that is on it.
-    fn deregister(
-        &self,
-        Deregister {
-            node,
-            service_id,
-            check_id,
-        }: &Deregister,
-    ) -> Result<Option<Refusal>, Denial> {
-        let node = self.tables.node(node).map_or(node, |row| &row.node);
-        let service = service_id.as_ref().filter(|id| !id.is_empty());
-        let owner = match (service, check_id.as_ref().filter(|id| !id.is_empty())) {
-            (Some(id), _) => self
-                .tables
-                .service(node, id)
-                .map(|_| id)
-                .ok_or(format!("Unknown service ID '{id}'")),
-            (_, Some(id)) => self
-                .tables
-                .check(node, id)
-                .map(|row| &row.service_id)
-                .ok_or(format!("Unknown check ID '{id}'")),
-            (None, None) => return self.rights.require(Node.write(node)).map(|()| None),
+    /// True if the registration would create its node or change one of the node's fields.
+    fn changes_node(&self, register: &Register) -> bool {
+        let Some(old) = self.tables.node(&register.node.node) else {
+            return true;
         };
-        let of_node = || self.rights.require(Node.write(node));
-        match owner {
-            Ok(id) => self
-                .owner(node, id)
-                .or_else(|why| of_node().or(Err(why)))
-                .map(|()| None),
-            Err(why) => Ok((!self.rights.allows(Node.write(node))).then_some(Refusal::Acl(why))),
+        if register.skip_node_update {
+            return false;
         }
+        let new = NodeRow {
+            create_index: old.create_index,
+            modify_index: old.modify_index,
+            ..register.node.clone()
+        };
+        **old != new
     }
 
-    /// A registration replaces the node of its name in any case, and the node of its id.
-    fn node(&self, row: &NodeRow) -> Result<(), Denial> {
-        self.rights.require(Node.write(&row.node))?;
-        let replaced = self
-            .tables
-            .node(&row.node)
-            .into_iter()
-            .chain(self.tables.node_by_id(&row.id));
-        replaced
-            .filter(|old| old.node != row.node)
-            .try_for_each(|old| self.rights.require(Node.write(&old.node)))
-    }
-
-    fn service(&self, node: &NodeName, row: &ServiceRow) -> Result<(), Denial> {
-        may_write_service(self.rights, row)?;
-        let old = self
-            .tables
-            .service(node, &service_id_of(row))
-            .filter(|old| old.service != row.service);
-        old.map_or(Ok(()), |old| {
-            self.rights.require(Service.write(&old.service))
-        })
-    }
-
-    /// `with_service` is true if the same write has the check's service, and the right for it.
-    fn check(&self, node: &NodeName, row: &CheckRow, with_service: bool) -> Result<(), Denial> {
-        if !with_service || row.service_id.is_empty() {
-            self.owner(node, &row.service_id)?;
-        }
-        if [SERF_HEALTH, NODE_MAINTENANCE_CHECK].contains(&check_id_of(row).as_str()) {
-            self.owner(node, &ServiceId::default())?;
-        }
-        if let Some(id) = check_id_of(row)
-            .as_str()
-            .strip_prefix(SERVICE_MAINTENANCE_CHECK)
-            && id != row.service_id.as_str()
-        {
-            self.owner(node, &id.into())?;
-        }
-        let replaced = self
-            .tables
-            .check(node, &check_id_of(row))
-            .filter(|old| old.service_id != row.service_id);
-        replaced.map_or(Ok(()), |old| self.owner(node, &old.service_id))
-    }
-
-    /// The right for an instance; without one, for the node.
-    fn owner(&self, node: &NodeName, id: &ServiceId) -> Result<(), Denial> {
-        self.rights.require(
-            match self.tables.service(node, id).filter(|_| !id.is_empty()) {
-                Some(row) => Service.write(&row.service),
-                None => Node.write(self.tables.node(node).map_or(node, |row| &row.node)),
+    /// Checks the permissions for a deregistration. Write permission for a node is enough to
+    /// remove any service or check on it.
+    fn authorize_deregister(&self, deregister: &Deregister) -> Result<Option<Refusal>, Denial> {
+        let node = self.registered_name(&deregister.node);
+        let service_id = deregister.service_id.as_ref().filter(|id| !id.is_empty());
+        let check_id = deregister.check_id.as_ref().filter(|id| !id.is_empty());
+        let owner = match (service_id, check_id) {
+            (Some(id), _) => match self.tables.service(node, id) {
+                Some(_) => Ok(id),
+                None => Err(format!("Unknown service ID '{id}'")),
             },
-        )
+            (None, Some(id)) => match self.tables.check(node, id) {
+                Some(check) => Ok(&check.service_id),
+                None => Err(format!("Unknown check ID '{id}'")),
+            },
+            (None, None) => {
+                self.rights.require(Node.write(node))?;
+                return Ok(None);
+            }
+        };
+
+        let owner_id = match owner {
+            Ok(id) => id,
+            Err(_) if self.rights.allows(Node.write(node)) => return Ok(None),
+            Err(message) => return Ok(Some(Refusal::Acl(message))),
+        };
+        if let Err(owner_denial) = self.authorize_owner(node, owner_id) {
+            // Fall back on the node's permission. If that is missing too, report the first denial.
+            self.rights
+                .require(Node.write(node))
+                .map_err(|_| owner_denial)?;
+        }
+        Ok(None)
+    }
+
+    /// Checks the permissions for writing a node. The write replaces any node that has the same id
+    /// or the same name (ignoring case), so it needs permission for those nodes too.
+    fn authorize_node(&self, row: &NodeRow) -> Result<(), Denial> {
+        self.rights.require(Node.write(&row.node))?;
+
+        let same_name = self.tables.node(&row.node);
+        let same_id = self.tables.node_by_id(&row.id);
+        for old in same_name.into_iter().chain(same_id) {
+            if old.node != row.node {
+                self.rights.require(Node.write(&old.node))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the permissions for writing an instance, and for the instance that it replaces.
+    fn authorize_service(&self, node: &NodeName, row: &ServiceRow) -> Result<(), Denial> {
+        may_write_service(self.rights, row)?;
+        if let Some(old) = self.tables.service(node, &service_id_of(row))
+            && old.service != row.service
+        {
+            self.rights.require(Service.write(&old.service))?;
+        }
+        Ok(())
+    }
+
+    /// Checks the permissions for writing a health check. `includes_service` is true if the same
+    /// request also writes the check's service, whose permission is then verified separately.
+    fn authorize_check(
+        &self,
+        node: &NodeName,
+        row: &CheckRow,
+        includes_service: bool,
+    ) -> Result<(), Denial> {
+        if !includes_service || row.service_id.is_empty() {
+            self.authorize_owner(node, &row.service_id)?;
+        }
+
+        // A check with a reserved id needs permission for the node or instance that the id stands
+        // for, whichever service the check claims to belong to.
+        let check_id = check_id_of(row);
+        if [SERF_HEALTH, NODE_MAINTENANCE_CHECK].contains(&check_id.as_str()) {
+            self.authorize_owner(node, &ServiceId::default())?;
+        }
+        if let Some(service_id) = check_id.as_str().strip_prefix(SERVICE_MAINTENANCE_CHECK)
+            && service_id != row.service_id.as_str()
+        {
+            self.authorize_owner(node, &service_id.into())?;
+        }
+
+        if let Some(old) = self.tables.check(node, &check_id)
+            && old.service_id != row.service_id
+        {
+            self.authorize_owner(node, &old.service_id)?;
+        }
+        Ok(())
+    }
+
+    /// Requires write permission for the service of the instance `id`. If `id` is empty or unknown,
+    /// requires write permission for the node instead.
+    fn authorize_owner(&self, node: &NodeName, id: &ServiceId) -> Result<(), Denial> {
+        let need = match self.tables.service(node, id) {
+            Some(row) if !id.is_empty() => Service.write(&row.service),
+            Some(_) | None => Node.write(self.registered_name(node)),
+        };
+        self.rights.require(need)
+    }
+
+    /// Returns the node's name as the catalog spells it, or `node` itself if it is not registered.
+    /// The spelling matters because node names ignore case, while ACL rules do not.
+    fn registered_name<'a>(&'a self, node: &'a NodeName) -> &'a NodeName {
+        self.tables.node(node).map_or(node, |row| &row.node)
     }
 }

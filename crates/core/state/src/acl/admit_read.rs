@@ -1,5 +1,5 @@
-//! The permissions that each read needs. A read of one named thing is refused; a list leaves rows
-//! out.
+//! The permissions that each read needs. Without permission, some reads are refused outright, such
+//! as the read of a single key. A list is allowed, but omits the rows that the caller may not see.
 
 use super::Resource::{Acl, Key, Node, Operator, Service, Session};
 use super::{Access, AclQuery, AclSettings, Denial, Need, Resource, Rights};
@@ -12,28 +12,31 @@ use crate::listing::List;
 use crate::push::PushQuery;
 use crate::session::SessionQuery;
 
-/// Checks a read before it begins, and counts the permissions that its rows need.
+/// Checks the permissions for a read before it runs. If the read is allowed but its rows are
+/// filtered, this records the permissions for those rows in the token's usage counts.
 ///
 /// # Errors
-/// If a permission is missing.
+/// Fails if the caller lacks a permission that the read as a whole requires.
 #[deny(clippy::wildcard_enum_match_arm)]
 pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result<(), Denial> {
-    let all = |resource: Resource| resource.read("").and_below();
-    let rows: &[Need<'_>] = match query {
+    let read_all = |resource: Resource| resource.read("").and_below();
+    let row_needs: &[Need<'_>] = match query {
         Query::Kv(KvQuery::Get(key)) => return rights.require(Key.read(key)),
         Query::Kv(KvQuery::List(prefix) | KvQuery::Keys { prefix, .. }) => {
             &[keys_below(settings, rights, prefix)?]
         }
         Query::List(query) => match &query.list {
             List::Keys(prefix) | List::Folder(prefix) => &[keys_below(settings, rights, prefix)?],
-            List::Services | List::FoldedServices | List::Instances => &[all(Service), all(Node)],
-            List::Nodes | List::Checks => &[all(Service), all(Node)],
+            List::Services | List::FoldedServices | List::Instances => {
+                &[read_all(Service), read_all(Node)]
+            }
+            List::Nodes | List::Checks => &[read_all(Service), read_all(Node)],
         },
         Query::Feed(query) => {
             return query
                 .topics
                 .iter()
-                .try_for_each(|it| may_ask(settings, rights, &it.query()));
+                .try_for_each(|topic| may_ask(settings, rights, &topic.query()));
         }
         Query::History(query) => return may_ask_history(settings, rights, query),
         Query::Push(query) => match &**query {
@@ -42,28 +45,30 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
             | PushQuery::Held(prefix)
             | PushQuery::Intact(prefix, _) => &[keys_below(settings, rights, prefix)?],
             PushQuery::Origin(prefix) => return rights.require(Key.read(prefix).and_below()),
-            PushQuery::Followers(prefix) => &[keys_below(settings, rights, prefix)?, all(Node)],
+            PushQuery::Followers(prefix) => {
+                &[keys_below(settings, rights, prefix)?, read_all(Node)]
+            }
         },
         Query::Entries(query) => return crate::config_entry::may_ask(rights, query),
         Query::Copies(query) => return crate::copies::may_ask(rights, query),
         Query::Trust | Query::ListIndex(_) | Query::SignOnMethods => &[],
         Query::Session(SessionQuery::Node(node)) => &[Session.read(node)],
-        Query::Session(SessionQuery::List) => &[all(Session)],
+        Query::Session(SessionQuery::List) => &[read_all(Session)],
         Query::Catalog(query) => match &query.what {
-            Catalog::Nodes => &[all(Node)],
-            // No node has this name.
+            Catalog::Nodes => &[read_all(Node)],
+            // No node has an empty name, so this query returns no rows and needs no permission.
             Catalog::NodeInfo(node) if node.is_empty() => &[],
             Catalog::Node(node) | Catalog::NodeChecks(node) | Catalog::NodeInfo(node) => {
-                &[Node.read(node), all(Service)]
+                &[Node.read(node), read_all(Service)]
             }
             Catalog::Service(read) | Catalog::ServiceStatus(read) if read.connect => {
-                &[all(Service), all(Node)]
+                &[read_all(Service), read_all(Node)]
             }
             Catalog::Service(read) | Catalog::ServiceStatus(read) => {
-                &[Service.read(&read.service), all(Node)]
+                &[Service.read(&read.service), read_all(Node)]
             }
             Catalog::ServiceChecks(name) | Catalog::VirtualAddress(name) => {
-                &[Service.read(name), all(Node)]
+                &[Service.read(name), read_all(Node)]
             }
             Catalog::Services
             | Catalog::State(_)
@@ -71,17 +76,17 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
             | Catalog::Dump
             | Catalog::Neighbourhood(_)
             | Catalog::Ingress(_)
-            | Catalog::Address(_) => &[all(Service), all(Node)],
+            | Catalog::Address(_) => &[read_all(Service), read_all(Node)],
             Catalog::Census => return rights.require(Operator.read("")),
             Catalog::Nothing => &[],
         },
         Query::Coordinate(CoordinateQuery::Node(id, _)) => return rights.require(Node.read(id)),
-        Query::Coordinate(CoordinateQuery::Nodes(_)) => &[all(Node)],
-        Query::Summary => &[all(Node), all(Service), all(Key)],
+        Query::Coordinate(CoordinateQuery::Nodes(_)) => &[read_all(Node)],
+        Query::Summary => &[read_all(Node), read_all(Service), read_all(Key)],
         Query::Autopilot | Query::FeatureGates | Query::BackupSchedule => {
             return rights.require(Operator.read(""));
         }
-        // These are counted by their rows.
+        // For these queries, permission usage is recorded later, for each row that they return.
         Query::Txn(_)
         | Query::Prepared(_)
         | Query::TxnBytes(_)
@@ -91,7 +96,9 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
         Query::Acl(AclQuery::OwnToken) => &[],
         Query::Acl(_) => return rights.require(Acl.read("")),
     };
-    rows.iter().for_each(|need| rights.count(*need));
+    for need in row_needs {
+        rights.count(*need);
+    }
     Ok(())
 }
 
@@ -106,20 +113,24 @@ fn may_ask_history(
         | HistoryQuery::At(target, _)
         | HistoryQuery::Diff { target, .. } => {
             if target.is_prefix {
-                keys_below(settings, rights, &target.key).map(|need| rights.count(need))
+                let need = keys_below(settings, rights, &target.key)?;
+                rights.count(need);
+                Ok(())
             } else {
                 rights.require(Key.read(&target.key))
             }
         }
         HistoryQuery::Trial(trial) => rights.require(trial.target().need(Access::Write)),
-        // Its rows are filtered, and `acl suggest` must not count them as a need of the caller.
+        // The rows of this query are filtered. No usage is recorded, because `acl suggest` must not
+        // conclude that the caller needs permission for them.
         HistoryQuery::SessionDeletions { .. } => Ok(()),
         HistoryQuery::Rules => rights.require(Operator.read("")),
         HistoryQuery::DryRun(command) => super::admit::kv(rights, command),
     }
 }
 
-/// The right for the rows of a list of keys, if the list itself is allowed.
+/// Checks that the caller may list the keys under `prefix`, and returns the permission that is
+/// needed to see all of them.
 fn keys_below<'a>(
     settings: &AclSettings,
     rights: &Rights,

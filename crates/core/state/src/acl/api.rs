@@ -1,4 +1,4 @@
-//! The rows of access control as the API has them, and back. Consul's archives have the same form.
+//! Converts between ACL rows and the types of the HTTP API, which Consul's archives also use.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::Index;
 
-/// The fields that all five types have.
+/// Builds an `AclRow`, taking the description and the indexes from any of the five API types.
 macro_rules! row {
     ($sent:ident, $id:expr, $name:expr, $details:expr) => {
         AclRow {
@@ -28,7 +28,7 @@ macro_rules! row {
     };
 }
 
-/// The rules are not parsed yet.
+/// Converts a policy without parsing its rules: `rules` stays empty, and `text` holds the source.
 impl From<wire::Policy> for AclRow {
     fn from(sent: wire::Policy) -> AclRow {
         let policy = PolicyDetails {
@@ -49,21 +49,27 @@ impl From<wire::Role> for AclRow {
             templated_policies,
             ..
         } = sent;
-        let given = wire::Token {
+        // A token has every kind of grant that a role has, so the conversion for tokens is reused.
+        let grant_holder = wire::Token {
             policies,
             service_identities,
             node_identities,
             templated_policies,
             ..wire::Token::default()
         };
-        row!(sent, sent.id, sent.name, Details::Role(grants(given)))
+        row!(
+            sent,
+            sent.id,
+            sent.name,
+            Details::Role(grants_of(grant_holder))
+        )
     }
 }
 
 impl From<wire::Token> for AclRow {
     fn from(sent: wire::Token) -> AclRow {
         let token = TokenDetails {
-            grants: grants(sent.clone()),
+            grants: grants_of(sent.clone()),
             secret: sent.secret_id,
             is_local: sent.local,
             method: sent.auth_method,
@@ -111,51 +117,70 @@ impl From<wire::BindingRule> for AclRow {
     }
 }
 
-fn grants(sent: wire::Token) -> Vec<Grant> {
-    let link = |kind| move |wire::Link { id, name }| Grant::Link { kind, id, name };
-    let service = |wire::ServiceIdentity {
-                       service_name: name,
-                       datacenters,
-                   }| Grant::Service { name, datacenters };
-    let node = |wire::NodeIdentity {
-                    node_name: name,
-                    datacenter,
-                }| Grant::Node { name, datacenter };
-    let template = |sent: wire::TemplatedPolicy| Grant::Template {
-        template: sent.template_name,
-        name: sent.template_variables.map(|variables| variables.name),
-        datacenters: sent.datacenters,
-    };
-    (sent.policies.into_iter().map(link(AclKind::Policy)))
-        .chain(sent.roles.into_iter().map(link(AclKind::Role)))
-        .chain(sent.service_identities.into_iter().map(service))
-        .chain(sent.node_identities.into_iter().map(node))
-        .chain(sent.templated_policies.into_iter().map(template))
+/// Collects the links, identities and templated policies of an API token into one list.
+fn grants_of(token: wire::Token) -> Vec<Grant> {
+    let policies = token.policies.into_iter().map(|link| Grant::Link {
+        kind: AclKind::Policy,
+        id: link.id,
+        name: link.name,
+    });
+    let roles = token.roles.into_iter().map(|link| Grant::Link {
+        kind: AclKind::Role,
+        id: link.id,
+        name: link.name,
+    });
+    let services = token
+        .service_identities
+        .into_iter()
+        .map(|identity| Grant::Service {
+            name: identity.service_name,
+            datacenters: identity.datacenters,
+        });
+    let nodes = token
+        .node_identities
+        .into_iter()
+        .map(|identity| Grant::Node {
+            name: identity.node_name,
+            datacenter: identity.datacenter,
+        });
+    let templates = token
+        .templated_policies
+        .into_iter()
+        .map(|policy| Grant::Template {
+            template: policy.template_name,
+            name: policy.template_variables.map(|variables| variables.name),
+            datacenters: policy.datacenters,
+        });
+    policies
+        .chain(roles)
+        .chain(services)
+        .chain(nodes)
+        .chain(templates)
         .collect()
 }
 
-/// A token that has only these grants.
-fn with_grants(grants: Vec<Grant>) -> wire::Token {
-    let mut all = wire::Token::default();
+/// Returns an API token that contains these grants and is otherwise empty.
+fn token_with_grants(grants: Vec<Grant>) -> wire::Token {
+    let mut token = wire::Token::default();
     for grant in grants {
         match grant {
             Grant::Link {
                 kind: AclKind::Role,
                 id,
                 name,
-            } => all.roles.push(wire::Link { id, name }),
-            Grant::Link { id, name, .. } => all.policies.push(wire::Link { id, name }),
+            } => token.roles.push(wire::Link { id, name }),
+            Grant::Link { id, name, .. } => token.policies.push(wire::Link { id, name }),
             Grant::Service {
                 name: service_name,
                 datacenters,
-            } => all.service_identities.push(wire::ServiceIdentity {
+            } => token.service_identities.push(wire::ServiceIdentity {
                 service_name,
                 datacenters,
             }),
             Grant::Node {
                 name: node_name,
                 datacenter,
-            } => all.node_identities.push(wire::NodeIdentity {
+            } => token.node_identities.push(wire::NodeIdentity {
                 node_name,
                 datacenter,
             }),
@@ -163,7 +188,7 @@ fn with_grants(grants: Vec<Grant>) -> wire::Token {
                 template,
                 name,
                 datacenters,
-            } => all.templated_policies.push(wire::TemplatedPolicy {
+            } => token.templated_policies.push(wire::TemplatedPolicy {
                 template_id: Template::named(&template)
                     .map(Template::id)
                     .unwrap_or_default(),
@@ -173,10 +198,10 @@ fn with_grants(grants: Vec<Grant>) -> wire::Token {
             }),
         }
     }
-    all
+    token
 }
 
-/// Equal for rows with the same content, whatever their ids and secrets are.
+/// Computes the API's `Hash` field. It covers the row's content, but not its id or secret.
 fn content_hash(row: &AclRow) -> Base64 {
     let policy = if let Details::Policy(policy) = &row.details {
         Some((&policy.text, &policy.datacenters))
@@ -184,22 +209,17 @@ fn content_hash(row: &AclRow) -> Base64 {
         None
     };
     let is_local = row.token().map(|token| token.is_local);
-    Base64(Bytes::from_owner(digest(&(
-        &row.name,
-        &row.description,
-        policy,
-        is_local,
-        row.grants(),
-    ))))
+    let hash = digest(&(&row.name, &row.description, policy, is_local, row.grants()));
+    Base64(Bytes::from_owner(hash))
 }
 
-/// A token as the API has it. None for other rows.
+/// Converts a token row to the API's type. Returns `None` if the row is not a token.
 pub fn wire_token(row: &AclRow) -> Option<wire::Token> {
     row.token()
-        .map(|token| with_details(row, token.clone(), content_hash(row)))
+        .map(|token| to_wire_token(row, token.clone(), content_hash(row)))
 }
 
-fn with_details(row: &AclRow, token: TokenDetails, hash: Base64) -> wire::Token {
+fn to_wire_token(row: &AclRow, token: TokenDetails, hash: Base64) -> wire::Token {
     wire::Token {
         accessor_id: row.id.clone(),
         secret_id: token.secret,
@@ -215,7 +235,7 @@ fn with_details(row: &AclRow, token: TokenDetails, hash: Base64) -> wire::Token 
         hash,
         create_index: row.create_index.0,
         modify_index: row.modify_index.0,
-        ..with_grants(token.grants)
+        ..token_with_grants(token.grants)
     }
 }
 
@@ -249,21 +269,21 @@ impl From<&AclRow> for Value {
                 })
             }
             Details::Role(grants) => {
-                let given = with_grants(grants);
+                let grant_holder = token_with_grants(grants);
                 json!(wire::Role {
                     id,
                     name,
                     description,
-                    policies: given.policies,
-                    service_identities: given.service_identities,
-                    node_identities: given.node_identities,
-                    templated_policies: given.templated_policies,
+                    policies: grant_holder.policies,
+                    service_identities: grant_holder.service_identities,
+                    node_identities: grant_holder.node_identities,
+                    templated_policies: grant_holder.templated_policies,
                     hash,
                     create_index,
                     modify_index,
                 })
             }
-            Details::Token(token) => json!(with_details(row, token, hash)),
+            Details::Token(token) => json!(to_wire_token(row, token, hash)),
             Details::Method(method) => json!(wire::AuthMethod {
                 max_token_ttl: GoDuration(method.token_ttl_ns),
                 name,

@@ -1,6 +1,7 @@
-//! Decides by the rules of a set of policies. The rule for the exact name wins, then the longest
-//! prefix, then the default policy. Prefixes are sorted, and each knows the next shorter one that
-//! it begins with, so a decision is a binary search and a few steps up.
+//! Decides whether a set of policies allows an access. A rule for the exact name wins, then the
+//! rule with the longest matching prefix, then the default policy. Prefix rules are sorted, and
+//! each points to the longest other prefix that it starts with. A decision is therefore a binary
+//! search followed by a few steps along those pointers.
 
 use std::sync::Arc;
 
@@ -10,14 +11,14 @@ use tribune_sorted::SortedMap;
 
 use super::rules::{Access, Need, Resource, Rule};
 
-/// The rules of a policy or an identity, and what people call it.
+/// The rules of one policy or identity, with a name that identifies it in explanations.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, DeserializePositional)]
 pub struct NamedRules {
     pub name: Arc<str>,
     pub rules: Arc<[Rule]>,
 }
 
-/// Compiled rules.
+/// The rules of several policies, merged and sorted for fast decisions.
 #[derive(Debug)]
 pub struct Authorizer {
     allows_by_default: bool,
@@ -28,8 +29,9 @@ pub struct Authorizer {
 #[derive(Debug)]
 struct CompiledRule {
     rule: Rule,
+    /// The name of the policy or identity that the rule comes from.
     source: Arc<str>,
-    /// The position of the longest other prefix that this one begins with.
+    /// The position in `prefixes` of the longest other prefix that this rule's name starts with.
     parent: Option<usize>,
 }
 
@@ -41,15 +43,20 @@ impl CompiledRule {
 
 impl Authorizer {
     pub fn new(policies: &[NamedRules], allows_by_default: bool) -> Authorizer {
+        // If several rules have the same resource and name, the one with the greatest access wins.
+        // `Deny` is the greatest of all.
         let mut merged = SortedMap::new();
         for NamedRules { name, rules } in policies {
             for rule in rules.iter() {
                 let key = (rule.resource, &rule.name, rule.is_prefix);
                 let value = (rule.access, name);
-                let known = merged.entry(key).or_insert(value);
-                *known = value.max(*known);
+                let winner = merged.entry(key).or_insert(value);
+                *winner = value.max(*winner);
             }
         }
+
+        // An operator rule also applies to mesh and peering, and a service rule to the service's
+        // intentions, unless those have explicit rules.
         for ((resource, name, is_prefix), (access, source)) in merged.clone() {
             let (implied, access): (&[Resource], _) = match resource {
                 Resource::Operator => (&[Resource::Mesh, Resource::Peering], access),
@@ -63,7 +70,8 @@ impl Authorizer {
                     .or_insert((access, source));
             }
         }
-        let mut all = Authorizer {
+
+        let mut authorizer = Authorizer {
             allows_by_default,
             exact: Vec::new(),
             prefixes: Vec::new(),
@@ -75,11 +83,11 @@ impl Authorizer {
                 name: name.clone(),
                 access,
             };
-            let parent = all.longest_prefix(rule.need());
+            let parent = authorizer.longest_prefix(rule.need());
             let list = if is_prefix {
-                &mut all.prefixes
+                &mut authorizer.prefixes
             } else {
-                &mut all.exact
+                &mut authorizer.exact
             };
             list.push(CompiledRule {
                 rule,
@@ -87,80 +95,73 @@ impl Authorizer {
                 parent,
             });
         }
-        all
+        authorizer
     }
 
     pub fn allows(&self, need: Need<'_>) -> bool {
-        self.grants(self.deciding(need), need)
+        self.grants(self.deciding_rule(need), need)
     }
 
-    /// True if it allows this for at least one name.
+    /// True if this access is allowed for at least one name of the resource.
     pub fn allows_any(&self, resource: Resource, access: Access) -> bool {
         let need = resource.need(access, "").and_below();
-        self.grants(self.matching(need), need)
+        self.grants(self.matching_rule(need), need)
             || self
-                .below(need)
+                .rules_below(need)
                 .any(|found| found.rule.access.includes(access))
     }
 
-    /// The rule that decides, or the one that is missing.
+    /// Explains a decision by naming the rule that made it, or the rule that is missing.
     pub fn reason(&self, need: Need<'_>) -> String {
-        match self.deciding(need) {
+        match self.deciding_rule(need) {
             Some(CompiledRule { rule, source, .. }) => format!("{source} has the rule {rule}"),
             None if self.allows(need) => "no rule matches, and the default is allow".to_owned(),
             None => format!("no rule matches: add {}", need.rule()),
         }
     }
 
-    /// The fewest rules that allow these uses as far as this authorizer does, and nothing else.
+    /// Returns the smallest set of rules that allows the permissions in `used` and nothing else.
+    /// The result never allows anything that this authorizer denies.
     pub fn narrowed_to(&self, used: &[Rule]) -> Vec<Rule> {
-        let inner = used
-            .iter()
-            .filter(|rule| rule.is_prefix)
-            .flat_map(|rule| self.below(rule.need()));
-        // Each place has a rule that names it, and the uses of exactly that place.
-        let mut places: SortedMap<_, (&Rule, Vec<&Rule>)> = SortedMap::new();
+        // A scope is an exact name or a prefix at which the result may need a rule. Each scope maps
+        // to a rule that describes it, and to the used permissions for exactly that scope.
+        let mut scopes: SortedMap<_, (&Rule, Vec<&Rule>)> = SortedMap::new();
         for rule in used {
             let key = (rule.resource, &rule.name, !rule.is_prefix);
-            places.entry(key).or_insert((rule, Vec::new())).1.push(rule);
+            let (_, uses) = scopes.entry(key).or_insert((rule, Vec::new()));
+            uses.push(rule);
         }
-        for rule in inner.map(|found| &found.rule) {
-            let key = (rule.resource, &rule.name, !rule.is_prefix);
-            places.entry(key).or_insert((rule, Vec::new()));
+        // An existing rule below a used prefix may restrict that prefix, so it is a scope too.
+        for prefix in used.iter().filter(|rule| rule.is_prefix) {
+            for CompiledRule { rule, .. } in self.rules_below(prefix.need()) {
+                let key = (rule.resource, &rule.name, !rule.is_prefix);
+                scopes.entry(key).or_insert((rule, Vec::new()));
+            }
         }
-        let covers = |outer: &Rule, place: &Rule| {
-            outer.resource == place.resource
-                && if outer.is_prefix {
-                    place.name.starts_with(&outer.name)
-                } else {
-                    !place.is_prefix && place.name == outer.name
-                }
-        };
+
         let mut rules: Vec<Rule> = Vec::new();
-        // The places are sorted, so a rule that does not cover one place covers no later one.
+        // The scopes are visited in sorted order. Once a rule stops covering the current scope, it
+        // cannot cover a later one, and is dropped from these two lists.
         let mut covering_uses: Vec<&Rule> = Vec::new();
         let mut covering_rules: Vec<Rule> = Vec::new();
-        for (place, uses) in places.into_values() {
-            covering_uses.retain(|rule| covers(rule, place));
+        for (scope, uses) in scopes.into_values() {
+            covering_uses.retain(|rule| covers(rule, scope));
             covering_uses.extend(uses);
-            covering_rules.retain(|rule| covers(rule, place));
-            let is_granted = |access: &Access| {
-                let need = Need {
-                    access: *access,
-                    ..place.need()
-                };
-                self.grants(self.matching(need), need)
-            };
-            let wanted = covering_uses.iter().map(|rule| rule.access);
-            let access = wanted.filter(is_granted).max().unwrap_or(Access::Deny);
-            if access
-                != covering_rules
-                    .last()
-                    .map_or(Access::Deny, |rule| rule.access)
-            {
+            covering_rules.retain(|rule| covers(rule, scope));
+
+            let access = covering_uses
+                .iter()
+                .map(|rule| rule.access)
+                .filter(|access| self.grants_at(scope, *access))
+                .max()
+                .unwrap_or(Access::Deny);
+            let inherited = covering_rules
+                .last()
+                .map_or(Access::Deny, |rule| rule.access);
+            if access != inherited {
                 let rule = Rule {
                     access,
-                    ..place.clone()
+                    ..scope.clone()
                 };
                 covering_rules.push(rule.clone());
                 rules.push(rule);
@@ -169,69 +170,98 @@ impl Authorizer {
         rules
     }
 
-    /// Its approximate memory.
+    /// The approximate memory that the compiled rules use, in bytes.
     pub fn bytes(&self) -> usize {
         let all = self.exact.iter().chain(&self.prefixes);
         all.map(|found| size_of_val(found) + found.rule.name.len())
             .sum()
     }
 
+    /// True if the rule that matches `scope` allows `access`. Rules below the scope are ignored.
+    fn grants_at(&self, scope: &Rule, access: Access) -> bool {
+        let need = Need {
+            access,
+            ..scope.need()
+        };
+        self.grants(self.matching_rule(need), need)
+    }
+
+    /// True if the rule `found` allows `need`. Without a rule, the default policy decides.
     fn grants(&self, found: Option<&CompiledRule>, need: Need<'_>) -> bool {
         match found {
             Some(found) => found.rule.access.includes(need.access),
-            // Otherwise anybody could make a token. Source: recording random/acl4.
+            // A default policy of "allow" never covers ACLs, or anybody could create a token.
+            // Source: recording random/acl4.
             None => self.allows_by_default && need.resource != Resource::Acl,
         }
     }
 
-    fn deciding(&self, need: Need<'_>) -> Option<&CompiledRule> {
-        let found = self.matching(need);
+    /// Returns the rule that decides `need`. A need for a whole prefix is also refused by any rule
+    /// below that prefix that allows too little.
+    fn deciding_rule(&self, need: Need<'_>) -> Option<&CompiledRule> {
+        let found = self.matching_rule(need);
         if !need.is_prefix || !self.grants(found, need) {
             return found;
         }
-        self.below(need)
+        self.rules_below(need)
             .find(|inner| !inner.rule.access.includes(need.access))
             .or(found)
     }
 
-    fn matching(&self, need: Need<'_>) -> Option<&CompiledRule> {
-        match self
+    /// Returns the rule for the exact name, or else the rule with the longest matching prefix. Only
+    /// prefix rules can match a need for a whole prefix.
+    fn matching_rule(&self, need: Need<'_>) -> Option<&CompiledRule> {
+        let exact_match = self
             .exact
-            .binary_search_by(|found| found.key().cmp(&(need.resource, need.name)))
-        {
-            Ok(at) if !need.is_prefix => self.exact.get(at),
+            .binary_search_by(|found| found.key().cmp(&(need.resource, need.name)));
+        match exact_match {
+            Ok(position) if !need.is_prefix => self.exact.get(position),
             _ => self.prefixes.get(self.longest_prefix(need)?),
         }
     }
 
+    /// Returns the position in `prefixes` of the longest prefix that the name starts with.
     fn longest_prefix(&self, Need { resource, name, .. }: Need<'_>) -> Option<usize> {
-        let mut at = self
+        let mut position = self
             .prefixes
             .partition_point(|found| found.key() <= (resource, name))
             .checked_sub(1)?;
         loop {
-            let found = self
-                .prefixes
-                .get(at)
-                .filter(|found| found.rule.resource == resource)?;
-            if name.starts_with(found.rule.name.as_bytes()) {
-                return Some(at);
+            let found = self.prefixes.get(position)?;
+            if found.rule.resource != resource {
+                return None;
             }
-            at = found.parent?;
+            if name.starts_with(found.rule.name.as_bytes()) {
+                return Some(position);
+            }
+            position = found.parent?;
         }
     }
 
-    /// The rules whose names begin with that of `need`.
-    fn below(&self, Need { resource, name, .. }: Need<'_>) -> impl Iterator<Item = &CompiledRule> {
+    /// Returns the exact and prefix rules for the resource whose names start with the given name.
+    fn rules_below(
+        &self,
+        Need { resource, name, .. }: Need<'_>,
+    ) -> impl Iterator<Item = &CompiledRule> {
         [&self.exact, &self.prefixes]
             .into_iter()
             .flat_map(move |list| {
-                let from = list
-                    .iter()
-                    .skip(list.partition_point(|found| found.key() < (resource, name)));
-                from.take_while(move |found| {
-                    found.key().0 == resource && found.key().1.starts_with(name)
+                let start = list.partition_point(|found| found.key() < (resource, name));
+                list.iter().skip(start).take_while(move |found| {
+                    found.rule.resource == resource && found.rule.name.as_bytes().starts_with(name)
                 })
             })
+    }
+}
+
+/// True if the rule `outer` applies to every name that `scope` applies to.
+fn covers(outer: &Rule, scope: &Rule) -> bool {
+    if outer.resource != scope.resource {
+        return false;
+    }
+    if outer.is_prefix {
+        scope.name.starts_with(&outer.name)
+    } else {
+        !scope.is_prefix && scope.name == outer.name
     }
 }

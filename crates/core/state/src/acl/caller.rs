@@ -1,22 +1,22 @@
-//! Who sends a request. This is a claim; `resolver` finds out what it is worth.
+//! The identity that a request claims to have. `resolver` verifies it and finds its permissions.
 
 use serde::{Deserialize, Serialize};
 
 use super::Credential;
 
-/// The sender of a request. Variants are appended, never reordered: agents of earlier versions send
-/// the first one.
+/// The sender of a request. Variants are appended, never reordered: agents of versions without
+/// access control always send the first variant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Caller {
     #[default]
     Anonymous,
     Token(Credential),
-    /// A server, for its own work. It may do everything.
+    /// A server doing its own work. It has all permissions.
     Server,
 }
 
 impl Caller {
-    /// This one, or another if it has no token.
+    /// Returns this caller, or `other` if this caller is anonymous.
     #[must_use]
     pub fn or(&self, other: &Caller) -> Caller {
         if self.is_anonymous() {
@@ -30,7 +30,7 @@ impl Caller {
         *self == Caller::Anonymous
     }
 
-    /// The secret; empty without a token.
+    /// Returns the token's secret, or an empty string if the caller has no token.
     pub fn expose(&self) -> &str {
         if let Caller::Token(secret) = self {
             secret.expose()
@@ -39,12 +39,13 @@ impl Caller {
         }
     }
 
-    /// Identifies it in a file, without its secret.
+    /// Returns a hash that can identify the caller in a file without revealing its secret.
     pub fn digest(&self) -> [u8; 32] {
         super::rows::digest(self)
     }
 
-    /// What the claim of a client agent counts as.
+    /// Returns the caller to use for a request that arrived from a client agent. A client agent may
+    /// not claim to be a server, so that claim becomes anonymous.
     #[must_use]
     pub fn of_client_agent(self) -> Caller {
         if self == Caller::Server {
@@ -65,19 +66,19 @@ impl From<&str> for Caller {
     }
 }
 
-/// The tokens that an agent works with. The default one stands in for others that are not set.
+/// The tokens that an agent uses. `default` is the fallback for `agent`, `files` and `dns`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AgentTokens {
-    /// For requests without a token.
+    /// The token for requests that carry none.
     pub default: Caller,
-    /// For its own node.
+    /// The token with which the agent maintains its own node in the catalog.
     pub agent: Caller,
-    /// For the services and checks of configuration files.
+    /// The token that registers the services and checks defined in configuration files.
     pub files: Caller,
-    /// For DNS and load balancers.
+    /// The token for DNS queries and load balancers.
     pub dns: Caller,
-    /// Manages this agent without a server. Nothing stands in for it.
+    /// The token that can manage this agent without any server. It has no fallback.
     pub recovery: Caller,
-    /// Copies from the primary datacenter. Nothing stands in for it.
+    /// The token that replicates data from the primary datacenter. It has no fallback.
     pub replication: Caller,
 }

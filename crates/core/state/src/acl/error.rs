@@ -8,7 +8,7 @@ use tribune_api::duration::GoDuration;
 use super::AclKind;
 use super::validate::{RESERVED, TOKEN_TTL_MIN};
 
-/// A `field` has its name in the HTTP API.
+/// The reason why an ACL write is refused. Each `field` is named as it is in the HTTP API.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AclWriteError {
     #[error(transparent)]
@@ -73,7 +73,7 @@ pub(super) enum AclWriteError {
     IdentityWithoutDatacenter(String),
 }
 
-/// What is wrong with an id or a secret. It never contains the value.
+/// A problem with an id or a secret. The message never quotes the value, which may be secret.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum IdError {
     #[error("{field} is not a valid UUID")]

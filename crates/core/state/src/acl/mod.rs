@@ -1,9 +1,9 @@
-//! Access control. A request carries a secret and nothing else. The server that answers finds the
-//! token, collects the rules of its policies, and compiles them into an authorizer, which all
-//! tokens with the same rules share. Two places then decide: `admit` for writes, and `row_filter`
-//! for reads.
+//! Access control. A request identifies its sender only by the secret of a token. The server that
+//! answers looks up the token, collects the rules of its policies, and compiles them into an
+//! authorizer, which all tokens with the same rules share. The permissions are then checked in
+//! `admit` for writes, and in `admit_read` and `row_filter` for reads.
 //!
-//! Invariant: the secret of a request reaches no entry, event or snapshot.
+//! Invariant: the secret that a request carries never appears in a log entry, event or snapshot.
 
 mod admit;
 mod admit_read;
@@ -47,5 +47,6 @@ pub use self::validate::{is_identity_name, is_name, is_uuid};
 pub use self::write::{AclCommand, CopyChange};
 pub(crate) use self::write::{apply, copy, mark_as_copy};
 
-/// The rest of a longer secret is ignored. A UUID has 36 bytes.
+/// The longest token secret that is read from a request. Any further bytes are ignored. A normal
+/// secret is a UUID, which has 36 bytes.
 pub const SECRET_BYTES_MAX: usize = 1024;

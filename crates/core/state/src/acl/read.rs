@@ -1,6 +1,6 @@
 //! Reads of tokens, policies, roles, auth methods and binding rules.
 //!
-//! Invariant: only the holder of a token, and whoever may make tokens, gets its secret.
+//! Invariant: a token's secret is shown only to its holder and to callers who may create tokens.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -10,7 +10,7 @@ use crate::secret::HIDDEN;
 use crate::table::read_ahead;
 use crate::{Body, Index};
 
-/// One read. Variants are appended, never reordered.
+/// A read of ACL data. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum AclQuery {
     Get(AclKind, String),
@@ -18,47 +18,46 @@ pub enum AclQuery {
     List(AclKind),
     /// The token of the caller.
     OwnToken,
-    /// All its rules.
+    /// All rules that apply to the caller's token.
     OwnRules,
 }
 
 pub(crate) fn answer(tables: &AclTables, query: &AclQuery, rights: &Rights) -> (Index, Body) {
     let (kind, rows) = match query {
         AclQuery::OwnRules => {
-            return (
-                tables.index(),
-                Body::Rules(rights.token().map(|token| token.rules.clone())),
-            );
+            let rules = rights.token().map(|token| token.rules.clone());
+            return (tables.index(), Body::Rules(rules));
         }
-        AclQuery::OwnToken => (
-            &AclKind::Token,
-            Vec::from_iter(tables.get(AclKind::Token, rights.accessor())),
-        ),
-        AclQuery::Get(kind, id) => (kind, Vec::from_iter(tables.get(*kind, id))),
-        AclQuery::Named(kind, name) => (kind, Vec::from_iter(tables.named(*kind, name))),
+        AclQuery::OwnToken => {
+            let token = tables.get(AclKind::Token, rights.accessor());
+            (&AclKind::Token, token.into_iter().collect::<Vec<_>>())
+        }
+        AclQuery::Get(kind, id) => (kind, tables.get(*kind, id).into_iter().collect()),
+        AclQuery::Named(kind, name) => (kind, tables.named(*kind, name).into_iter().collect()),
         AclQuery::List(kind) => (kind, tables.list(*kind).collect()),
     };
+
     let shows_secrets = *query == AclQuery::OwnToken || rights.allows(Resource::Acl.write(""));
     let mut shown = Vec::with_capacity(rows.len());
     for row in read_ahead(rows.into_iter(), |row| first_bytes(row)) {
         let mut row = with_names(tables, row);
-        if let (Details::Token(token), false) = (&mut row.details, shows_secrets) {
+        if !shows_secrets && let Details::Token(token) = &mut row.details {
             token.secret = HIDDEN.into();
         }
         shown.push(row);
     }
-    (
-        tables
-            .indexes
-            .changed
-            .get(kind)
-            .copied()
-            .unwrap_or_default(),
-        Body::Acl(shown),
-    )
+
+    let index = tables
+        .indexes
+        .changed
+        .get(kind)
+        .copied()
+        .unwrap_or_default();
+    (index, Body::Acl(shown))
 }
 
-/// The sum of the first bytes of the texts that most rows have, to bring these into the cache.
+/// Reads the first byte of a row's main strings, so that the processor loads them into its cache.
+/// The returned sum has no meaning; it only keeps the compiler from removing the reads.
 fn first_bytes(row: &AclRow) -> usize {
     let first = |text: &str| text.bytes().next().map_or(0, usize::from);
     let grants = row.grants().iter().map(|grant| match grant {
@@ -70,7 +69,8 @@ fn first_bytes(row: &AclRow) -> usize {
     first(&row.id) + first(&row.description) + secret + grants.sum::<usize>()
 }
 
-/// A row with the current names of its policies and roles, and without deleted ones.
+/// Returns a copy of the row in which each link has the current name of its policy or role. Links
+/// to deleted policies and roles are dropped.
 pub(super) fn with_names(tables: &AclTables, row: &AclRow) -> AclRow {
     let mut row = row.clone();
     if let Some(grants) = row.grants_mut() {
@@ -78,10 +78,11 @@ pub(super) fn with_names(tables: &AclTables, row: &AclRow) -> AclRow {
             let Grant::Link { kind, id, name } = grant else {
                 return true;
             };
-            tables
-                .get(*kind, id)
-                .map(|linked| name.clone_from(&linked.name))
-                .is_some()
+            let Some(linked) = tables.get(*kind, id) else {
+                return false;
+            };
+            name.clone_from(&linked.name);
+            true
         });
     }
     row

@@ -1,8 +1,8 @@
-//! Turns a caller into its permissions. Every request needs this, so the results are kept.
+//! Resolves a caller to its permissions. Every request needs this, so the results are cached.
 //!
-//! Invariant: a kept result is used only for a state with the same tokens, roles and policies.
+//! Invariant: a cached result is used only for a state with the same tokens, roles and policies.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::rights::TokenRights;
 use super::rows::digest;
@@ -15,17 +15,23 @@ use crate::cache::Cache;
 use crate::level::{LEVEL_ACL, Level};
 use crate::{Index, View};
 
-/// The memory for the permissions of tokens, and again that for compiled rules.
+/// The memory limit of each of the two caches: resolved tokens, and compiled rules.
 const RIGHTS_BYTES_MAX: usize = 32 << 20;
-/// The memory of an entry besides its rules.
+/// The estimated memory of a cache entry, not counting its rules.
 const ENTRY_BYTES: usize = 512;
 
+/// The permissions of each caller, with the ACL index of the state that they were resolved in.
+type TokenCache = Cache<Caller, (Index, Rights), RIGHTS_BYTES_MAX>;
+/// Compiled rules, keyed by the SHA-256 of their policies and the default policy.
+type AuthorizerCache = Cache<[u8; 32], Arc<Authorizer>, RIGHTS_BYTES_MAX>;
+
+/// Finds the permissions of callers, and caches them.
 #[derive(Debug, Default)]
 pub struct Resolver {
     pub settings: AclSettings,
     pub usage: Arc<UsageCounts>,
-    tokens: Mutex<Cache<Caller, (Index, Rights), RIGHTS_BYTES_MAX>>,
-    authorizers: Mutex<Cache<[u8; 32], Arc<Authorizer>, RIGHTS_BYTES_MAX>>,
+    tokens: Mutex<TokenCache>,
+    authorizers: Mutex<AuthorizerCache>,
 }
 
 impl Resolver {
@@ -36,10 +42,11 @@ impl Resolver {
         }
     }
 
-    /// The permissions of a caller in a state. `wall_ms` is called only for a token that expires.
+    /// Returns the permissions that a caller has in `view`. The clock `wall_ms` is read only if the
+    /// caller's token has an expiration time.
     ///
     /// # Errors
-    /// If its token is unknown.
+    /// Fails if the caller's token does not exist or has expired.
     pub fn rights(
         &self,
         view: &View,
@@ -49,16 +56,21 @@ impl Resolver {
         if !self.settings.is_enabled || *caller == Caller::Server {
             return Ok(Rights::All);
         }
-        let tokens = || self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
+
         let index = view.acl().index();
-        let kept = tokens().find(caller, |(at, rights)| {
-            (*at == index).then(|| rights.clone())
+        let cached = self.lock_tokens().find(caller, |(cached_index, rights)| {
+            if *cached_index == index {
+                Some(rights.clone())
+            } else {
+                None
+            }
         });
-        let rights = match kept {
+        let rights = match cached {
             Some(rights) => rights,
             None => {
-                let rights = self.compile(caller, self.rules(view.acl(), caller)?);
-                tokens().insert(
+                let rules = self.rules(view.acl(), caller)?;
+                let rights = self.compile(caller, rules);
+                self.lock_tokens().insert(
                     caller.clone(),
                     (index, rights.clone()),
                     Self::bytes(&rights),
@@ -66,6 +78,7 @@ impl Resolver {
                 rights
             }
         };
+
         let has_expired = rights.expires_ms().is_some_and(|at_ms| at_ms <= wall_ms());
         if has_expired {
             Err(Denial::UnknownToken)
@@ -74,25 +87,37 @@ impl Resolver {
         }
     }
 
-    fn unknown(&self, tables: &AclTables) -> Denial {
-        let is_new =
+    fn lock_tokens(&self) -> MutexGuard<'_, TokenCache> {
+        self.tokens.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lock_authorizers(&self) -> MutexGuard<'_, AuthorizerCache> {
+        self.authorizers
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn unknown_token_denial(&self, tables: &AclTables) -> Denial {
+        let needs_bootstrap =
             tables.indexes.bootstrap.0 == 0 && self.settings.initial_management.is_anonymous();
-        if is_new {
+        if needs_bootstrap {
             Denial::NotBootstrapped
         } else {
             Denial::UnknownToken
         }
     }
 
-    /// True if permissions from an earlier state are the same in this one.
+    /// True if `rights`, which were resolved in an earlier state, are unchanged in `view`.
     pub fn still_hold(&self, view: &View, rights: &Rights, wall_ms: u64) -> bool {
-        let now = |token: &TokenRights| self.rights(view, &token.caller, || wall_ms);
-        rights
-            .token()
-            .is_none_or(|token| now(token).as_ref() == Ok(rights))
+        let Some(token) = rights.token() else {
+            return true;
+        };
+        let current = self.rights(view, &token.caller, || wall_ms);
+        current.as_ref() == Ok(rights)
     }
 
-    /// The permissions on this agent's own data, from the rules that a server has sent.
+    /// Compiles rules that a server has sent, but with this agent's default policy instead of the
+    /// server's. The agent uses the result to protect its own local data.
     pub fn with_own_default(&self, caller: &Caller, rules: Option<TokenRules>) -> Rights {
         let allows_by_default = !self.settings.denies_by_default;
         let rules = rules.unwrap_or(TokenRules::none(allows_by_default));
@@ -105,20 +130,22 @@ impl Resolver {
         )
     }
 
-    /// The permissions that these rules give.
+    /// Turns a token's rules into permissions, reusing a cached authorizer if there is one.
     pub fn compile(&self, caller: &Caller, rules: TokenRules) -> Rights {
         let digest = digest(&(&rules.policies, rules.allows_by_default));
-        let all = || {
-            self.authorizers
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
+        let cached = self
+            .lock_authorizers()
+            .find(&digest, |authorizer| Some(authorizer.clone()));
+        let authorizer = match cached {
+            Some(authorizer) => authorizer,
+            None => {
+                let new = Arc::new(Authorizer::new(&rules.policies, rules.allows_by_default));
+                self.lock_authorizers()
+                    .insert(digest, new.clone(), ENTRY_BYTES + new.bytes());
+                new
+            }
         };
-        let kept = all().find(&digest, |kept| Some(kept.clone()));
-        let authorizer = kept.unwrap_or_else(|| {
-            let new = Arc::new(Authorizer::new(&rules.policies, rules.allows_by_default));
-            all().insert(digest, new.clone(), ENTRY_BYTES + new.bytes());
-            new
-        });
+
         let caller = caller.clone();
         let usage = self.usage.clone();
         Rights::Of(Arc::new(TokenRights {
@@ -130,24 +157,24 @@ impl Resolver {
         }))
     }
 
-    /// The memory that permissions may keep in use.
+    /// Estimates how many bytes of memory stay allocated for as long as `rights` is held.
     pub fn bytes(rights: &Rights) -> usize {
         let Some(token) = rights.token() else {
             return ENTRY_BYTES;
         };
-        let rules = token
-            .rules
-            .policies
-            .iter()
-            .map(|it| size_of_val(it) + it.name.len() + size_of_val(&*it.rules));
+        let rules =
+            token.rules.policies.iter().map(|policy| {
+                size_of_val(policy) + policy.name.len() + size_of_val(&*policy.rules)
+            });
         ENTRY_BYTES + token.caller.expose().len() + token.authorizer.bytes() + rules.sum::<usize>()
     }
 
-    /// The caller for another server that supports `level`. One of an earlier version cannot read a
-    /// token.
+    /// Returns the caller to send with a request to another server that supports `level`. A server
+    /// from before access control cannot decode a token, so the request is sent anonymously, unless
+    /// this server denies by default.
     pub fn for_peer(&self, level: Level, caller: &Caller) -> Caller {
-        let is_closed = self.settings.is_enabled && self.settings.denies_by_default;
-        if is_closed || level >= LEVEL_ACL {
+        let denies_by_default = self.settings.is_enabled && self.settings.denies_by_default;
+        if denies_by_default || level >= LEVEL_ACL {
             caller.clone()
         } else {
             Caller::Anonymous
@@ -161,22 +188,23 @@ impl Resolver {
             initial_management,
             ..
         } = &self.settings;
-        let none = TokenRules::none(!denies_by_default);
+        let no_rules = TokenRules::none(!denies_by_default);
         let row = match caller {
             Caller::Token(secret) => tables.token(secret),
             Caller::Anonymous | Caller::Server => tables.get(AclKind::Token, ANONYMOUS_ID),
         };
         match row {
             Some(row) => Ok(tables.rules_of(row, datacenter, !denies_by_default)),
-            None if caller.is_anonymous() => Ok(none),
-            None if tables.is_initialized() => Err(self.unknown(tables)),
-            // The leader is about to write the first tokens, or has access control off.
+            None if caller.is_anonymous() => Ok(no_rules),
+            None if tables.is_initialized() => Err(self.unknown_token_denial(tables)),
+            // The built-in tokens do not exist yet: the leader is about to write them, or it has
+            // access control turned off. The configured management token already works.
             None if caller == initial_management => Ok(TokenRules {
                 policies: vec![templates::management()],
-                ..none
+                ..no_rules
             }),
-            None if *denies_by_default => Err(self.unknown(tables)),
-            None => Ok(none),
+            None if *denies_by_default => Err(self.unknown_token_denial(tables)),
+            None => Ok(no_rules),
         }
     }
 }

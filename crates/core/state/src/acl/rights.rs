@@ -1,6 +1,6 @@
-//! What the sender of a request may do, and the refusal if it may not.
+//! The permissions of the sender of a request, and the denial that it gets if one is missing.
 //!
-//! Invariant: permissions cannot be encoded, so that no agent can send a server a verdict.
+//! Invariant: `Rights` cannot be serialised, so an agent cannot tell a server what a caller may do.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,32 +13,34 @@ use super::{
 };
 use crate::table::compare_by_key;
 
-/// The permissions of a caller. Equal ones see the same rows, and may share an answer.
+/// The permissions of a caller. Callers with equal permissions see the same rows, so they can share
+/// a cached answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Rights {
-    /// Access control is off, or a server works for itself.
+    /// Everything is allowed, because access control is off or a server is doing its own work.
     #[default]
     All,
     Of(Arc<TokenRights>),
 }
 
 impl Rights {
-    /// Decides for one row of many.
+    /// True if the caller has this permission. Unlike `require`, this records no usage, so it suits
+    /// the filtering of many rows.
     pub fn allows(&self, need: Need<'_>) -> bool {
         self.token()
             .is_none_or(|token| token.authorizer.allows(need))
     }
 
-    /// True if it allows this for at least one name.
+    /// True if the caller has this access to at least one name of the resource.
     pub fn allows_any(&self, resource: Resource, access: Access) -> bool {
         self.token()
             .is_none_or(|token| token.authorizer.allows_any(resource, access))
     }
 
-    /// Decides for a request, and counts the right as used.
+    /// Checks a permission that a request needs, and records it in the token's usage counts.
     ///
     /// # Errors
-    /// If the right is missing.
+    /// Fails if the caller lacks the permission.
     pub fn require(&self, need: Need<'_>) -> Result<(), Denial> {
         if !self.allows(need) {
             return Err(self.denial(need));
@@ -47,21 +49,22 @@ impl Rights {
         Ok(())
     }
 
-    /// Counts a permission as used.
+    /// Records a use of this permission in the token's usage counts.
     pub fn count(&self, need: Need<'_>) {
         if let Some(token) = self.token() {
             token.usage.count(&token.rules.accessor, None, need);
         }
     }
 
-    /// The rule that decides, or the one that is missing.
+    /// Explains the decision about `need` by naming the rule that made it, or the missing rule.
+    /// Returns an empty string for `Rights::All`, which has no rules.
     pub fn reason(&self, need: Need<'_>) -> String {
         self.token()
             .map(|token| token.authorizer.reason(need))
             .unwrap_or_default()
     }
 
-    /// The refusal for a permission that is missing.
+    /// Builds the error for a permission that the caller lacks.
     pub fn denial(&self, need: Need<'_>) -> Denial {
         let accessor = self.accessor().to_owned();
         let reason = self.reason(need);
@@ -72,17 +75,17 @@ impl Rights {
         }))
     }
 
-    /// The accessor of the token; empty without one.
+    /// The accessor id of the token, or an empty string for `Rights::All`.
     pub fn accessor(&self) -> &str {
         self.token().map_or("", |token| &token.rules.accessor)
     }
 
-    /// Who has them; none if they need no token.
+    /// The caller that these permissions were resolved for, or `None` for `Rights::All`.
     pub fn caller(&self) -> Option<&Caller> {
         self.token().map(|token| &token.caller)
     }
 
-    /// None if they need no token.
+    /// The rules that these permissions were compiled from, or `None` for `Rights::All`.
     pub fn rules(&self) -> Option<&TokenRules> {
         self.token().map(|token| &token.rules)
     }
@@ -92,14 +95,14 @@ impl Rights {
         self.token()?.rules.expires_ms
     }
 
-    /// True if no instance of any service is hidden from them.
+    /// True if the caller may read every service and every node.
     pub fn reads_catalog(&self) -> bool {
-        [Resource::Service, Resource::Node]
-            .iter()
-            .all(|all| self.allows(all.read("").and_below()))
+        self.allows(Resource::Service.read("").and_below())
+            && self.allows(Resource::Node.read("").and_below())
     }
 
-    /// Equal for equal permissions. As the key of a cache, it keeps no compiled rules in memory.
+    /// Returns an id that is equal for equal permissions. Use it as a cache key instead of
+    /// `Rights`, which would keep the compiled rules in memory.
     pub fn id(&self) -> RightsId {
         RightsId(
             self.token()
@@ -107,11 +110,12 @@ impl Rights {
         )
     }
 
-    /// The same number for equal permissions; 0 only if they need no token.
+    /// Returns a 64-bit hash that is equal for equal permissions. It is 0 only for `Rights::All`.
     pub fn fingerprint(&self) -> u64 {
         self.token().map_or(0, |token| {
             let hash = u64::from_be_bytes(token.digest.first_chunk().copied().unwrap_or_default());
-            hash & !1 | 2 | u64::from(token.caller.is_anonymous())
+            // Bit 0 tells whether the caller is anonymous. Bit 1 is set so the result is never 0.
+            (hash & !1) | 2 | u64::from(token.caller.is_anonymous())
         })
     }
 
@@ -124,11 +128,11 @@ impl Rights {
     }
 }
 
-/// See [`Rights::id`].
+/// A small value that identifies a set of permissions. [`Rights::id`] returns it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RightsId(Option<([u8; 32], bool)>);
 
-/// All rules of a token. An agent gets them from a server, to decide on its own data.
+/// All rules of a token. An agent fetches them from a server to authorise access to its local data.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct TokenRules {
     pub accessor: String,
@@ -137,11 +141,12 @@ pub struct TokenRules {
     pub allows_by_default: bool,
 }
 
-/// Stands in for the accessor of a token that no server could look up.
+/// The placeholder accessor id of a token that no server could look up.
 const UNCHECKED: &str = "unchecked";
 
 impl TokenRules {
-    /// For `down_policy = "deny"`.
+    /// Rules that deny everything. An agent with `down_policy = "deny"` uses them for a token that
+    /// no server can confirm.
     pub fn unchecked() -> TokenRules {
         TokenRules {
             accessor: UNCHECKED.to_owned(),
@@ -166,14 +171,15 @@ impl TokenRules {
 pub struct TokenRights {
     pub(super) caller: Caller,
     pub(super) rules: TokenRules,
-    /// The SHA-256 of the policies and the default.
+    /// The SHA-256 of the token's policies and the default policy.
     pub(super) digest: [u8; 32],
     pub(super) authorizer: Arc<Authorizer>,
     pub(super) usage: Arc<UsageCounts>,
 }
 
 impl TokenRights {
-    /// Only a caller with a token learns that rows were left out.
+    /// The key by which permissions are compared. It includes whether the caller is anonymous,
+    /// because only a caller with a token is told that rows were filtered out of an answer.
     fn key(&self) -> (&[u8; 32], bool) {
         (&self.digest, self.caller.is_anonymous())
     }
@@ -191,13 +197,14 @@ pub enum Denial {
     UnknownToken,
     #[error("Permission denied: {0}")]
     Missing(Box<MissingRight>),
-    /// No token allows this.
+    /// Only servers may perform the operation; no token can allow it.
     #[error("Permission denied")]
     ServersOnly,
-    /// The request concerns access control, and this server has it off.
+    /// The request is about ACLs, but access control is disabled on this server.
     #[error("ACL support disabled")]
     Disabled,
-    /// There is no token yet. Source: the Go client's TestAPI_ACLBootstrap.
+    /// The token is unknown, and no management token has been created yet.
+    /// Source: the Go client's TestAPI_ACLBootstrap.
     #[error(
         "ACL system must be bootstrapped before making any requests that require authorization: \
          ACL not found"
@@ -211,16 +218,17 @@ impl Denial {
     }
 }
 
+/// Describes a permission that a token lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct MissingRight {
     pub accessor: String,
     pub need: Rule,
-    /// The rule that decided, or is missing.
+    /// An explanation that names the rule that denied the request, or the rule that is missing.
     pub reason: String,
 }
 
 impl MissingRight {
-    /// `'key:read' on "a"`
+    /// Formats the missing permission for an error message, for example `'key:read' on "a"`.
     pub fn permission(&self) -> String {
         let Rule {
             resource,

@@ -1,7 +1,7 @@
 //! Leaves out the rows of an answer that the caller may not read.
 //!
-//! Invariant: rows are left out before a client's filter sees them, so that it learns nothing of
-//! their content.
+//! Invariant: rows are removed before a client's filter expression sees them, so that the client
+//! cannot use a filter to learn anything about their content.
 
 use std::cell::Cell;
 
@@ -11,7 +11,7 @@ use crate::catalog::{CheckRow, ServiceRow};
 use crate::history::KeyOrPrefix;
 use crate::txn::{TxnOutcome, TxnResult};
 
-/// Decides for the rows of one answer.
+/// Decides which rows of one answer the caller may see, and remembers whether any were hidden.
 #[derive(Debug)]
 pub struct RowFilter<'a> {
     rights: &'a Rights,
@@ -30,31 +30,32 @@ impl<'a> RowFilter<'a> {
         self.allows(resource.read(name))
     }
 
-    /// Decides for a row that needs this permission.
+    /// True if the caller may see a row that needs this permission. Otherwise the answer is marked
+    /// as filtered.
     pub fn allows(&self, need: Need<'_>) -> bool {
         let is_shown = self.rights.allows(need);
         self.has_hidden.set(self.has_hidden.get() || !is_shown);
         is_shown
     }
 
-    /// The same, and counts the right as used.
+    /// Like `shows`, but also records the read permission in the token's usage counts.
     pub fn uses(&self, resource: Resource, name: &(impl AsRef<[u8]> + ?Sized)) -> bool {
         self.shows(resource, name) && self.rights.require(resource.read(name)).is_ok()
     }
 
-    /// True if no row of this kind can be hidden.
+    /// True if the caller may read every name of this resource.
     pub fn shows_all(&self, resource: Resource) -> bool {
         self.rights.allows(resource.read("").and_below())
     }
 
-    /// True if no node, instance or check can be hidden. Only then may a client's filter decide
-    /// which rows are visited: otherwise [`RowFilter::is_filtered`] would tell which hidden ones
-    /// exist.
+    /// True if the caller may read every node, instance and check. Only then may a client's filter
+    /// expression narrow down the rows that are visited. Otherwise [`RowFilter::is_filtered`] would
+    /// reveal whether a hidden row matches the filter.
     pub fn shows_whole_catalog(&self) -> bool {
         self.shows_all(Node) && self.shows_all(Service)
     }
 
-    /// True if no key of a target is hidden.
+    /// True if the caller may read the target key, or every key under the target prefix.
     pub fn shows_all_of(&self, target: &KeyOrPrefix) -> bool {
         self.allows(target.need(Access::Read))
     }
@@ -64,11 +65,14 @@ impl<'a> RowFilter<'a> {
     }
 
     pub fn shows_check(&self, row: &CheckRow) -> bool {
-        self.shows(Node, &row.node)
-            && (row.service_id.is_empty() || self.shows(Service, &row.service_name))
+        if !self.shows(Node, &row.node) {
+            return false;
+        }
+        row.service_id.is_empty() || self.shows(Service, &row.service_name)
     }
 
-    /// Outside the catalog's lists, the right for a service suffices for its checks.
+    /// True if the caller may read a check outside the catalog's lists, as in a transaction. There,
+    /// a service check needs permission only for its service. Records the permission as used.
     pub fn uses_check(&self, row: &CheckRow) -> bool {
         if row.service_id.is_empty() {
             self.uses(Node, &row.node)
@@ -87,7 +91,7 @@ impl<'a> RowFilter<'a> {
         });
     }
 
-    /// True if rows were left out, and the caller has a token.
+    /// True if the answer should say that rows were hidden. Anonymous callers are never told.
     pub fn is_filtered(&self) -> bool {
         self.has_hidden.get()
             && self

@@ -1,5 +1,5 @@
 //! Tokens, policies, roles, auth methods and binding rules. All five are created, read, listed and
-//! deleted alike, so they are one type of row. Variants are appended, never reordered.
+//! deleted in the same way, so they share one row type. Variants are appended, never reordered.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::{Credential, Rule, templates};
 use crate::Index;
 use crate::codec::append;
 
-/// The accessor of the token of requests without one.
+/// The accessor id of the anonymous token, which applies to requests that carry no token.
 pub const ANONYMOUS_ID: &str = "00000000-0000-0000-0000-000000000002";
 
 #[derive(
@@ -48,7 +48,7 @@ impl AclKind {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, DeserializePositional)]
 pub struct AclRow {
-    /// The accessor of a token, the name of an auth method.
+    /// The row's unique id. For a token it is the accessor id, and for an auth method the name.
     pub id: String,
     pub name: String,
     pub description: String,
@@ -59,14 +59,13 @@ pub struct AclRow {
 
 impl AclRow {
     pub fn new(id: &str, details: Details) -> AclRow {
-        let (name, description, create_index, modify_index) = Default::default();
         AclRow {
             id: id.to_owned(),
-            name,
-            description,
+            name: String::new(),
+            description: String::new(),
             details,
-            create_index,
-            modify_index,
+            create_index: Index::default(),
+            modify_index: Index::default(),
         }
     }
 
@@ -88,25 +87,31 @@ impl AclRow {
         }
     }
 
-    /// True for the rows that the primary owns. Auth methods and their rules are local.
+    /// True if the primary datacenter owns the row. It owns policies, roles and all tokens that are
+    /// not marked as local. Auth methods and binding rules are always local.
     pub fn is_global(&self) -> bool {
-        self.token()
-            .map_or(self.kind() <= AclKind::Role, |token| !token.is_local)
+        match &self.details {
+            Details::Policy(_) | Details::Role(_) => true,
+            Details::Method(_) | Details::BindingRule(_) => false,
+            Details::Token(token) => !token.is_local,
+        }
     }
 
-    /// True if they differ only in their indexes, and in the order and the names of their grants.
+    /// True if both rows are equal apart from their indexes, the order of their grants and the
+    /// names in their links.
     pub fn has_content_of(&self, other: &AclRow) -> bool {
-        let content = |row: &AclRow| {
-            let mut row = row.as_stored();
-            row.grants_mut()
-                .into_iter()
-                .for_each(|grants| grants.order());
-            row
-        };
-        content(self) == content(other)
+        self.normalized() == other.normalized()
     }
 
-    /// The row without indexes, and without the names in its links.
+    fn normalized(&self) -> AclRow {
+        let mut row = self.as_stored();
+        if let Some(grants) = row.grants_mut() {
+            grants.order();
+        }
+        row
+    }
+
+    /// Returns a copy of the row with zero indexes, and without the names in its links.
     #[must_use]
     pub fn as_stored(&self) -> AclRow {
         let mut row = AclRow {
@@ -128,7 +133,7 @@ impl AclRow {
             .is_some_and(|at_ms| at_ms <= wall_ms)
     }
 
-    /// What a token or role has been given.
+    /// The links, identities and templated policies of a token or role. Other rows have none.
     pub fn grants(&self) -> &[Grant] {
         match &self.details {
             Details::Role(grants) | Details::Token(TokenDetails { grants, .. }) => grants,
@@ -143,7 +148,7 @@ impl AclRow {
         }
     }
 
-    /// The auth method of a token or binding rule; empty without one.
+    /// The name of the auth method of a token or binding rule, or an empty string if there is none.
     pub fn method(&self) -> &str {
         match &self.details {
             Details::BindingRule(BindingDetails { method, .. })
@@ -166,22 +171,24 @@ pub enum Details {
 pub struct PolicyDetails {
     /// The rules as their author wrote them.
     pub text: String,
-    /// The same, parsed once: a later parser cannot change what a stored policy allows.
+    /// The rules parsed from `text`. They are parsed once and stored, so that a change to the
+    /// parser cannot change what an existing policy allows.
     pub rules: Arc<[Rule]>,
     pub datacenters: Vec<String>,
 }
 
-/// Times are milliseconds since 1970.
+/// The fields that only tokens have. Timestamps are in milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, DeserializePositional)]
 pub struct TokenDetails {
     pub secret: Credential,
     pub grants: Vec<Grant>,
     pub is_local: bool,
-    /// The auth method that made it.
+    /// The name of the auth method that created the token, or empty if no login created it.
     pub method: String,
     pub created_ms: u64,
     pub expires_ms: Option<u64>,
-    /// In a command: how long a new token lasts, by the leader's clock.
+    /// The requested lifetime of a new token. It is set only in a command, and is converted to
+    /// `expires_ms` by the leader's clock.
     pub ttl_ns: i64,
 }
 
@@ -192,7 +199,8 @@ pub struct MethodDetails {
     pub token_ttl_ns: i64,
     pub token_locality: String,
     pub token_name_format: String,
-    /// JSON, which may have the password for a provider.
+    /// The auth method's configuration as JSON. It is treated as a secret, because it may contain
+    /// the password for an identity provider.
     pub config: Credential,
 }
 
@@ -205,10 +213,11 @@ pub struct BindingDetails {
     pub variable: Option<String>,
 }
 
-/// A source of rules. Without datacenters it holds in all.
+/// Something that gives a token or role permissions. A grant with an empty list of datacenters
+/// applies in all of them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum Grant {
-    /// A policy or role. A stored link has only the id; commands and answers have the name too.
+    /// A link to a policy or role. Only the id is stored; commands and answers also carry the name.
     Link {
         kind: AclKind,
         id: String,
@@ -234,7 +243,8 @@ impl Grant {
         matches!(self.template(), Some((templates::REPLICATION, ..)))
     }
 
-    /// The template, its variable and the datacenters; none for a link.
+    /// Returns the name of the template that this grant expands to, the value of the template's
+    /// variable, and the datacenters where it applies. Returns `None` for a link.
     pub fn template(&self) -> Option<(&str, &str, &[String])> {
         Some(match self {
             Grant::Link { .. } => return None,

@@ -1,4 +1,4 @@
-//! The words of a policy: what can be protected, and how much a rule allows.
+//! The building blocks of a policy: the resources that it protects, and the access that it allows.
 //!
 //! Source: Consul 2.1 documentation, "ACL rule configuration reference".
 
@@ -42,7 +42,8 @@ impl Resource {
             .find(|resource| resource.to_string() == text)
     }
 
-    /// False for those that exist once.
+    /// True if rules for this resource apply to a name, as those for keys and services do. It is
+    /// false for resources that exist only once, such as the keyring.
     pub fn has_names(self) -> bool {
         !matches!(
             self,
@@ -89,7 +90,7 @@ impl fmt::Display for Resource {
     }
 }
 
-/// What a rule allows. Of two rules for one name, the later variant wins.
+/// The access that a rule allows. If two rules have the same name, the later variant wins.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
@@ -101,13 +102,16 @@ pub enum Access {
 }
 
 impl Access {
-    /// Only keys can be listed.
-    pub fn parse(text: &str, of: Resource) -> Option<Access> {
+    /// Parses an access level for a resource, ignoring case. `list` is valid only for keys.
+    pub fn parse(text: &str, resource: Resource) -> Option<Access> {
         let all = [Access::Read, Access::List, Access::Write, Access::Deny];
-        let found = all
+        let access = all
             .into_iter()
-            .find(|access| access.to_string().eq_ignore_ascii_case(text));
-        found.filter(|access| *access != Access::List || of == Resource::Key)
+            .find(|access| access.to_string().eq_ignore_ascii_case(text))?;
+        if access == Access::List && resource != Resource::Key {
+            return None;
+        }
+        Some(access)
     }
 
     pub fn includes(self, needed: Access) -> bool {
@@ -126,7 +130,7 @@ impl fmt::Display for Access {
     }
 }
 
-/// A right that a request needs.
+/// A permission that a request needs.
 #[derive(Clone, Copy, Debug, Hash)]
 pub struct Need<'a> {
     pub resource: Resource,
@@ -136,7 +140,7 @@ pub struct Need<'a> {
 }
 
 impl Need<'_> {
-    /// The same for every name that begins with this one.
+    /// Extends this need to every name that starts with its name.
     #[must_use]
     pub fn and_below(self) -> Self {
         Need {
@@ -145,13 +149,17 @@ impl Need<'_> {
         }
     }
 
-    /// False if no rule with this name can change the decision, nor any whose name begins with it.
+    /// True if a rule called `name`, or a rule whose name starts with `name`, might change the
+    /// decision about this need.
     pub fn depends_on(self, name: &str) -> bool {
         let name = name.as_bytes();
-        self.name.starts_with(name) || self.is_prefix && name.starts_with(self.name)
+        if self.name.starts_with(name) {
+            return true;
+        }
+        self.is_prefix && name.starts_with(self.name)
     }
 
-    /// The rule that grants it.
+    /// Returns the rule that grants exactly this permission.
     pub fn rule(self) -> Rule {
         let Need {
             resource,
@@ -185,15 +193,15 @@ impl Rule {
         }
     }
 
-    /// The kind and the name of its block.
-    fn head(&self) -> String {
+    /// Formats the header of the rule's HCL block, for example `key_prefix "app/"`.
+    fn block_header(&self) -> String {
         let kind = if self.resource == Resource::Intention {
             Resource::Service
         } else {
             self.resource
         };
         let suffix = if self.is_prefix { "_prefix" } else { "" };
-        // After `${`, HCL would read on to the next brace.
+        // HCL treats `${` as the start of an interpolation, so the dollar sign is escaped.
         let name = serde_json::Value::from(self.name.as_str())
             .to_string()
             .replace("${", "\\u0024{");
@@ -201,19 +209,26 @@ impl Rule {
     }
 }
 
-/// As HCL, in one line.
+/// Formats the rule as a single line of HCL.
 impl fmt::Display for Rule {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let access = self.access;
         match self.resource {
-            Resource::Intention => write!(out, "{} {{ intentions = \"{access}\" }}", self.head()),
-            kind if kind.has_names() => write!(out, "{} {{ policy = \"{access}\" }}", self.head()),
+            Resource::Intention => write!(
+                out,
+                "{} {{ intentions = \"{access}\" }}",
+                self.block_header()
+            ),
+            kind if kind.has_names() => {
+                write!(out, "{} {{ policy = \"{access}\" }}", self.block_header())
+            }
             kind => write!(out, "{kind} = \"{access}\""),
         }
     }
 }
 
-/// The text of a built-in policy. A rule for intentions follows that of its service.
+/// Formats rules as the HCL text of a built-in policy. An intention rule must directly follow the
+/// rule for its service, because both go into one block.
 ///
 /// Source: recording cli/acl.
 pub fn to_hcl(rules: &[Rule]) -> String {
@@ -222,11 +237,16 @@ pub fn to_hcl(rules: &[Rule]) -> String {
         let access = rule.access;
         let _ = match rule.resource {
             Resource::Intention => {
+                // Remove the closing brace of the service's block, to add a line to that block.
                 text.pop();
                 write!(text, "\tintentions = \"{access}\"\n}}")
             }
             kind if kind.has_names() => {
-                write!(text, "\n{} {{\n\tpolicy = \"{access}\"\n}}", rule.head())
+                write!(
+                    text,
+                    "\n{} {{\n\tpolicy = \"{access}\"\n}}",
+                    rule.block_header()
+                )
             }
             _ => write!(text, "\n{rule}"),
         };

@@ -1,4 +1,4 @@
-//! The rows of access control, by id, name and secret. Ids and names are the same in any case.
+//! The ACL tables, with lookups by id, name and secret. Ids and names are case-insensitive.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,24 +18,24 @@ use crate::table::{HotTable, Set, rows_of};
 #[derive(Clone, Debug, Default)]
 pub struct AclTables {
     rows: HotTable<(AclKind, String), Arc<AclRow>>,
-    /// Policies and roles.
+    /// Policies and roles, keyed by their lowercase names. Other kinds are not in this table.
     by_name: HotTable<(AclKind, String), Arc<AclRow>>,
     by_secret: HotTable<Credential, Arc<AclRow>>,
-    /// Tokens by the time at which they expire.
+    /// The expiration time and accessor id of each token that expires, earliest first.
     expiring: Set<(u64, String)>,
     pub(crate) indexes: AclIndexes,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AclIndexes {
-    /// The last change of each kind.
+    /// The index of the last change to each kind of row.
     pub changed: BTreeMap<AclKind, Index>,
-    /// When the first management token was made; 0 if anybody may still make it.
+    /// The index at which the ACL system was bootstrapped, or 0 if anybody may still bootstrap it.
     pub bootstrap: Index,
 }
 
 impl AclTables {
-    /// The index of the last change.
+    /// The index of the last change to any ACL row.
     pub fn index(&self) -> Index {
         self.indexes
             .changed
@@ -45,22 +45,24 @@ impl AclTables {
             .unwrap_or_default()
     }
 
-    /// True once a leader with access control has written the built-in rows.
+    /// True once a leader with access control enabled has written the built-in rows.
     pub fn is_initialized(&self) -> bool {
         self.get(AclKind::Token, ANONYMOUS_ID).is_some()
     }
 
-    /// Identifies the cluster that these rows come from, for versions that record no lineage.
+    /// Identifies the cluster that these rows come from by the creation time of its anonymous
+    /// token. This works even with older versions, which do not record where copied rows came from.
     pub fn origin(&self) -> Option<u64> {
         self.get(AclKind::Token, ANONYMOUS_ID)?
             .token()
             .map(|token| token.created_ms)
     }
 
-    /// True if the first leader wrote the row, and nobody has changed it.
+    /// True if the row was written when the ACL tables were initialised and has not changed since.
+    /// The anonymous token is the last row of that initialisation.
     pub fn is_built_in(&self, row: &AclRow) -> bool {
         self.get(AclKind::Token, ANONYMOUS_ID)
-            .is_none_or(|last| row.modify_index <= last.create_index)
+            .is_none_or(|anonymous| row.modify_index <= anonymous.create_index)
     }
 
     pub fn get(&self, kind: AclKind, id: &str) -> Option<&Arc<AclRow>> {
@@ -75,28 +77,30 @@ impl AclTables {
         self.by_secret.get(secret)
     }
 
-    /// Policies and roles by name, the others by id.
+    /// Lists all rows of one kind. Policies and roles are sorted by name, the other kinds by id.
     pub fn list(&self, kind: AclKind) -> impl Iterator<Item = &Arc<AclRow>> {
-        rows_of(
-            if kind <= AclKind::Role {
-                &self.by_name
-            } else {
-                &self.rows
-            },
-            kind,
-        )
+        let table = if is_indexed_by_name(kind) {
+            &self.by_name
+        } else {
+            &self.rows
+        };
+        rows_of(table, kind)
     }
 
-    /// What a login page may show to everybody.
+    /// Lists the OIDC auth methods, with only the fields that a login page may show to anybody.
     pub(crate) fn sign_on_methods(&self) -> Vec<SignOnMethod> {
-        let offered = |row: &Arc<AclRow>| match &row.details {
-            Details::Method(method) if method.kind == "oidc" => Some(SignOnMethod {
-                name: row.id.clone(),
-                display_name: method.display_name.clone(),
-            }),
-            _ => None,
-        };
-        self.list(AclKind::Method).filter_map(offered).collect()
+        let mut methods = Vec::new();
+        for row in self.list(AclKind::Method) {
+            if let Details::Method(method) = &row.details
+                && method.kind == "oidc"
+            {
+                methods.push(SignOnMethod {
+                    name: row.id.clone(),
+                    display_name: method.display_name.clone(),
+                });
+            }
+        }
+        methods
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Arc<AclRow>> {
@@ -111,7 +115,7 @@ impl AclTables {
             .map(|(_, id)| id)
     }
 
-    /// The policy or role that a link names, unless it was deleted.
+    /// Returns the policy or role that a grant links to, unless it has been deleted.
     pub fn linked(&self, grant: &Grant) -> Option<&Arc<AclRow>> {
         if let Grant::Link { kind, id, .. } = grant {
             self.get(*kind, id)
@@ -129,33 +133,17 @@ impl AclTables {
             .chain(linked.flat_map(|row| row.grants()))
     }
 
-    /// The rules of a token that hold in a datacenter.
+    /// Collects the rules that a token has in `datacenter`, including the rules of its roles.
     pub fn rules_of(
         &self,
         token: &AclRow,
         datacenter: &str,
         allows_by_default: bool,
     ) -> TokenRules {
-        let holds = |all: &[String]| {
-            all.is_empty() || all.iter().any(|one| is_same_datacenter(one, datacenter))
-        };
-        let rules = |grant: &Grant| {
-            if let Some((template, name, datacenters)) = grant.template() {
-                let rules = (Template::named(template)?.rules)(name).into();
-                let name = format!("the templated policy {template}").into();
-                return holds(datacenters).then_some(NamedRules { name, rules });
-            }
-            let row = self.linked(grant)?;
-            let Details::Policy(policy) = &row.details else {
-                return None;
-            };
-            let name = format!("the policy {:?}", row.name).into();
-            holds(&policy.datacenters).then(|| NamedRules {
-                name,
-                rules: policy.rules.clone(),
-            })
-        };
-        let mut policies: Vec<_> = self.all_grants(token).filter_map(rules).collect();
+        let mut policies: Vec<_> = self
+            .all_grants(token)
+            .filter_map(|grant| self.rules_of_grant(grant, datacenter))
+            .collect();
         policies.order();
         policies.dedup();
         TokenRules {
@@ -166,7 +154,35 @@ impl AclTables {
         }
     }
 
-    /// The same rows, whose policies have only the rules with a name that matters for `need`.
+    /// Returns the rules of a policy link or a template, if they apply in `datacenter`. A link to a
+    /// role has no rules of its own.
+    fn rules_of_grant(&self, grant: &Grant, datacenter: &str) -> Option<NamedRules> {
+        if let Some((template_name, variable, datacenters)) = grant.template() {
+            let template = Template::named(template_name)?;
+            if !applies_in(datacenter, datacenters) {
+                return None;
+            }
+            return Some(NamedRules {
+                name: format!("the templated policy {template_name}").into(),
+                rules: (template.rules)(variable).into(),
+            });
+        }
+
+        let row = self.linked(grant)?;
+        let Details::Policy(policy) = &row.details else {
+            return None;
+        };
+        if !applies_in(datacenter, &policy.datacenters) {
+            return None;
+        }
+        Some(NamedRules {
+            name: format!("the policy {:?}", row.name).into(),
+            rules: policy.rules.clone(),
+        })
+    }
+
+    /// Returns a copy of the tables in which each policy keeps only the rules whose names could
+    /// affect the decision about `need`.
     #[must_use]
     pub fn with_rules_for(&self, need: Need<'_>) -> AclTables {
         let mut narrowed = self.clone();
@@ -184,7 +200,7 @@ impl AclTables {
         narrowed
     }
 
-    /// Another row with the name or the secret of this one.
+    /// Returns a different row that already uses this row's name or, for a token, its secret.
     pub fn rival(&self, row: &AclRow) -> Option<&Arc<AclRow>> {
         let holder = match row.token() {
             Some(token) => self.token(&token.secret),
@@ -193,7 +209,7 @@ impl AclTables {
         holder.filter(|holder| !holder.id.eq_ignore_ascii_case(&row.id))
     }
 
-    /// Puts a row in place of the one with its id.
+    /// Inserts a row, replacing any row of the same kind with the same id.
     pub fn put(&mut self, row: Arc<AclRow>) {
         let kind = row.kind();
         self.remove(kind, &row.id);
@@ -202,7 +218,7 @@ impl AclTables {
             if let Some(at_ms) = token.expires_ms {
                 self.expiring.insert((at_ms, row.id.clone()));
             }
-        } else if kind <= AclKind::Role {
+        } else if is_indexed_by_name(kind) {
             self.by_name
                 .insert((kind, row.name.to_lowercase()), row.clone());
         }
@@ -220,4 +236,17 @@ impl AclTables {
                 .remove(&(token.expires_ms.unwrap_or_default(), row.id.clone()));
         }
     }
+}
+
+fn is_indexed_by_name(kind: AclKind) -> bool {
+    matches!(kind, AclKind::Policy | AclKind::Role)
+}
+
+/// True if a policy or grant that is limited to the datacenters in `all` applies in `datacenter`.
+/// An empty list means that there is no limit.
+fn applies_in(datacenter: &str, all: &[String]) -> bool {
+    all.is_empty()
+        || all
+            .iter()
+            .any(|listed| is_same_datacenter(listed, datacenter))
 }

@@ -1,4 +1,4 @@
-//! The policies that every cluster has: two fixed ones, and templates that take a name.
+//! The policies that every cluster has: two built-in policies, and the templated policies.
 //!
 //! Source: Consul 2.1 documentation, "ACL policies", "Templated policies"; recording cli/acl.
 
@@ -11,13 +11,16 @@ pub const SERVICE: &str = "builtin/service";
 pub const NODE: &str = "builtin/node";
 pub const REPLICATION: &str = "tribune/replication";
 
+/// A templated policy, which generates its rules from the name of a service or node.
 #[derive(Debug)]
 pub struct Template {
     pub name: &'static str,
+    /// The numeric value of the template's UUID.
     number: u8,
     pub needs_name: bool,
     pub description: &'static str,
-    /// The name in each rule is fixed, or begins with the given one. `who-can` relies on that.
+    /// Generates the rules for a name. The name in each rule must either be constant or start with
+    /// the given name, because the `who-can` command relies on that.
     pub rules: fn(&str) -> Vec<Rule>,
 }
 
@@ -27,21 +30,28 @@ pub const TEMPLATES: &[Template] = &[
         number: 8,
         needs_name: true,
         description: "Lets an API gateway register and find services.",
-        rules: |name| rules(&[Mesh.read(""), all(Node), all(Service), Service.write(name)]),
+        rules: |name| {
+            rules(&[
+                Mesh.read(""),
+                read_all(Node),
+                read_all(Service),
+                Service.write(name),
+            ])
+        },
     },
     Template {
         name: "builtin/dns",
         number: 5,
         needs_name: false,
         description: "Lets DNS find all nodes, services and prepared queries.",
-        rules: |_| rules(&[all(Node), all(Service), all(Query)]),
+        rules: |_| rules(&[read_all(Node), read_all(Service), read_all(Query)]),
     },
     Template {
         name: NODE,
         number: 4,
         needs_name: true,
         description: "Lets an agent register its node and find services.",
-        rules: |name| rules(&[Node.write(name), all(Service)]),
+        rules: |name| rules(&[Node.write(name), read_all(Service)]),
     },
     Template {
         name: "builtin/nomad-client",
@@ -50,10 +60,10 @@ pub const TEMPLATES: &[Template] = &[
         description: "The rights of a Nomad client.",
         rules: |_| {
             rules(&[
-                all(Agent),
-                all(Node),
+                read_all(Agent),
+                read_all(Node),
                 Service.write("").and_below(),
-                all(Key),
+                read_all(Key),
             ])
         },
     },
@@ -65,8 +75,8 @@ pub const TEMPLATES: &[Template] = &[
         rules: |_| {
             rules(&[
                 Acl.write(""),
-                all(Agent),
-                all(Node),
+                read_all(Agent),
+                read_all(Node),
                 Service.write("").and_below(),
             ])
         },
@@ -81,20 +91,21 @@ pub const TEMPLATES: &[Template] = &[
             rules(&[
                 Service.write(name),
                 Service.write(&sidecar),
-                all(Service),
-                all(Node),
+                read_all(Service),
+                read_all(Node),
             ])
         },
     },
 ];
 
-/// Consul does not have it, so the API's list of templates leaves it out.
+/// The template for replication tokens. It is not in `TEMPLATES`, which the API lists, because
+/// Consul has no such template.
 const REPLICATION_TEMPLATE: Template = Template {
     name: REPLICATION,
     number: 128,
     needs_name: false,
     description: "Lets a secondary datacenter copy tokens, policies, entries and keys.",
-    rules: |_| rules(&[Acl.write(""), all(Key)]),
+    rules: |_| rules(&[Acl.write(""), read_all(Key)]),
 };
 
 impl Template {
@@ -110,31 +121,16 @@ impl Template {
     }
 }
 
-/// The two fixed policies.
+/// Returns the two built-in policies, `global-management` and `builtin/global-read-only`.
 pub(super) fn built_in() -> [AclRow; 2] {
-    let policy = |id: &str, name: &str, grants: &str, access| {
-        let rules = everything(access);
-        let details = PolicyDetails {
-            text: to_hcl(&rules),
-            rules: rules.into(),
-            datacenters: Vec::new(),
-        };
-        AclRow {
-            name: name.to_owned(),
-            description: format!(
-                "A built-in policy that grants {grants} access to all Consul features"
-            ),
-            ..AclRow::new(id, Details::Policy(details))
-        }
-    };
     [
-        policy(
+        built_in_policy(
             MANAGEMENT_ID,
             "global-management",
             "read and write",
             Access::Write,
         ),
-        policy(
+        built_in_policy(
             READ_ONLY_ID,
             "builtin/global-read-only",
             "read-only",
@@ -143,6 +139,23 @@ pub(super) fn built_in() -> [AclRow; 2] {
     ]
 }
 
+fn built_in_policy(id: &str, name: &str, access_description: &str, access: Access) -> AclRow {
+    let rules = everything(access);
+    let details = PolicyDetails {
+        text: to_hcl(&rules),
+        rules: rules.into(),
+        datacenters: Vec::new(),
+    };
+    AclRow {
+        name: name.to_owned(),
+        description: format!(
+            "A built-in policy that grants {access_description} access to all Consul features"
+        ),
+        ..AclRow::new(id, Details::Policy(details))
+    }
+}
+
+/// The rules of the initial management token until the leader has written it to the tables.
 pub(super) fn management() -> NamedRules {
     NamedRules {
         name: "initial_management".into(),
@@ -150,11 +163,11 @@ pub(super) fn management() -> NamedRules {
     }
 }
 
-/// The rules of the token that manages an agent without a server.
+/// The rules of the recovery token, which can manage the agent `node` without any server.
 pub fn recovery(node: &str) -> NamedRules {
     NamedRules {
         name: "the recovery token".into(),
-        rules: rules(&[Agent.write(node), all(Node)]).into(),
+        rules: rules(&[Agent.write(node), read_all(Node)]).into(),
     }
 }
 
@@ -162,7 +175,7 @@ fn everything(access: Access) -> Vec<Rule> {
     rules(&Resource::ALL.map(|resource| resource.need(access, "").and_below()))
 }
 
-fn all(resource: Resource) -> Need<'static> {
+fn read_all(resource: Resource) -> Need<'static> {
     resource.read("").and_below()
 }
 

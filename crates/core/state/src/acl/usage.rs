@@ -1,7 +1,9 @@
-//! Counts which permissions each token uses, so that a policy can be written from them. A program
-//! may touch millions of keys: once a token has many names, new ones count for their folder.
+//! Counts which permissions each token uses, so that a policy can be written from the counts. A
+//! program may access millions of keys, so once a token has used many names, further names are
+//! counted under a prefix that ends with a slash.
 //!
-//! Invariant: the counts are complete since they last began. At their limit they begin again.
+//! Invariant: the counts include every use since their last reset. They are reset when they reach
+//! their memory limit.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -15,21 +17,23 @@ use tribune_sorted::SortedMap;
 use super::{Need, Rule};
 use crate::NodeName;
 
-/// The memory for the counts of one agent. They fit into one message.
+/// The memory limit for one agent's counts. It is small enough for them to fit into one message.
 const USAGE_BYTES_MAX: usize = 1 << 20;
-/// After so many names of one token and kind, new ones count for their folder; after as many again
-/// for their first folder, and then for all names.
+/// Controls how quickly names are grouped. After a token has used this many names of one resource,
+/// a new name is cut after its last slash. After twice as many it is cut after its first slash, and
+/// after three times as many it is counted under the empty prefix.
 const NAMES_PER_STEP: usize = 64;
-/// A longer name counts for its folder.
+/// A name that is longer than this is counted under a prefix instead of being stored in full.
 const NAME_BYTES_MAX: usize = 512;
 
 #[derive(Debug, Default)]
 pub struct UsageCounts(Mutex<Counts>);
 
-/// The keys are hashes, so that to count allocates nothing.
+/// The usage counts. The maps are keyed by hashes, so counting a known use allocates nothing.
 #[derive(Debug, Default)]
 struct Counts {
     uses: BTreeMap<u64, UsedRight>,
+    /// The number of distinct uses for each combination of token, client and resource.
     names: SortedMap<u64, usize>,
     bytes: usize,
     restarts: u64,
@@ -38,19 +42,20 @@ struct Counts {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct UsedRight {
     pub accessor: String,
-    /// Set where an agent notes who sends requests without a token. The rule is then approximate.
+    /// The sender's address, set when an agent records who sends requests without a token. In that
+    /// case `rule` is only an approximation.
     pub client: Option<IpAddr>,
     pub rule: Rule,
     pub count: u64,
 }
 
-/// The counts of one agent, for the leader.
+/// The usage counts that one agent reports to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct UsageReport {
     pub node: NodeName,
-    /// When they began, in milliseconds since 1970.
+    /// When the agent started counting or last reset its counts, in milliseconds since 1970.
     pub since_ms: u64,
-    /// What lacks a valid token: kinds of the agent's own tokens, services and checks.
+    /// Lists what lacks a valid token on this agent: its own token settings, services or checks.
     pub missing_tokens: Vec<String>,
     pub uses: Vec<UsedRight>,
 }
@@ -63,19 +68,21 @@ impl UsageCounts {
             used.count += 1;
             return;
         }
+
         if counts.bytes >= USAGE_BYTES_MAX {
             *counts = Counts {
                 restarts: counts.restarts + 1,
                 ..Counts::default()
             };
         }
+
         let Counts {
             uses, names, bytes, ..
         } = &mut *counts;
-        let names = names.entry(group).or_default();
-        let need = widened(need, *names / NAMES_PER_STEP);
+        let name_count = names.entry(group).or_default();
+        let need = widened(need, *name_count / NAMES_PER_STEP);
         let used = uses.entry(hash(&(group, need))).or_insert_with(|| {
-            *names += 1;
+            *name_count += 1;
             *bytes += size_of::<UsedRight>() + accessor.len() + need.name.len();
             UsedRight {
                 accessor: accessor.to_owned(),
@@ -87,7 +94,8 @@ impl UsageCounts {
         used.count += 1;
     }
 
-    /// How often the counts began again, and how many there are.
+    /// Returns the number of resets and the number of distinct uses. The pair changes whenever a
+    /// permission is used for the first time.
     pub fn version(&self) -> (u64, usize) {
         let counts = self.lock();
         (counts.restarts, counts.uses.len())
@@ -102,6 +110,8 @@ impl UsageCounts {
     }
 }
 
+/// Replaces the name in `need` with a prefix of it. A higher `step` gives a shorter prefix, and at
+/// step 0 only an overlong name is shortened.
 fn widened(need: Need<'_>, step: usize) -> Need<'_> {
     let mut bytes = need.name.iter().take(NAME_BYTES_MAX);
     let slash = match step {
@@ -110,10 +120,11 @@ fn widened(need: Need<'_>, step: usize) -> Need<'_> {
         2 => bytes.position(|byte| *byte == b'/'),
         _ => None,
     };
+    let prefix = slash
+        .and_then(|position| need.name.get(..=position))
+        .unwrap_or_default();
     Need {
-        name: slash
-            .and_then(|at| need.name.get(..=at))
-            .unwrap_or_default(),
+        name: prefix,
         ..need
     }
     .and_below()

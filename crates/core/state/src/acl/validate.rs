@@ -1,4 +1,4 @@
-//! Checks a row against the others before it is stored, and fills in what an update leaves out.
+//! Validates an ACL row against the tables before it is stored, and fills in omitted fields.
 //!
 //! Source: recordings acl/basic, acl/login; Consul 2.1 documentation, "ACL HTTP API".
 
@@ -7,31 +7,33 @@ use tribune_sorted::SortedSet;
 
 use super::error::{AclWriteError, IdError};
 use super::templates::{MANAGEMENT_ID, READ_ONLY_ID, Template};
-use super::{AclKind, AclRow, AclTables, Details, Grant, TokenDetails};
+use super::{AclKind, AclRow, AclTables, Details, Grant, MethodDetails, TokenDetails};
 use crate::level::{LEVEL_EXPIRY, Level};
 
-/// Ids that begin with this are for built-in rows.
+/// Ids that start with this prefix are reserved for built-in rows.
 pub(super) const RESERVED: &str = "00000000-0000-0000-0000-0000000000";
 pub(super) const TOKEN_TTL_MIN: GoDuration = GoDuration::from_secs(60);
 const NS_PER_MS: i64 = 1_000_000;
 
-/// A UUID with hyphens.
+/// True if the string is a UUID in its hyphenated form.
 pub fn is_uuid(text: &str) -> bool {
     text.len() == uuid::fmt::Hyphenated::LENGTH && text.parse::<uuid::Uuid>().is_ok()
 }
 
 /// True for a valid name of a policy, role or auth method.
 pub fn is_name(kind: AclKind, name: &str) -> bool {
-    let is_part = |part: &str| {
-        part.bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+    // Only the name of a policy may contain a slash, and only one.
+    let (first, second) = match name.split_once('/') {
+        Some(parts) if kind == AclKind::Policy => parts,
+        _ => (name, ""),
     };
-    let (first, second) = name
-        .split_once('/')
-        .filter(|_| kind == AclKind::Policy)
-        .unwrap_or((name, ""));
     let bytes_max = if kind == AclKind::Role { 256 } else { 128 };
-    !first.is_empty() && name.len() <= bytes_max && is_part(first) && is_part(second)
+    !first.is_empty() && name.len() <= bytes_max && is_name_part(first) && is_name_part(second)
+}
+
+fn is_name_part(part: &str) -> bool {
+    part.bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
 /// True for a valid name in a service identity, a node identity or a templated policy.
@@ -39,11 +41,7 @@ pub fn is_identity_name(name: &str) -> bool {
     is_name(AclKind::Role, name) && name == name.trim_matches(['-', '_']).to_lowercase()
 }
 
-fn check<E>(holds: bool, otherwise: E) -> Result<(), E> {
-    if holds { Ok(()) } else { Err(otherwise) }
-}
-
-/// The row to store.
+/// Validates a new or updated row, and returns it in the form in which it is stored.
 pub(super) fn completed(
     tables: &AclTables,
     mut row: AclRow,
@@ -54,71 +52,101 @@ pub(super) fn completed(
     let kind = row.kind();
     let old = tables.get(kind, &row.id);
     if kind != AclKind::Method {
-        let field = if kind == AclKind::Token {
-            "AccessorID"
-        } else {
-            "ID"
-        };
-        check_id(&row.id, field, is_new)?;
-        let is_secret = tables.token(&row.id.as_str().into()).is_some();
-        let is_taken = old.is_some() || is_secret;
-        check(!is_new || !is_taken, AclWriteError::IdInUse { field })?;
-        check(!is_secret, AclWriteError::SecretAsId { kind, field })?;
-        let exists = old.is_some_and(|old| !old.has_expired(now_ms));
-        check(
-            is_new || exists,
-            AclWriteError::NotFound {
-                kind,
-                id: row.id.clone(),
-            },
-        )?;
+        check_row_id(tables, &row, old.map(|old| &**old), is_new, now_ms)?;
     }
     check_name(tables, &row)?;
     if let Some(old) = old {
         row.id.clone_from(&old.id);
     }
+
     match (&mut row.details, old.map(|old| &old.details)) {
-        (Details::Token(token), Some(Details::Token(old))) => keep_token(token, old)?,
-        (Details::Token(token), _) => new_token(tables, &row.id, token, now_ms)?,
+        (Details::Token(token), Some(Details::Token(old))) => complete_updated_token(token, old)?,
+        (Details::Token(token), _) => complete_new_token(tables, &row.id, token, now_ms)?,
         (Details::Policy(policy), Some(Details::Policy(old)))
             if [MANAGEMENT_ID, READ_ONLY_ID].contains(&row.id.as_str()) =>
         {
-            let is_same = policy.text == old.text && policy.datacenters.is_empty();
-            check(is_same, AclWriteError::BuiltInPolicyChanged)?;
+            if policy.text != old.text || !policy.datacenters.is_empty() {
+                return Err(AclWriteError::BuiltInPolicyChanged);
+            }
             *policy = old.clone();
         }
-        (Details::Method(method), _) => {
-            let is_known = ["", "local", "global"].contains(&method.token_locality.as_str());
-            check(is_known, AclWriteError::UnknownLocality)?;
-            let ttl = GoDuration(method.token_ttl_ns);
-            check(
-                ttl.0 == 0 || ttl >= TOKEN_TTL_MIN,
-                AclWriteError::MethodTtlTooShort(ttl),
-            )?;
-        }
+        (Details::Method(method), _) => check_method(method)?,
         _ => {}
     }
+
     let method = row.method();
-    let has_method = method.is_empty() || tables.get(AclKind::Method, method).is_some();
-    // After a promotion, the auth method of a global token is in the former primary.
+    let is_method_valid = method.is_empty() || tables.get(AclKind::Method, method).is_some();
+    // After this datacenter is promoted to primary, the auth method that created a global token
+    // still exists only in the former primary.
     let may_be_elsewhere = level >= LEVEL_EXPIRY && !is_new && row.is_global();
-    check(
-        has_method || may_be_elsewhere,
-        AclWriteError::UnknownMethod(method.to_owned()),
-    )?;
+    if !is_method_valid && !may_be_elsewhere {
+        return Err(AclWriteError::UnknownMethod(method.to_owned()));
+    }
+
     if let Some(grants) = row.grants_mut() {
-        grants
-            .iter_mut()
-            .try_for_each(|grant| complete_grant(tables, grant))?;
+        for grant in grants.iter_mut() {
+            complete_grant(tables, grant)?;
+        }
+        // Remove duplicate grants, and keep the order of the others.
         let mut seen = SortedSet::new();
         grants.retain(|grant| seen.insert(grant.clone()));
     }
     Ok(row)
 }
 
+/// Checks that a new row has an unused id, and that an update refers to a row that exists. `old`
+/// is the stored row with that id.
+fn check_row_id(
+    tables: &AclTables,
+    row: &AclRow,
+    old: Option<&AclRow>,
+    is_new: bool,
+    now_ms: u64,
+) -> Result<(), AclWriteError> {
+    let kind = row.kind();
+    let field = if kind == AclKind::Token {
+        "AccessorID"
+    } else {
+        "ID"
+    };
+    check_id(&row.id, field, is_new)?;
+
+    let is_secret = tables.token(&row.id.as_str().into()).is_some();
+    let is_taken = old.is_some() || is_secret;
+    if is_new && is_taken {
+        return Err(AclWriteError::IdInUse { field });
+    }
+    if is_secret {
+        return Err(AclWriteError::SecretAsId { kind, field });
+    }
+
+    let exists = old.is_some_and(|old| !old.has_expired(now_ms));
+    if !is_new && !exists {
+        let id = row.id.clone();
+        return Err(AclWriteError::NotFound { kind, id });
+    }
+    Ok(())
+}
+
 fn check_id(id: &str, field: &'static str, is_new: bool) -> Result<(), IdError> {
-    check(is_uuid(id), IdError::NotUuid { field })?;
-    check(!is_new || !id.starts_with(RESERVED), IdError::Reserved)
+    if !is_uuid(id) {
+        return Err(IdError::NotUuid { field });
+    }
+    if is_new && id.starts_with(RESERVED) {
+        return Err(IdError::Reserved);
+    }
+    Ok(())
+}
+
+fn check_method(method: &MethodDetails) -> Result<(), AclWriteError> {
+    if !["", "local", "global"].contains(&method.token_locality.as_str()) {
+        return Err(AclWriteError::UnknownLocality);
+    }
+    let ttl = GoDuration(method.token_ttl_ns);
+    if ttl.0 != 0 && ttl < TOKEN_TTL_MIN {
+        return Err(AclWriteError::MethodTtlTooShort(ttl));
+    }
+    Ok(())
 }
 
 fn check_name(tables: &AclTables, row: &AclRow) -> Result<(), AclWriteError> {
@@ -148,7 +176,8 @@ fn check_name(tables: &AclTables, row: &AclRow) -> Result<(), AclWriteError> {
     }
 }
 
-fn new_token(
+/// Validates the secret and the lifetime of a new token, and turns its TTL into an expiration time.
+fn complete_new_token(
     tables: &AclTables,
     accessor: &str,
     token: &mut TokenDetails,
@@ -156,50 +185,57 @@ fn new_token(
 ) -> Result<(), AclWriteError> {
     let secret = token.secret.expose();
     check_id(secret, "SecretID", true).map_err(AclWriteError::Secret)?;
-    // Accessors are public.
+    // Accessor ids are public, so a secret must differ from all of them, and from other secrets.
     let holder = tables
         .token(&token.secret)
         .or(tables.get(AclKind::Token, secret));
     let is_free = holder.is_none() && !secret.eq_ignore_ascii_case(accessor);
-    check(is_free, AclWriteError::IdInUse { field: "SecretID" })?;
-    let ttl = GoDuration(
-        match (std::mem::take(&mut token.ttl_ns), token.expires_ms) {
-            (0, None) => return Ok(()),
-            (0, Some(at_ms)) => at_ms
-                .wrapping_sub(now_ms)
-                .cast_signed()
-                .saturating_mul(NS_PER_MS),
-            (ttl_ns, None) => ttl_ns,
-            _ => return Err(AclWriteError::TwoExpirations),
-        },
-    );
-    check(ttl >= TOKEN_TTL_MIN, AclWriteError::TokenTtlTooShort(ttl))?;
-    token
-        .expires_ms
-        .get_or_insert(now_ms.saturating_add((ttl.0 / NS_PER_MS).cast_unsigned()));
+    if !is_free {
+        return Err(AclWriteError::IdInUse { field: "SecretID" });
+    }
+
+    let requested_ttl_ns = std::mem::take(&mut token.ttl_ns);
+    let ttl_ns = match (requested_ttl_ns, token.expires_ms) {
+        (0, None) => return Ok(()),
+        (0, Some(at_ms)) => at_ms
+            .wrapping_sub(now_ms)
+            .cast_signed()
+            .saturating_mul(NS_PER_MS),
+        (ttl_ns, None) => ttl_ns,
+        _ => return Err(AclWriteError::TwoExpirations),
+    };
+    let ttl = GoDuration(ttl_ns);
+    if ttl < TOKEN_TTL_MIN {
+        return Err(AclWriteError::TokenTtlTooShort(ttl));
+    }
+    if token.expires_ms.is_none() {
+        let ttl_ms = (ttl_ns / NS_PER_MS).cast_unsigned();
+        token.expires_ms = Some(now_ms.saturating_add(ttl_ms));
+    }
     Ok(())
 }
 
-/// An update changes only what a token may do.
-fn keep_token(token: &mut TokenDetails, old: &TokenDetails) -> Result<(), AclWriteError> {
-    let fields = [
-        (
-            "SecretID",
-            token.secret.is_empty() || token.secret == old.secret,
-        ),
-        ("Local field", token.is_local == old.is_local),
-        (
-            "AuthMethod",
-            token.method.is_empty() || token.method == old.method,
-        ),
-        (
-            "expiration time",
-            token.ttl_ns == 0 && token.expires_ms.or(old.expires_ms) == old.expires_ms,
-        ),
-    ];
-    for (field, is_same) in fields {
-        check(is_same, AclWriteError::TokenFieldChanged { field })?;
+/// Validates an update of a token's details. Only the grants may change; all other details are
+/// copied from the stored token.
+fn complete_updated_token(
+    token: &mut TokenDetails,
+    old: &TokenDetails,
+) -> Result<(), AclWriteError> {
+    let refuse_change = |field| Err(AclWriteError::TokenFieldChanged { field });
+    if !token.secret.is_empty() && token.secret != old.secret {
+        return refuse_change("SecretID");
     }
+    if token.is_local != old.is_local {
+        return refuse_change("Local field");
+    }
+    if !token.method.is_empty() && token.method != old.method {
+        return refuse_change("AuthMethod");
+    }
+    let has_other_expiration = token.expires_ms.is_some() && token.expires_ms != old.expires_ms;
+    if token.ttl_ns != 0 || has_other_expiration {
+        return refuse_change("expiration time");
+    }
+
     *token = TokenDetails {
         grants: std::mem::take(&mut token.grants),
         ..old.clone()
@@ -207,6 +243,7 @@ fn keep_token(token: &mut TokenDetails, old: &TokenDetails) -> Result<(), AclWri
     Ok(())
 }
 
+/// Validates a grant. A link is resolved to the id of its policy or role, and loses its name.
 fn complete_grant(tables: &AclTables, grant: &mut Grant) -> Result<(), AclWriteError> {
     if let Grant::Link { kind, id, name } = grant {
         let kind = *kind;
@@ -223,17 +260,17 @@ fn complete_grant(tables: &AclTables, grant: &mut Grant) -> Result<(), AclWriteE
         };
         id.clone_from(&row?.id);
     }
+
     let Some((template, name, datacenters)) = grant.template() else {
         return Ok(());
     };
     let found = Template::named(template)
         .ok_or_else(|| AclWriteError::UnknownTemplate(template.to_owned()))?;
-    check(
-        !found.needs_name || is_identity_name(name),
-        AclWriteError::IdentityNameInvalid(name.to_owned()),
-    )?;
-    check(
-        !datacenters.contains(&String::new()),
-        AclWriteError::IdentityWithoutDatacenter(name.to_owned()),
-    )
+    if found.needs_name && !is_identity_name(name) {
+        return Err(AclWriteError::IdentityNameInvalid(name.to_owned()));
+    }
+    if datacenters.contains(&String::new()) {
+        return Err(AclWriteError::IdentityWithoutDatacenter(name.to_owned()));
+    }
+    Ok(())
 }

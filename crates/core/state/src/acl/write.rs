@@ -1,5 +1,6 @@
-//! Writes of tokens, policies, roles, auth methods and binding rules. Ids and secrets come with the
-//! command, from the operating system's random numbers: a replica's numbers follow from a seed.
+//! Writes of tokens, policies, roles, auth methods and binding rules. Each command brings its own
+//! ids and secrets, drawn from the operating system's random number generator. The replica's
+//! generator is not suitable for secrets, because its output follows from a seed.
 
 use std::sync::Arc;
 
@@ -16,41 +17,40 @@ use crate::copies::{CopyScope, RowId, note_deleted_method, queue_revocations};
 use crate::store::Writer;
 use crate::{Event, Index, Outcome, Refusal, age};
 
-/// The most expired tokens that one entry removes.
+/// The maximum number of expired tokens that one log entry removes.
 const EXPIRED_PER_ENTRY_MAX: usize = 4096;
 
-/// One write. Variants are appended, never reordered.
+/// A write of ACL data. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum AclCommand {
     Create(Box<AclRow>),
     Update(Box<AclRow>),
-    /// The outcome says whether it existed. An auth method takes its rules and tokens along.
+    /// Deletes a row by id; the outcome says whether the row existed. Deleting an auth method also
+    /// deletes its binding rules and the tokens that it created.
     Delete(AclKind, String),
-    /// Makes the first management token.
+    /// Creates the first management token.
     Bootstrap {
         accessor: String,
         secret: Credential,
     },
-    /// Allows one more bootstrap, if the last one had this index.
+    /// Allows one more bootstrap, provided that the last bootstrap happened at this index.
     AllowBootstrap(Index),
-    /// Writes a row that a server has made, unless it exists.
+    /// Writes a built-in row that a server has generated, unless the row already exists.
     BuiltIn(Box<AclRow>),
     RemoveExpired,
-    /// Changes the copies of the primary datacenter's rows, while either records no lineage.
+    /// Updates this datacenter's copies of the primary datacenter's rows. This command is used
+    /// while either datacenter is at a level that does not record where copied rows came from.
     Copy(Vec<CopyChange>),
 }
 
 impl AclCommand {
-    /// True if it concerns a row that the primary datacenter owns, or would own.
+    /// True if the command changes a row that the primary datacenter owns, or would own if the row
+    /// existed.
     pub fn is_global(&self, tables: &AclTables) -> bool {
-        let is_global = |kind: AclKind, id| match kind {
-            AclKind::Method | AclKind::BindingRule => false,
-            _ => tables.get(kind, id).is_none_or(|row| row.is_global()),
-        };
         match self {
             AclCommand::Create(row) => row.is_global(),
-            AclCommand::Update(row) => is_global(row.kind(), &row.id),
-            AclCommand::Delete(kind, id) => is_global(*kind, id),
+            AclCommand::Update(row) => is_global_id(tables, row.kind(), &row.id),
+            AclCommand::Delete(kind, id) => is_global_id(tables, *kind, id),
             AclCommand::Bootstrap { .. }
             | AclCommand::AllowBootstrap(_)
             | AclCommand::BuiltIn(_)
@@ -59,8 +59,8 @@ impl AclCommand {
         }
     }
 
-    /// The commands for the built-in rows that are missing. The anonymous token comes last: it
-    /// marks the tables as complete.
+    /// Returns the commands that create the missing built-in rows. The anonymous token comes last,
+    /// because its presence marks the tables as initialised.
     pub fn missing(tables: &AclTables, settings: &AclSettings, accessor: &str) -> Vec<Self> {
         let mut rows = Vec::from(templates::built_in());
         if !tables.is_initialized() {
@@ -88,6 +88,15 @@ impl AclCommand {
     }
 }
 
+/// True if the row with this id is global. An unknown id counts as global if its kind can be.
+fn is_global_id(tables: &AclTables, kind: AclKind, id: &str) -> bool {
+    match kind {
+        AclKind::Method | AclKind::BindingRule => false,
+        _ => tables.get(kind, id).is_none_or(|row| row.is_global()),
+    }
+}
+
+/// True if no stored row has the id, the name or the secret of `row`.
 fn is_missing(tables: &AclTables, row: &AclRow) -> bool {
     tables
         .get(row.kind(), &row.id)
@@ -95,7 +104,7 @@ fn is_missing(tables: &AclTables, row: &AclRow) -> bool {
         .is_none()
 }
 
-/// One change of the copies. Variants are appended, never reordered.
+/// A change to a row copied from the primary datacenter. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum CopyChange {
     Put(Box<AclRow>),
@@ -103,7 +112,8 @@ pub enum CopyChange {
 }
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &AclCommand) -> Outcome {
-    try_apply(writer, command).unwrap_or_else(|why| Outcome::Refused(Refusal::Acl(why.to_string())))
+    try_apply(writer, command)
+        .unwrap_or_else(|error| Outcome::Refused(Refusal::Acl(error.to_string())))
 }
 
 fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, AclWriteError> {
@@ -144,38 +154,44 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, A
                 .take(EXPIRED_PER_ENTRY_MAX)
                 .cloned()
                 .collect();
-            expired
-                .iter()
-                .for_each(|id| remove(writer, AclKind::Token, id));
+            for id in &expired {
+                remove(writer, AclKind::Token, id);
+            }
             Outcome::Done
         }
         AclCommand::Copy(changes) => {
             mark_as_copy(writer);
-            changes.iter().for_each(|change| copy(writer, change));
+            for change in changes {
+                copy(writer, change);
+            }
             Outcome::Done
         }
     })
 }
 
-/// Stores a new row. A token takes the place of expired tokens with its accessor or its secret.
+/// Stores a new row. A new token replaces any expired token that has its accessor id or its secret.
 fn create(writer: &mut Writer<'_>, row: &AclRow) -> Result<Outcome, AclWriteError> {
     let replaced = age::expired_rivals(writer.tables, row);
+
     // The row is validated against a clone, so that a refusal removes nothing.
     let mut remaining = writer.tables.acl.clone();
-    replaced
-        .iter()
-        .for_each(|id| remaining.remove(AclKind::Token, id));
+    for id in &replaced {
+        remaining.remove(AclKind::Token, id);
+    }
     let system = &writer.tables.system;
     let row = validate::completed(&remaining, row.clone(), true, system.stamp_ms, system.level)?;
-    // While the clone exists, each change of the tables would copy a part of them.
+    // Drop the clone before writing. It shares memory with the tables, so while it exists each
+    // change would have to copy a part of them.
     drop(remaining);
-    replaced
-        .iter()
-        .for_each(|id| remove(writer, AclKind::Token, id));
+
+    for id in &replaced {
+        remove(writer, AclKind::Token, id);
+    }
     Ok(put(writer, row))
 }
 
-/// Nobody may bootstrap from now on, also if this datacenter becomes the primary.
+/// Records that the ACL tables hold copies from the primary datacenter. From now on nobody may
+/// bootstrap here, even if this datacenter later becomes the primary.
 pub(crate) fn mark_as_copy(writer: &mut Writer<'_>) {
     let indexes = &mut writer.tables.acl.indexes;
     if indexes.bootstrap.0 == 0 {
@@ -184,7 +200,8 @@ pub(crate) fn mark_as_copy(writer: &mut Writer<'_>) {
     writer.tables.settings.has_acl_copies = true;
 }
 
-/// A copy takes the name or the secret from any row that has it.
+/// Applies a change from the primary datacenter. If another row uses the name or the secret of a
+/// copied row, that other row is removed.
 pub(crate) fn copy(writer: &mut Writer<'_>, change: &CopyChange) {
     let mut row = match change {
         CopyChange::Put(row) => AclRow::clone(row),
@@ -192,9 +209,9 @@ pub(crate) fn copy(writer: &mut Writer<'_>, change: &CopyChange) {
     };
     let tables = &mut writer.tables.acl;
     let kind = row.kind();
-    if let Some(rival) = tables.rival(&row).cloned() {
-        tables.remove(kind, &rival.id);
-        writer.global_rows.push(RowId::acl(kind, &rival.id));
+    if let Some(conflicting) = tables.rival(&row).cloned() {
+        tables.remove(kind, &conflicting.id);
+        writer.global_rows.push(RowId::acl(kind, &conflicting.id));
     }
     writer.global_rows.push(RowId::acl(kind, &row.id));
     row.create_index = tables
@@ -202,12 +219,15 @@ pub(crate) fn copy(writer: &mut Writer<'_>, change: &CopyChange) {
         .map_or(writer.index, |old| old.create_index);
     row.modify_index = writer.index;
     tables.put(Arc::new(row));
-    touch(writer, kind, true);
+    record_change(writer, kind, true);
 }
 
 pub(super) fn refuse_bootstrap(tables: &AclTables) -> Option<Outcome> {
     let Index(index) = tables.indexes.bootstrap;
-    (index > 0).then_some(Outcome::Refused(Refusal::Bootstrapped(index)))
+    if index == 0 {
+        return None;
+    }
+    Some(Outcome::Refused(Refusal::Bootstrapped(index)))
 }
 
 fn management_token(accessor: &str, secret: &Credential, description: &str) -> AclRow {
@@ -237,23 +257,24 @@ fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
         token.created_ms = old.map_or(writer.tables.system.stamp_ms, |old| old.created_ms);
     }
     let changes_rights = old.is_some() || !tables.is_initialized();
-    writer
-        .global_rows
-        .extend(row.is_global().then(|| RowId::acl(row.kind(), &row.id)));
+    if row.is_global() {
+        writer.global_rows.push(RowId::acl(row.kind(), &row.id));
+    }
     let shown = super::read::with_names(tables, &row);
     tables.put(Arc::new(row));
-    touch(writer, shown.kind(), changes_rights);
+    record_change(writer, shown.kind(), changes_rights);
     Outcome::Acl(Box::new(shown))
 }
 
 fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, AclWriteError> {
     let Some(row) = writer.tables.acl.get(kind, id) else {
-        // Another datacenter may have the row, if a restore has removed it here.
+        // Record the deletion even though the row is unknown here. A restore may have removed the
+        // row from this datacenter while another datacenter still has a copy.
         let is_copied =
             validate::is_uuid(id) && kind != AclKind::Method && kind != AclKind::BindingRule;
-        writer
-            .global_rows
-            .extend(is_copied.then(|| RowId::acl(kind, id)));
+        if is_copied {
+            writer.global_rows.push(RowId::acl(kind, id));
+        }
         return Ok(false);
     };
     match (kind, id) {
@@ -265,42 +286,48 @@ fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, AclW
         (AclKind::Token, ANONYMOUS_ID) => {
             return Err(AclWriteError::AnonymousTokenDeleted);
         }
-        (AclKind::Method, _) => {
-            let before = writer.tables.acl.clone();
-            // A secondary's global tokens may come from another datacenter's method of this name.
-            let keeps_copies = writer.tables.copies.guarded(&CopyScope::Access).is_some();
-            let made = before
-                .all()
-                .filter(|row| row.method().eq_ignore_ascii_case(id));
-            for row in made.filter(|row| !keeps_copies || !row.is_global()) {
-                remove(writer, row.kind(), &row.id);
-            }
-            note_deleted_method(writer, id);
-            for accessor in queue_revocations(writer, id) {
-                remove(writer, AclKind::Token, &accessor);
-            }
-        }
+        (AclKind::Method, _) => remove_rows_of_method(writer, id),
         _ => {}
     }
     remove(writer, kind, id);
     Ok(true)
 }
 
+/// Removes the binding rules and tokens of an auth method that is being deleted.
+fn remove_rows_of_method(writer: &mut Writer<'_>, method: &str) {
+    let before = writer.tables.acl.clone();
+    // A secondary datacenter keeps its copies of global tokens, because they may have been created
+    // by another datacenter's auth method of the same name.
+    let keeps_copies = writer.tables.copies.guarded(&CopyScope::Access).is_some();
+    for row in before.all() {
+        if !row.method().eq_ignore_ascii_case(method) {
+            continue;
+        }
+        if keeps_copies && row.is_global() {
+            continue;
+        }
+        remove(writer, row.kind(), &row.id);
+    }
+
+    note_deleted_method(writer, method);
+    for accessor in queue_revocations(writer, method) {
+        remove(writer, AclKind::Token, &accessor);
+    }
+}
+
 fn remove(writer: &mut Writer<'_>, kind: AclKind, id: &str) {
-    if writer
-        .tables
-        .acl
-        .get(kind, id)
-        .is_some_and(|row| row.is_global())
-    {
+    let row = writer.tables.acl.get(kind, id);
+    if row.is_some_and(|row| row.is_global()) {
         writer.global_rows.push(RowId::acl(kind, id));
     }
     writer.tables.acl.remove(kind, id);
-    touch(writer, kind, true);
+    record_change(writer, kind, true);
 }
 
-fn touch(writer: &mut Writer<'_>, kind: AclKind, changes_rights: bool) {
-    if writer.tables.acl.indexes.changed.insert(kind, writer.index) != Some(writer.index) {
+/// Raises the index of a kind of row, and emits an event for the entry's first change of that kind.
+fn record_change(writer: &mut Writer<'_>, kind: AclKind, changes_rights: bool) {
+    let previous_index = writer.tables.acl.indexes.changed.insert(kind, writer.index);
+    if previous_index != Some(writer.index) {
         writer.events.push(Event::Acl { changes_rights });
     }
 }

@@ -1,6 +1,7 @@
-//! Converts between rows and the types of the API. A row has fields only for what the state uses.
-//! All others are stored as sent, by their names in `tribune_api`, so that a field that only
-//! clients use is added there alone.
+//! Converts between catalog rows and the types of the HTTP API. A row has typed fields only for
+//! what the state machine uses. All other fields are stored as sent, under their names in
+//! `tribune_api`, so a field that only clients use has to be added only in that crate.
+//!
 //! Invariant: a query returns every field as sent, except those that the API fills in or drops.
 
 use std::collections::BTreeMap;
@@ -68,14 +69,15 @@ impl From<ServiceAddress> for Address {
 
 impl From<NodeService> for ServiceRow {
     fn from(mut sent: NodeService) -> ServiceRow {
-        // Only agents use the definition of a sidecar.
+        // Only agents use the definition of a sidecar, so the catalog does not store it.
         sent.connect.sidecar_service = None;
         sent.ports = sent.ports.filter(|ports| !ports.is_empty());
-        // Invalid weights count as absent: the official Go client always sends weights, with zeros
-        // if none are set. Source: recordings random/catalog7, random/catalog10.
+        // Invalid weights are treated as absent, because the official Go client sends zeros when
+        // no weights are set. Source: recordings random/catalog7, random/catalog10.
         let weights =
             take(&mut sent.weights).filter(|weights| weights_complaint(*weights).is_none());
         let weights = weights.unwrap_or(api::Weights::ONE);
+        // The typed fields are taken out of `sent`, so that `other` stores only what remains.
         ServiceRow {
             kind: take(&mut sent.kind).into(),
             id: take(&mut sent.id).into(),
@@ -118,7 +120,7 @@ impl From<&ServiceRow> for NodeService {
     }
 }
 
-/// An instance with its node, flat.
+/// Combines an instance and its node into the flat form that `/v1/catalog/service` returns.
 pub fn service_node(node: &NodeRow, row: &ServiceRow) -> ServiceNode {
     ServiceNode {
         id: node.id.clone(),
@@ -142,7 +144,7 @@ pub fn service_node(node: &NodeRow, row: &ServiceRow) -> ServiceNode {
     }
 }
 
-/// A service as its agent shows it.
+/// Converts an instance to the form in which the agent API shows a service.
 pub fn agent_service(row: &ServiceRow, datacenter: &str) -> AgentService {
     let mut shown = AgentService {
         kind: row.kind.as_str().to_owned(),
@@ -157,26 +159,27 @@ pub fn agent_service(row: &ServiceRow, datacenter: &str) -> AgentService {
         datacenter: datacenter.to_owned(),
         ..row.other.read()
     };
-    shown.proxy = has_proxy(&row.kind).then(|| shown.proxy.unwrap_or_default());
+    shown.proxy = if has_proxy(&row.kind) {
+        Some(shown.proxy.unwrap_or_default())
+    } else {
+        None
+    };
     shown
 }
 
 fn addresses(row: &ServiceRow) -> Option<BTreeMap<String, ServiceAddress>> {
-    let shown = |(tag, tagged): (&str, &Address)| {
-        let address = tagged.address.as_str().to_owned();
-        (
-            tag.to_owned(),
-            ServiceAddress {
-                address,
-                port: tagged.port,
-            },
-        )
-    };
-    let all = row
-        .tagged_addresses
-        .as_ref()
-        .filter(|all| !all.is_empty())?;
-    Some(all.iter().map(shown).collect_map())
+    let tagged_addresses = row.tagged_addresses.as_ref()?;
+    if tagged_addresses.is_empty() {
+        return None;
+    }
+    let pairs = tagged_addresses.iter().map(|(tag, tagged)| {
+        let address = ServiceAddress {
+            address: tagged.address.as_str().to_owned(),
+            port: tagged.port,
+        };
+        (tag.to_owned(), address)
+    });
+    Some(pairs.collect_map())
 }
 
 fn weights(row: &ServiceRow) -> api::Weights {

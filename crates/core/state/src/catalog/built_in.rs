@@ -6,10 +6,10 @@ use crate::ids::NodeName;
 /// The service that every server is an instance of.
 pub const SERVER_SERVICE: &str = "consul";
 
-/// The check of each node that runs an agent: critical if the node has failed.
+/// The id of the check that every node with an agent has. It is critical if the node has failed.
 pub const SERF_HEALTH: &str = "serfHealth";
 
-/// The check that tells whether a node's agent answers.
+/// Builds the `serfHealth` check, which tells whether a node's agent is alive.
 ///
 /// Source: transcripts catalog/basic; the outputs of Consul's `serfHealth` check.
 pub fn serf_health(node: NodeName, is_alive: bool) -> CheckRow {

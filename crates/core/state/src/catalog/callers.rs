@@ -1,5 +1,5 @@
-//! Which services have a sidecar with an upstream, so that the callers of one service are found
-//! without a look at every sidecar. It follows from the instances, and is in no snapshot.
+//! An index of which services have a sidecar with which upstream. It finds the callers of a service
+//! without scanning every sidecar. It is derived from the instances, and not stored in snapshots.
 
 use serde::Deserialize;
 
@@ -7,12 +7,12 @@ use super::rows::ServiceRow;
 use crate::ids::ServiceName;
 use crate::table::Table;
 
-/// Counts upstreams by their destination and by the service of their sidecar, both in lower case.
+/// The number of upstreams for each pair of destination and calling service, both in lower case.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Callers(Table<(ServiceName, ServiceName), usize>);
 
 impl Callers {
-    /// Adds the upstreams of a mesh endpoint of `caller`.
+    /// Records the upstreams of `endpoint`, which is a mesh endpoint of the service `caller`.
     pub fn add(&mut self, endpoint: &ServiceRow, caller: &ServiceName) {
         for destination in destinations(endpoint) {
             let pair = (destination, caller.clone());
@@ -24,13 +24,15 @@ impl Callers {
     pub fn remove(&mut self, endpoint: &ServiceRow, caller: &ServiceName) {
         for destination in destinations(endpoint) {
             let pair = (destination, caller.clone());
-            if let Some(count @ 2..) = self.0.remove(&pair) {
+            let count = self.0.remove(&pair).unwrap_or(0);
+            if count > 1 {
                 self.0.insert(pair, count - 1);
             }
         }
     }
 
-    /// Includes those whose upstream means a prepared query or another datacenter by this name.
+    /// Returns the services that have an upstream named `service`. This includes upstreams that
+    /// refer to a prepared query of that name, or to the service in another datacenter.
     pub fn of(&self, service: &ServiceName) -> impl Iterator<Item = &ServiceName> + use<'_> {
         let service = service.folded();
         let first = (service.clone(), ServiceName::default());
@@ -53,6 +55,7 @@ fn destinations(endpoint: &ServiceRow) -> impl Iterator<Item = ServiceName> {
         .map(|upstream| ServiceName::from(upstream.destination_name).folded())
 }
 
+/// The part of an instance's untyped fields that is needed to find its upstreams.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct EndpointFields {

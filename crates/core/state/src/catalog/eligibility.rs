@@ -1,8 +1,9 @@
-//! Whether clients get an instance, and if not, why. An explanation with rules of its own could
-//! disagree with the real answers. So `passing`, DNS and the route that explains both share these
-//! rules. They use only the catalog, not the changes that an agent has not synced yet.
+//! Decides whether an instance is returned to clients, and if not, why. Health reads with
+//! `passing`, DNS, and the endpoint that explains both share these rules, so an explanation cannot
+//! disagree with the real answers. The rules look only at the catalog, not at changes that an agent
+//! has yet to sync.
 //!
-//! Invariant: an instance is left out if and only if there is a reason for that consumer.
+//! Invariant: a consumer omits an instance if and only if `exclusion_reasons` gives a reason.
 
 use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 use tribune_api::service::panic_threshold::{MassFailure, PANIC_THRESHOLD, is_maintenance};
@@ -17,13 +18,14 @@ pub enum Consumer {
     /// Health reads with `passing`.
     Passing,
     Dns {
-        /// True to leave out warnings too.
+        /// True to omit instances with a warning, and not only critical ones.
         only_passing: bool,
     },
 }
 
 impl Consumer {
-    /// True if a check in this state excludes its instance, or those on its node.
+    /// True if a check with this status excludes its instance. A node check excludes every instance
+    /// on its node.
     pub fn excludes(self, status: &CheckStatus) -> bool {
         match self {
             Consumer::Passing | Consumer::Dns { only_passing: true } => {
@@ -35,7 +37,8 @@ impl Consumer {
         }
     }
 
-    /// Why a query for these tags leaves out an instance; without a reason it is included.
+    /// Returns the reasons why a query for these tags omits an instance. If there are none, the
+    /// instance is included.
     pub fn exclusion_reasons(self, instance: &Instance, tags: &[String]) -> Vec<Reason> {
         let missing = tags.iter().filter(|tag| !has_tag(&instance.service, tag));
         let missing = missing.map(|tag| Reason::MissingTag { tag: tag.clone() });
@@ -46,11 +49,16 @@ impl Consumer {
         missing.chain(checks.map(|row| reason(row))).collect()
     }
 
-    /// Some if DNS keeps all of these instances that are not in maintenance, despite their checks.
+    /// Detects a mass failure: the share of healthy instances is below their panic threshold. DNS
+    /// then ignores the checks, and returns every instance that is not in maintenance.
     pub fn mass_failure<'a>(self, all: impl Iterator<Item = &'a Instance>) -> Option<MassFailure> {
-        MassFailure::of(all.filter(|it| !is_in_maintenance(it)).map(|it| {
-            let is_healthy = !it.checks.iter().any(|check| self.excludes(&check.status));
-            (is_healthy, panic_threshold(&it.service))
+        let in_service = all.filter(|instance| !is_in_maintenance(instance));
+        MassFailure::of(in_service.map(|instance| {
+            let is_healthy = !instance
+                .checks
+                .iter()
+                .any(|check| self.excludes(&check.status));
+            (is_healthy, panic_threshold(&instance.service))
         }))
     }
 }
@@ -62,7 +70,7 @@ pub fn is_in_maintenance(instance: &Instance) -> bool {
         .any(|check| is_maintenance(check.id.as_str()))
 }
 
-/// The threshold in the metadata of an instance, as it was registered.
+/// Returns the panic threshold from an instance's metadata, as the unparsed string.
 pub fn panic_threshold(service: &ServiceRow) -> Option<&str> {
     service.meta.as_ref()?.get(PANIC_THRESHOLD)
 }
@@ -81,7 +89,7 @@ fn reason(check: &CheckRow) -> Reason {
     }
 }
 
-/// True if the instance has the tag, in any case.
+/// True if the instance has the tag, ignoring case.
 pub fn has_tag(service: &ServiceRow, tag: &str) -> bool {
     service
         .tags
@@ -91,7 +99,7 @@ pub fn has_tag(service: &ServiceRow, tag: &str) -> bool {
         .any(|known| is_same_tag(known, tag))
 }
 
-/// Compares without copies: an instance may have thousands of tags.
+/// Compares two tags, ignoring case. It does not allocate, as an instance may have thousands.
 fn is_same_tag(one: &str, other: &str) -> bool {
     if one.is_ascii() && other.is_ascii() {
         return one.eq_ignore_ascii_case(other);

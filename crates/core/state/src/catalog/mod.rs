@@ -1,4 +1,4 @@
-//! The catalog: nodes, service instances and their checks; health is a way to read it.
+//! The catalog: nodes, service instances and their checks. The health API reads these tables too.
 //!
 //! Source: Consul 2.1 documentation of the catalog and health APIs; recordings catalog/*,
 //! health/*.

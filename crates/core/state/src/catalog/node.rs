@@ -1,9 +1,10 @@
-//! Registers and removes nodes. Two machines with one name would overwrite each other's rows, yet a
-//! replacement must be able to take the name of a dead one. The node id tells them apart, and the
-//! health of the holder decides.
+//! Registers and removes nodes. Two machines with the same name would overwrite each other's rows,
+//! yet a replacement must be able to take the name of a dead machine. The node id tells the two
+//! apart, and the health of the name's current holder decides who gets it.
 //!
-//! A name is reserved for the node id with which it was registered while that node's health check
-//! is not critical; any other name is free. Source: Consul 2.1 documentation of node identity.
+//! A name is reserved for the node id that registered it, as long as that node has a `serfHealth`
+//! check that is not critical. Any other name is free.
+//! Source: Consul 2.1 documentation of node identity.
 
 use std::sync::Arc;
 
@@ -17,15 +18,16 @@ use crate::outcome::Refusal;
 use crate::store::{Tables, Writer};
 use crate::{coordinate, session};
 
-/// Registers a node, or changes it; an identical registration changes nothing. Its name is spelled
-/// as sent last.
+/// Registers or updates a node. An identical registration changes nothing. The node's name keeps
+/// the upper and lower case of the latest registration.
 ///
 /// Source: recording random/catalog1.
 pub(crate) fn put_node(writer: &mut Writer<'_>, desired: &NodeRow) -> Result<(), Refusal> {
-    let renamed = claim(writer.tables, desired)?;
+    let renamed = check_name_and_id(writer.tables, desired)?;
     if let Some(before) = &renamed {
         remove_node(writer, &before.node);
     }
+
     let catalog = &mut writer.tables.catalog;
     let mut row = desired.clone();
     row.create_index = writer.index;
@@ -43,6 +45,7 @@ pub(crate) fn put_node(writer: &mut Writer<'_>, desired: &NodeRow) -> Result<(),
     if let Some(before) = renamed {
         row.create_index = before.create_index;
     }
+
     catalog.load_node(Arc::new(row));
     catalog.indexes.all.nodes = writer.index;
     catalog.indexes.set_node(&desired.node, writer.index);
@@ -59,24 +62,16 @@ pub(crate) fn remove_node(writer: &mut Writer<'_>, node: &NodeName) {
     let Some(row) = writer.tables.catalog.node(node).cloned() else {
         return;
     };
-    for service in writer
-        .tables
-        .catalog
-        .services_on(node)
-        .cloned()
-        .collect::<Vec<_>>()
-    {
+
+    let services: Vec<_> = writer.tables.catalog.services_on(node).cloned().collect();
+    for service in services {
         remove_service(writer, node, &service.id);
     }
-    for check in writer
-        .tables
-        .catalog
-        .checks_on(node)
-        .cloned()
-        .collect::<Vec<_>>()
-    {
+    let checks: Vec<_> = writer.tables.catalog.checks_on(node).cloned().collect();
+    for check in checks {
         remove_check(writer, node, &check.id);
     }
+
     let catalog = &mut writer.tables.catalog;
     catalog.unload_node(node);
     writer.tables.pushes.forget_node(node);
@@ -90,19 +85,22 @@ pub(crate) fn remove_node(writer: &mut Writer<'_>, node: &NodeName) {
     session::end_for_node(writer, node);
 }
 
-/// Checks that a node may have its name and id; returns the node that had the id before, if it had
-/// another name.
-fn claim(tables: &Tables, desired: &NodeRow) -> Result<Option<Arc<NodeRow>>, Refusal> {
+/// Checks that a node may be registered with its name and id. If the id is already registered under
+/// another name, the registration is a rename, and this returns the node's old row.
+fn check_name_and_id(tables: &Tables, desired: &NodeRow) -> Result<Option<Arc<NodeRow>>, Refusal> {
     if desired.id.is_empty() {
         return Ok(None);
     }
     let before = tables.catalog.node_by_id(&desired.id);
     let renamed = before.filter(|before| before.node.folded() != desired.node.folded());
-    if let Some(holder) = tables.catalog.node(&desired.node)
-        && !holder.id.eq_ignore_ascii_case(&desired.id)
-        && !(holder.id.is_empty() && renamed.is_none())
-        && is_alive(tables, holder)
-    {
+    let Some(holder) = tables.catalog.node(&desired.node) else {
+        return Ok(renamed.cloned());
+    };
+
+    let is_same_node = holder.id.eq_ignore_ascii_case(&desired.id);
+    // A node that was registered without an id may get one, unless that id has another name.
+    let is_first_id = holder.id.is_empty() && renamed.is_none();
+    if !is_same_node && !is_first_id && is_alive(tables, holder) {
         let id = match renamed {
             Some(_) => format!("{:?} ({})", desired.id, desired.address),
             None => format!("{:?}", desired.id),

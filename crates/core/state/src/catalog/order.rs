@@ -1,4 +1,4 @@
-//! The orders of instances and checks in their tables.
+//! The sort orders of the tables of instances and checks.
 
 use std::cmp::Ordering;
 
@@ -6,25 +6,27 @@ use super::rows::{CheckRow, ServiceRow};
 use crate::ids::NodeName;
 use crate::table::Order;
 
-/// A name that compares like its folded form, without making a copy of it.
+/// A name that compares as if it were in lower case, without allocating a lowercase copy.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Folded<'a>(pub &'a str);
 
 impl Ord for Folded<'_> {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        // Most comparisons are between rows of one node or one service.
+        // Most comparisons are between rows of the same node or service, so test for that first.
         if self.0 == other.0 {
             return Ordering::Equal;
         }
-        let mut others = other.0.bytes();
-        for own in self.0.bytes() {
-            let Some(theirs) = others.next() else { break };
-            if !(own | theirs).is_ascii() {
+        let mut other_bytes = other.0.bytes();
+        for left in self.0.bytes() {
+            let Some(right) = other_bytes.next() else {
+                break;
+            };
+            if !(left | right).is_ascii() {
                 return compare_unicode(self.0, other.0);
             }
-            if own != theirs && !own.eq_ignore_ascii_case(&theirs) {
-                return own.to_ascii_lowercase().cmp(&theirs.to_ascii_lowercase());
+            if left != right && !left.eq_ignore_ascii_case(&right) {
+                return left.to_ascii_lowercase().cmp(&right.to_ascii_lowercase());
             }
         }
         self.0.len().cmp(&other.0.len())
@@ -52,8 +54,9 @@ impl PartialEq for Folded<'_> {
 
 impl Eq for Folded<'_> {}
 
+/// Defines a unit struct that implements `Order`, from a closure that returns a row's sort key.
 macro_rules! order {
-    ($name:ident, |$it:ident: $row:ty| -> $key:ty $fields:block) => {
+    ($name:ident, |$argument:ident: $row:ty| -> $key:ty $fields:block) => {
         #[derive(Clone, Debug, Default)]
         pub(crate) struct $name;
 
@@ -61,7 +64,7 @@ macro_rules! order {
             type Row = $row;
             type Key<'a> = $key;
 
-            fn key($it: &$row) -> Self::Key<'_> $fields
+            fn key($argument: &$row) -> Self::Key<'_> $fields
 
             #[inline]
             fn compare(key: Self::Key<'_>, row: &$row) -> Ordering {

@@ -1,4 +1,4 @@
-//! Queries of the catalog with their filters and order.
+//! The types of catalog queries and their answers, and the topics that a blocking query waits on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ use crate::filter::Filter;
 use crate::ids::{NodeName, ServiceName};
 use crate::watch::Topic;
 
-/// Matches checks in every state.
+/// The state name that matches checks in every state.
 pub const STATE_ANY: &str = "any";
 
 /// One read of the catalog.
@@ -23,11 +23,11 @@ pub const STATE_ANY: &str = "any";
 pub struct CatalogQuery {
     /// The requested rows.
     pub what: Catalog,
-    /// Metadata that a row's node must all have.
+    /// Only rows whose node has all of these metadata pairs are returned.
     pub node_meta: BTreeMap<String, String>,
-    /// A filter for the rows; its model is the endpoint's.
+    /// A filter expression for the rows. The fields that it may use depend on the HTTP endpoint.
     pub filter: Option<Filter>,
-    /// The node from which on rows are sorted by distance.
+    /// If set, rows are sorted by their estimated round-trip time from this node.
     pub near: Option<NodeName>,
 }
 
@@ -46,7 +46,7 @@ pub enum Catalog {
     NodeChecks(NodeName),
     /// The checks of a service's instances.
     ServiceChecks(ServiceName),
-    /// The checks in a state; `any` matches all.
+    /// The checks that have this status. The state `any` matches every check.
     State(String),
     /// Every node with its services and checks.
     NodeInfos,
@@ -54,43 +54,43 @@ pub enum Catalog {
     NodeInfo(NodeName),
     /// Every instance of every service.
     Dump,
-    /// Nothing: for data that never exists here, such as the services of another cluster.
+    /// An empty answer, for data that never exists here, such as the services of another cluster.
     Nothing,
     /// A service's instances, each with a status instead of its checks.
     ServiceStatus(ServiceRead),
-    /// The first node with an address. Without one, the first instance with it, and its node.
+    /// The first node that has this address, or else the first such instance with its node.
     Address(IpAddr),
     /// The virtual address of a service in the mesh.
     VirtualAddress(ServiceName),
-    /// Every node with its services and checks, each with only what is needed to count them.
+    /// Every node with its services and checks, reduced to the fields needed to count them.
     Census,
     /// The instances of the ingress gateways of a service.
     Ingress(ServiceRead),
-    /// A part of [`Catalog::Dump`], with the index of the whole.
+    /// The part of [`Catalog::Dump`] that concerns some services. It has the full dump's index.
     Neighbourhood(Neighbourhood),
 }
 
-/// The instances of some services, with their mesh endpoints.
+/// Selects the instances of some services, together with their mesh endpoints.
 #[derive(
     Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
 pub struct Neighbourhood {
     pub services: BTreeSet<ServiceName>,
-    /// True to add the mesh endpoints of the services that have one of these as an upstream.
+    /// True to also include the mesh endpoints of every service with an upstream in `services`.
     pub has_callers: bool,
 }
 
-/// Which instances of a service catalog/service and health/service return.
+/// Selects the instances that `/v1/catalog/service` and `/v1/health/service` return.
 #[derive(
     Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
 pub struct ServiceRead {
     pub service: ServiceName,
-    /// Tags that an instance must all have, in any case.
+    /// Only instances that have all of these tags are returned. Case is ignored.
     pub tags: Vec<String>,
     /// True to leave out instances with a check that is not passing.
     pub passing: bool,
-    /// True to find the mesh endpoints of the service instead.
+    /// True to return the service's mesh endpoints instead of its instances.
     pub connect: bool,
 }
 
@@ -107,26 +107,26 @@ impl ServiceRead {
     }
 }
 
-/// One service instance with its node and every check that concerns it.
+/// One service instance with its node, its own checks and the node's checks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Instance {
-    /// Where it runs.
+    /// The node that the instance runs on.
     pub node: Arc<NodeRow>,
     pub service: Arc<ServiceRow>,
-    /// The node's checks, then its own. Usually there is one of each.
+    /// The node's checks, followed by the instance's own. Usually there is one of each.
     pub checks: SmallVec<[Arc<CheckRow>; 2]>,
 }
 
 impl Instance {
-    /// True if any check of it or of its node is not passing.
+    /// True if any check of the instance or of its node is not passing.
     pub fn is_failing(&self) -> bool {
         self.checks
             .iter()
             .any(|check| Consumer::Passing.excludes(&check.status))
     }
 
-    /// The same with one status in place of its checks.
+    /// Returns the instance with its checks summarised as a single status.
     pub fn status(&self) -> InstanceStatus {
         let status = CheckStatus::of_all(self.checks.iter());
         InstanceStatus {
@@ -141,10 +141,10 @@ impl Instance {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct InstanceStatus {
-    /// Where it runs.
+    /// The node that the instance runs on.
     pub node: Arc<NodeRow>,
     pub service: Arc<ServiceRow>,
-    /// Critical if one of its checks or of its node's is. Otherwise a warning, unless all pass.
+    /// The worst status among the checks of the instance and of its node.
     pub status: CheckStatus,
 }
 
@@ -153,35 +153,35 @@ pub struct InstanceStatus {
 #[serde(rename_all = "PascalCase")]
 pub struct NodeInfo {
     pub node: Arc<NodeRow>,
-    /// Its instances, by id.
+    /// The instances on the node, sorted by id.
     pub services: Vec<Arc<ServiceRow>>,
-    /// Its own checks and its instances' checks, by id.
+    /// The checks of the node and of its instances, sorted by id.
     pub checks: Vec<Arc<CheckRow>>,
 }
 
 /// The answer to a read of the catalog.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum CatalogBody {
-    /// Nodes by name.
+    /// Nodes, sorted by name unless the query sorts by distance.
     Nodes(Vec<Arc<NodeRow>>),
-    /// One node and its services by id; none if there is no such node.
+    /// One node and its instances sorted by id, or `None` if there is no such node.
     Node(Option<(Arc<NodeRow>, Vec<Arc<ServiceRow>>)>),
-    /// Services with the tags of all their instances.
+    /// Each service name, with the tags of all instances of that service.
     Services(BTreeMap<ServiceName, Vec<String>>),
     Instances(Vec<Instance>),
     Checks(Vec<Arc<CheckRow>>),
-    /// Nodes with all they have.
+    /// Nodes, each with its instances and checks.
     NodeInfos(Vec<NodeInfo>),
-    /// Nothing: the filter takes too many steps.
+    /// The read was abandoned because it exceeded its budget of steps, as a costly filter can.
     TooCostly,
     /// Instances with their status.
     InstanceStatuses(Vec<InstanceStatus>),
-    /// An address; none if there is no such service.
+    /// The virtual address of a service, or `None` if the service has none.
     Address(Option<IpAddr>),
 }
 
 impl From<Catalog> for CatalogQuery {
-    /// All of it, in the store's order.
+    /// Builds a query for all of these rows, without filters and in the tables' order.
     fn from(what: Catalog) -> CatalogQuery {
         CatalogQuery {
             what,
@@ -193,7 +193,7 @@ impl From<Catalog> for CatalogQuery {
 }
 
 impl CatalogQuery {
-    /// Every instance of a service.
+    /// Builds a query for every instance of a service.
     pub fn service(service: ServiceName) -> CatalogQuery {
         Catalog::Service(ServiceRead {
             service,
@@ -202,8 +202,8 @@ impl CatalogQuery {
         .into()
     }
 
-    /// The topics that end a wait for another answer. Changes of coordinates wake no query, and
-    /// queries of absent rows also wake for other rows of the same kind, as in Consul.
+    /// The topics whose changes wake this query when it blocks. A change of coordinates wakes no
+    /// query. As in Consul, a query for rows that do not exist also wakes for others of their kind.
     pub(crate) fn topics(&self, tables: &CatalogTables) -> Vec<Topic> {
         match &self.what {
             Catalog::Nodes => vec![Topic::Nodes],
@@ -234,9 +234,10 @@ impl CatalogQuery {
         }
     }
 
-    /// True if the rows are not nodes but depend on the metadata or fields of their nodes.
+    /// True if the query selects rows by the metadata or the fields of their nodes, so that a
+    /// change to a node can change the answer.
     pub(super) fn reads_nodes(&self) -> bool {
-        let filtered = matches!(self.what, Catalog::Services) && self.filter.is_some();
-        !self.node_meta.is_empty() || filtered
+        let filters_services = matches!(self.what, Catalog::Services) && self.filter.is_some();
+        !self.node_meta.is_empty() || filters_services
     }
 }

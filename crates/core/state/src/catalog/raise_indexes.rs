@@ -1,4 +1,5 @@
-//! Raises the indexes of the reads that a changed instance appears in, and wakes those reads.
+//! Raises the indexes of the queries whose answers contain a changed instance, and emits the events
+//! that wake those queries. This is called "touching" the instance.
 
 use tribune_ordering::CollectOrdered;
 
@@ -8,8 +9,8 @@ use crate::ids::{NodeName, ServiceName};
 use crate::level::LEVEL_TOUCH_ONCE_PER_ENTRY;
 use crate::store::Writer;
 
-/// An instance was added, removed or changed: call it for the row before and for the row after,
-/// when the tables hold the new state.
+/// Raises the indexes for an instance that was added, removed or changed. Call it after the tables
+/// have been updated, with the new row, and also with the old row if that was in other answers.
 pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
     let Writer {
         tables,
@@ -41,36 +42,35 @@ pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
     }
 }
 
-/// A check of an instance changed.
+/// Raises the indexes for an instance after one of its checks has changed.
 pub(super) fn touch_checked(writer: &mut Writer<'_>, row: &ServiceRow) {
-    writer
-        .tables
-        .catalog
-        .indexes
-        .set_service(&row.service, writer.index);
+    let indexes = &mut writer.tables.catalog.indexes;
+    indexes.set_service(&row.service, writer.index);
     if let Some(service) = row.connect_destination() {
         touch_mesh(writer, service);
     }
 }
 
-/// A node's row or one of its own checks changed, which changes every instance on it.
+/// Raises the indexes for every instance on a node, after the node or a node check has changed.
 pub(super) fn touch_instances_on(writer: &mut Writer<'_>, node: &NodeName) {
-    // Once for each entry is enough: an instance that the entry adds later is touched on its own.
+    // Once per log entry is enough, because an instance that the entry adds later is touched when
+    // it is added.
     let is_first_touch = writer.touched_nodes.insert(node.folded());
     if !is_first_touch && writer.tables.system.level >= LEVEL_TOUCH_ONCE_PER_ENTRY {
         return;
     }
-    let rows = || writer.tables.catalog.services_on(node);
-    let services = rows().map(|row| row.service.folded()).collect_set();
-    let destinations = rows()
+
+    let catalog = &mut writer.tables.catalog;
+    let services = catalog
+        .services_on(node)
+        .map(|row| row.service.folded())
+        .collect_set();
+    let destinations = catalog
+        .services_on(node)
         .filter_map(|row| row.connect_destination())
         .collect_set();
     for service in services {
-        writer
-            .tables
-            .catalog
-            .indexes
-            .set_service(&service, writer.index);
+        catalog.indexes.set_service(&service, writer.index);
         writer.events.push(Event::ServiceTouched { service });
     }
     for service in destinations {
@@ -79,11 +79,8 @@ pub(super) fn touch_instances_on(writer: &mut Writer<'_>, node: &NodeName) {
 }
 
 fn touch_mesh(writer: &mut Writer<'_>, service: ServiceName) {
-    writer
-        .tables
-        .catalog
-        .indexes
-        .set_connect(&service, writer.index);
+    let indexes = &mut writer.tables.catalog.indexes;
+    indexes.set_connect(&service, writer.index);
     writer.events.push(Event::MeshTouched { service });
 }
 

@@ -1,6 +1,7 @@
-//! Queries of the catalog, and the index of each answer. An answer joins nodes, instances and
-//! checks, and can be much larger than the state. So each read has a budget for its work, and its
-//! index is found without the answer: blocking queries and the cache often need only the index.
+//! Answers catalog queries, and finds the index of each answer. An answer joins nodes, instances
+//! and checks, and can be much larger than the state, so each read has a budget for its work. The
+//! index is found without computing the answer, because blocking queries and the cache often need
+//! only the index.
 //!
 //! Source: Consul 2.1 documentation, "Blocking queries"; transcripts.
 
@@ -26,9 +27,9 @@ use crate::query::ReadIndexes;
 use crate::store::Tables;
 use crate::table::section;
 
-/// The answer to a read, without its indexes.
+/// Computes the answer to a catalog query, without its indexes.
 pub(crate) fn body(tables: &Tables, query: &CatalogQuery, rights: &RowFilter<'_>) -> CatalogBody {
-    let reading = Reading {
+    let reader = Reader {
         tables: &tables.catalog,
         coordinates: &tables.coordinates,
         gateways: gateways::of(tables, query),
@@ -36,22 +37,23 @@ pub(crate) fn body(tables: &Tables, query: &CatalogQuery, rights: &RowFilter<'_>
         rights,
         budget: Budget::default(),
     };
-    let found = reading.body();
-    if reading.budget.is_exceeded() {
+    let found = reader.body();
+    if reader.budget.is_exceeded() {
         CatalogBody::TooCostly
     } else {
         found
     }
 }
 
-/// The same from the instances of its service or from all nodes, as far as the caller may read
-/// them. None if it needs other rows.
+/// Computes the answer to a query from the given rows instead of the tables. The rows are the
+/// instances of the queried service, or all nodes, already limited to what the caller may read.
+/// Returns `None` if the query needs any other rows.
 pub(crate) fn body_of_rows<'a>(
     query: &CatalogQuery,
     instances: impl Iterator<Item = &'a Instance>,
     nodes: impl Iterator<Item = &'a Arc<NodeRow>>,
 ) -> Option<CatalogBody> {
-    let reading = Reading {
+    let reader = Reader {
         tables: &CatalogTables::default(),
         coordinates: &CoordinateTables::default(),
         gateways: Vec::new(),
@@ -60,28 +62,29 @@ pub(crate) fn body_of_rows<'a>(
         budget: Budget::default(),
     };
     let found = match &query.what {
-        Catalog::Nodes => CatalogBody::Nodes(reading.nodes(nodes)),
+        Catalog::Nodes => CatalogBody::Nodes(reader.nodes(nodes)),
         Catalog::Service(read) => {
-            CatalogBody::Instances(reading.narrow(read, reading.matching(instances.cloned())))
+            let matching = reader.matching(instances.cloned());
+            CatalogBody::Instances(reader.narrow(read, matching))
         }
         Catalog::ServiceStatus(read) => {
-            let rows = instances.filter(|row| reading.has_tags(&row.service, &read.tags));
-            CatalogBody::InstanceStatuses(reading.narrow_statuses(read, rows.map(Instance::status)))
+            let rows = instances.filter(|row| reader.has_tags(&row.service, &read.tags));
+            CatalogBody::InstanceStatuses(reader.narrow_statuses(read, rows.map(Instance::status)))
         }
         _ => return None,
     };
-    Some(if reading.budget.is_exceeded() {
-        CatalogBody::TooCostly
-    } else {
-        found
-    })
+    if reader.budget.is_exceeded() {
+        return Some(CatalogBody::TooCostly);
+    }
+    Some(found)
 }
 
-/// The indexes of a read, without its answer.
+/// Finds the indexes of a query's answer without computing the answer.
 pub(crate) fn indexes(tables: &CatalogTables, query: &CatalogQuery) -> ReadIndexes {
     let answer = index_of(tables, query);
     let change = match &query.what {
-        // As Consul's, the index moves with every check, but a reader waits for this service's.
+        // As in Consul, the reported index rises with every check in the catalog, but a blocking
+        // query waits for a change to this service.
         // Source: recordings agent/alias, random/catalog1.
         Catalog::ServiceChecks(service) => answer.min(tables.indexes.of_service(service)),
         _ => answer,
@@ -89,8 +92,8 @@ pub(crate) fn indexes(tables: &CatalogTables, query: &CatalogQuery) -> ReadIndex
     ReadIndexes { answer, change }
 }
 
-/// The index for a client that did not wait. Consul's index does not move with nodes, although
-/// their metadata decides which rows there are.
+/// Returns the index to report for a query that does not block. For service lists and check states,
+/// Consul's index ignores changes to nodes, although a node's fields can decide which rows match.
 ///
 /// Source: recordings random/catalog2, random/catalog3, random/catalog8.
 pub(crate) fn index_without_wait(
@@ -144,28 +147,29 @@ fn index_of(tables: &CatalogTables, query: &CatalogQuery) -> Index {
     }
 }
 
-/// The cost of one check of an instance, in steps. Every instance on a node has the checks of that
-/// node, so an answer may be much larger than the state: it has two million checks at most.
+/// The steps of its budget that a read spends on each check of an instance. Every instance repeats
+/// the checks of its node, so an answer can be much larger than the state. This cost limits an
+/// answer to two million checks.
 pub(crate) const CHECK_STEPS: u64 = 8;
 
-/// One read under way.
-struct Reading<'a> {
+/// The tables, permissions and remaining budget of one catalog read.
+struct Reader<'a> {
     tables: &'a CatalogTables,
     coordinates: &'a CoordinateTables,
-    /// The kinds and names of those that stand in for the service.
+    /// The kind and service name of each gateway that serves the queried service.
     gateways: Vec<(&'static str, ServiceName)>,
     query: &'a CatalogQuery,
     rights: &'a RowFilter<'a>,
-    /// The remaining cost of the read.
+    /// The work that the read may still do.
     budget: Budget,
 }
 
-impl Reading<'_> {
+impl Reader<'_> {
     fn body(&self) -> CatalogBody {
         match &self.query.what {
             Catalog::Nodes => CatalogBody::Nodes(self.nodes(self.tables.all_nodes())),
             Catalog::Node(name) => CatalogBody::Node(self.node(name)),
-            Catalog::Services => CatalogBody::Services(self.names()),
+            Catalog::Services => CatalogBody::Services(self.service_tags()),
             Catalog::Service(read) if self.hides_mesh(read) => CatalogBody::Instances(Vec::new()),
             Catalog::ServiceStatus(read) if self.hides_mesh(read) => {
                 CatalogBody::InstanceStatuses(Vec::new())
@@ -185,26 +189,31 @@ impl Reading<'_> {
             }
             Catalog::ServiceChecks(service) => CatalogBody::Checks(self.service_checks(service)),
             Catalog::State(state) => CatalogBody::Checks(self.checks_in(state)),
-            Catalog::NodeInfos => CatalogBody::NodeInfos(self.infos(self.tables.all_nodes())),
+            Catalog::NodeInfos => CatalogBody::NodeInfos(self.node_infos(self.tables.all_nodes())),
             Catalog::NodeInfo(name) => {
-                CatalogBody::NodeInfos(self.infos(self.tables.node(name).into_iter()))
+                CatalogBody::NodeInfos(self.node_infos(self.tables.node(name).into_iter()))
             }
             Catalog::Dump => CatalogBody::Instances(self.instances(self.tables.all_instances())),
-            Catalog::Neighbourhood(wanted) => CatalogBody::Instances(
-                self.instances(self.tables.neighbourhood(wanted).into_iter()),
-            ),
+            Catalog::Neighbourhood(wanted) => {
+                let rows = self.tables.neighbourhood(wanted);
+                CatalogBody::Instances(self.instances(rows.into_iter()))
+            }
             Catalog::Ingress(read) if !self.rights.shows(Resource::Service, &read.service) => {
                 CatalogBody::Instances(Vec::new())
             }
-            Catalog::Ingress(read) => CatalogBody::Instances(
-                self.narrow(read, self.instances(self.with_gateways(Vec::new()))),
-            ),
+            Catalog::Ingress(read) => {
+                let gateways = self.instances(self.with_gateways(Vec::new()));
+                CatalogBody::Instances(self.narrow(read, gateways))
+            }
             Catalog::Nothing => CatalogBody::Instances(Vec::new()),
-            Catalog::ServiceStatus(read) => CatalogBody::InstanceStatuses(if read.connect {
-                self.statuses(read, self.endpoints(read))
-            } else {
-                self.statuses(read, self.tables.instances(&read.service))
-            }),
+            Catalog::ServiceStatus(read) => {
+                let statuses = if read.connect {
+                    self.statuses(read, self.endpoints(read))
+                } else {
+                    self.statuses(read, self.tables.instances(&read.service))
+                };
+                CatalogBody::InstanceStatuses(statuses)
+            }
             Catalog::Address(address) => CatalogBody::Node(self.at_address(*address)),
             Catalog::VirtualAddress(service) => {
                 CatalogBody::Address(self.tables.virtual_address(service).map(IpAddr::V4))
@@ -216,6 +225,7 @@ impl Reading<'_> {
         self.with_gateways(self.tables.endpoints(&read.service).collect())
     }
 
+    /// Appends the instances of the gateways that serve the queried service to `rows`.
     fn with_gateways<'a>(
         &'a self,
         mut rows: Vec<&'a Arc<ServiceRow>>,
@@ -226,6 +236,7 @@ impl Reading<'_> {
         rows.into_iter()
     }
 
+    /// True if the read asks for the mesh endpoints of a service that the caller may not read.
     fn hides_mesh(&self, read: &ServiceRead) -> bool {
         read.connect && !self.rights.shows(Resource::Service, &read.service)
     }
@@ -234,39 +245,37 @@ impl Reading<'_> {
         self.rights.shows(Resource::Node, &row.node)
     }
 
+    /// Returns a node's instances and checks, with only the fields that are needed to count them.
     fn census(&self, node: &NodeName) -> NodeInfo {
-        let service = |row: &Arc<ServiceRow>| ServiceRow {
-            id: row.id.clone(),
-            service: row.service.clone(),
-            kind: row.kind.clone(),
-            connect_native: row.connect_native,
-            ..ServiceRow::default()
-        };
-        let check = |row: &Arc<CheckRow>| CheckRow {
-            service_id: row.service_id.clone(),
-            status: row.status.clone(),
-            ..CheckRow::default()
-        };
+        let services = self.tables.services_on(node).map(|row| {
+            Arc::new(ServiceRow {
+                id: row.id.clone(),
+                service: row.service.clone(),
+                kind: row.kind.clone(),
+                connect_native: row.connect_native,
+                ..ServiceRow::default()
+            })
+        });
+        let checks = self.tables.checks_on(node).map(|row| {
+            Arc::new(CheckRow {
+                service_id: row.service_id.clone(),
+                status: row.status.clone(),
+                ..CheckRow::default()
+            })
+        });
         NodeInfo {
             node: Arc::default(),
-            services: self
-                .tables
-                .services_on(node)
-                .map(service)
-                .map(Arc::new)
-                .collect(),
-            checks: self
-                .tables
-                .checks_on(node)
-                .map(check)
-                .map(Arc::new)
-                .collect(),
+            services: services.collect(),
+            checks: checks.collect(),
         }
     }
 
     fn nodes<'a>(&self, rows: impl Iterator<Item = &'a Arc<NodeRow>>) -> Vec<Arc<NodeRow>> {
         let rows = rows.filter(|row| self.shows_node(row) && has_meta(row, &self.query.node_meta));
-        let mut rows: Vec<_> = rows.filter(|row| self.passes(row)).cloned().collect();
+        let mut rows: Vec<_> = rows
+            .filter(|row| self.passes_filter(row))
+            .cloned()
+            .collect();
         self.sort(&mut rows, |row| &row.node);
         rows
     }
@@ -281,27 +290,30 @@ impl Reading<'_> {
             .tables
             .services_on(name)
             .filter(|row| self.rights.shows_instance(row));
-        let rows = rows.filter(|row| self.passes(row));
+        let rows = rows.filter(|row| self.passes_filter(row));
         Some((node, rows.cloned().collect()))
     }
 
-    fn names(&self) -> BTreeMap<ServiceName, Vec<String>> {
-        let mut names: BTreeMap<ServiceName, Vec<String>> = BTreeMap::new();
+    /// Returns each service name with the distinct tags of its matching instances.
+    fn service_tags(&self) -> BTreeMap<ServiceName, Vec<String>> {
+        let mut services: BTreeMap<ServiceName, Vec<String>> = BTreeMap::new();
         let mut seen: BTreeSet<(&ServiceName, &String)> = BTreeSet::new();
-        let rows = self
-            .tables
-            .all_services()
-            .filter(|row| self.rights.shows_instance(row));
-        for row in rows.filter(|row| self.wants_node(&row.node) && self.wants_instance(row)) {
-            let tags = names.entry(row.service.clone()).or_default();
-            let row_tags = row.tags.as_deref().unwrap_or_default().iter();
-            tags.extend(
-                row_tags
-                    .filter(|tag| seen.insert((&row.service, tag)))
-                    .cloned(),
-            );
+        for row in self.tables.all_services() {
+            let is_included = self.rights.shows_instance(row)
+                && self.matches_node_meta(&row.node)
+                && self.instance_passes_filter(row);
+            if !is_included {
+                continue;
+            }
+            let tags = services.entry(row.service.clone()).or_default();
+            for tag in row.tags.as_deref().unwrap_or_default() {
+                let is_new = seen.insert((&row.service, tag));
+                if is_new {
+                    tags.push(tag.clone());
+                }
+            }
         }
-        names
+        services
     }
 
     fn service(&self, read: &ServiceRead) -> Vec<Instance> {
@@ -313,9 +325,13 @@ impl Reading<'_> {
         self.narrow(read, found)
     }
 
+    /// Keeps the instances that have the requested tags and health, and sorts them.
     fn narrow(&self, read: &ServiceRead, mut found: Vec<Instance>) -> Vec<Instance> {
         found.retain(|instance| {
-            self.has_tags(&instance.service, &read.tags) && !(read.passing && instance.is_failing())
+            if !self.has_tags(&instance.service, &read.tags) {
+                return false;
+            }
+            !read.passing || !instance.is_failing()
         });
         self.sort(&mut found, |instance| &instance.node.node);
         found
@@ -326,13 +342,17 @@ impl Reading<'_> {
         self.matching(self.tables.with_checks(rows))
     }
 
+    /// Keeps the instances that match the query's node metadata and filter. Stops early when the
+    /// budget runs out.
     fn matching(&self, found: impl Iterator<Item = Instance>) -> Vec<Instance> {
         let found = found.take_while(|instance| {
             let checks = u64::try_from(instance.checks.len()).unwrap_or(u64::MAX);
             self.budget.spend(checks.saturating_mul(CHECK_STEPS))
         });
         let found = found.filter(|instance| has_meta(&instance.node, &self.query.node_meta));
-        found.filter(|instance| self.passes(instance)).collect()
+        found
+            .filter(|instance| self.passes_filter(instance))
+            .collect()
     }
 
     fn statuses<'a>(
@@ -353,31 +373,32 @@ impl Reading<'_> {
         let found =
             found.filter(|instance| !read.passing || instance.status == CheckStatus::Passing);
         let found = found.filter(|instance| has_meta(&instance.node, &self.query.node_meta));
-        let mut found: Vec<InstanceStatus> =
-            found.filter(|instance| self.passes(instance)).collect();
+        let mut found: Vec<InstanceStatus> = found
+            .filter(|instance| self.passes_filter(instance))
+            .collect();
         self.sort(&mut found, |instance| &instance.node.node);
         found
     }
 
-    /// The first node with an address, else the first instance with its node.
+    /// Finds the first node with this address, or else the first such instance and its node.
     fn at_address(&self, address: IpAddr) -> Option<(Arc<NodeRow>, Vec<Arc<ServiceRow>>)> {
         let printed = address.to_string();
-        // An IPv4 address has only one spelling, and comparing texts is faster than parsing them.
-        let is_it = |text: &str| match address {
+        // An IPv4 address has only one spelling, and comparing strings is faster than parsing them.
+        let is_address = |text: &str| match address {
             IpAddr::V4(_) => text == printed,
             IpAddr::V6(_) => text.contains(':') && text.parse() == Ok(address),
         };
         if let Some(node) = self
             .tables
             .all_nodes()
-            .find(|node| is_it(&node.address) && self.shows_node(node))
+            .find(|node| is_address(&node.address) && self.shows_node(node))
         {
             return Some((node.clone(), Vec::new()));
         }
         let service = self
             .tables
             .all_services()
-            .find(|service| is_it(&service.address) && self.rights.shows_instance(service))?;
+            .find(|service| is_address(&service.address) && self.rights.shows_instance(service))?;
         Some((
             self.tables.node(&service.node)?.clone(),
             vec![service.clone()],
@@ -385,15 +406,15 @@ impl Reading<'_> {
     }
 
     fn checks<'a>(&self, rows: impl Iterator<Item = &'a Arc<CheckRow>>) -> Vec<Arc<CheckRow>> {
-        let rows = rows.filter(|row| self.rights.shows_check(row) && self.passes(row));
+        let rows = rows.filter(|row| self.rights.shows_check(row) && self.passes_filter(row));
         let mut rows: Vec<_> = rows.cloned().collect();
         self.sort(&mut rows, |row| &row.node);
         rows
     }
 
-    /// Few checks fail, so the others are visited only if the state includes them.
+    /// Returns the checks in a state. Most checks pass, so the read visits only the index of
+    /// failing checks unless the state includes passing ones.
     fn checks_in(&self, state: &str) -> Vec<Arc<CheckRow>> {
-        let is_wanted = |row: &&Arc<CheckRow>| is_in(row, state) && self.wants_node(&row.node);
         let includes_passing =
             state == STATE_ANY || state.eq_ignore_ascii_case(CheckStatus::Passing.as_str());
         let tables = self.tables;
@@ -404,30 +425,26 @@ impl Reading<'_> {
             (None, true) => section(tables.all_checks()),
             (None, false) => section(tables.failing_checks().map(|(_, row)| row)),
         };
-        self.checks(rows.filter(is_wanted))
+        let rows = rows.filter(|row| is_in_state(row, state) && self.matches_node_meta(&row.node));
+        self.checks(rows)
     }
 
-    /// The only nodes whose checks can pass the filter, in lower case.
+    /// If the filter can match only the checks of certain nodes, returns their lowercase names.
     fn nodes_of_filter(&self) -> Option<BTreeSet<NodeName>> {
-        let filter = self
-            .query
-            .filter
-            .as_ref()
-            .filter(|_| self.rights.shows_whole_catalog())?;
+        let filter = self.query.filter.as_ref()?;
+        if !self.rights.shows_whole_catalog() {
+            return None;
+        }
         let names = filter.possible_values(&["Node"])?;
-        Some(
-            names
-                .into_iter()
-                .map(|name| NodeName::from(name).folded())
-                .collect_set(),
-        )
+        let nodes = names.into_iter().map(|name| NodeName::from(name).folded());
+        Some(nodes.collect_set())
     }
 
     fn service_checks(&self, service: &ServiceName) -> Vec<Arc<CheckRow>> {
         let rows = self
             .tables
             .instances(service)
-            .filter(|row| self.wants_node(&row.node));
+            .filter(|row| self.matches_node_meta(&row.node));
         let mut checks: Vec<_> = rows
             .flat_map(|row| self.tables.checks_of(&row.node, &row.id))
             .collect();
@@ -435,29 +452,31 @@ impl Reading<'_> {
         self.checks(checks.into_iter())
     }
 
-    fn infos<'a>(&self, nodes: impl Iterator<Item = &'a Arc<NodeRow>>) -> Vec<NodeInfo> {
-        let info = |node: &Arc<NodeRow>| NodeInfo {
-            node: node.clone(),
-            services: self
-                .tables
-                .services_on(&node.node)
-                .filter(|row| self.rights.shows_instance(row))
-                .cloned()
-                .collect(),
-            checks: self
-                .tables
-                .checks_on(&node.node)
-                .filter(|row| self.rights.shows_check(row))
-                .cloned()
-                .collect(),
-        };
+    fn node_infos<'a>(&self, nodes: impl Iterator<Item = &'a Arc<NodeRow>>) -> Vec<NodeInfo> {
         nodes
-            .filter(|row| self.shows_node(row))
-            .map(info)
-            .filter(|info| self.passes(info))
+            .filter(|node| self.shows_node(node))
+            .map(|node| self.node_info(node))
+            .filter(|info| self.passes_filter(info))
             .collect()
     }
 
+    fn node_info(&self, node: &Arc<NodeRow>) -> NodeInfo {
+        let services = self.tables.services_on(&node.node);
+        let checks = self.tables.checks_on(&node.node);
+        NodeInfo {
+            node: node.clone(),
+            services: services
+                .filter(|row| self.rights.shows_instance(row))
+                .cloned()
+                .collect(),
+            checks: checks
+                .filter(|row| self.rights.shows_check(row))
+                .cloned()
+                .collect(),
+        }
+    }
+
+    /// True if the instance has every wanted tag. Each comparison of two tags costs one step.
     fn has_tags(&self, service: &ServiceRow, wanted: &[String]) -> bool {
         let tag_count = service.tags.as_ref().map_or(0, |tags| tags.len());
         let steps = u64::try_from(tag_count).unwrap_or(u64::MAX);
@@ -466,14 +485,14 @@ impl Reading<'_> {
             .all(|tag| self.budget.spend(steps) && has_tag(service, tag))
     }
 
-    fn passes(&self, row: &impl Serialize) -> bool {
+    fn passes_filter(&self, row: &impl Serialize) -> bool {
         self.query
             .filter
             .as_ref()
             .is_none_or(|filter| filter.matches(row, &self.budget))
     }
 
-    fn wants_node(&self, node: &NodeName) -> bool {
+    fn matches_node_meta(&self, node: &NodeName) -> bool {
         let meta = &self.query.node_meta;
         meta.is_empty()
             || self
@@ -482,13 +501,13 @@ impl Reading<'_> {
                 .is_some_and(|node| has_meta(node, meta))
     }
 
-    /// True if an instance and its node pass the filter.
-    fn wants_instance(&self, service: &ServiceRow) -> bool {
+    /// True if an instance, joined with its node, passes the query's filter.
+    fn instance_passes_filter(&self, service: &ServiceRow) -> bool {
         if self.query.filter.is_none() {
             return true;
         }
         let node = self.tables.node(&service.node);
-        node.is_some_and(|node| self.passes(&WithoutChecks { node, service }))
+        node.is_some_and(|node| self.passes_filter(&WithoutChecks { node, service }))
     }
 
     fn sort<T>(&self, rows: &mut [T], node_of: fn(&T) -> &NodeName) {
@@ -506,14 +525,13 @@ struct WithoutChecks<'a> {
     service: &'a ServiceRow,
 }
 
-/// States are the same in any case.
-fn is_in(row: &CheckRow, state: &str) -> bool {
+/// True if the check is in this state. The name of a status is compared ignoring case.
+fn is_in_state(row: &CheckRow, state: &str) -> bool {
     state == STATE_ANY || row.status.as_str().eq_ignore_ascii_case(state)
 }
 
 fn has_meta(node: &NodeRow, wanted: &BTreeMap<String, String>) -> bool {
-    let has = |key, value: &String| {
+    wanted.iter().all(|(key, value)| {
         node.meta.as_ref().and_then(|meta| meta.get(key)) == Some(value.as_str())
-    };
-    wanted.iter().all(|(key, value)| has(key, value))
+    })
 }

@@ -1,5 +1,5 @@
-//! The rows of the catalog: shared, so that an answer holds pointers and copies nothing.
-//! Filters find their fields by the names under which they serialise; snapshots hold no names.
+//! The rows of the catalog. They are shared through `Arc`, so an answer copies no rows. Filter
+//! expressions refer to fields by their serialised names. Snapshots contain no field names.
 
 use std::sync::Arc;
 
@@ -11,26 +11,23 @@ use super::tagged_addresses::TaggedAddresses;
 use crate::ids::{CheckId, Index, NodeName, ServiceId, ServiceName};
 use crate::shared_strings::{OtherFields, Tags, Text, TextMap};
 
-/// One node.
+/// A node in the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct NodeRow {
-    /// Its id as text, empty if it has none.
+    /// The node's id, or an empty string if it has none.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its name as it was registered.
+    /// The node's name, with the upper and lower case that it was registered with.
     pub node: NodeName,
     pub address: String,
     pub datacenter: String,
-    /// Further addresses by tag; absent differs from empty.
+    /// Additional addresses by tag. `None` and an empty map are distinct, as they are in the API.
     pub tagged_addresses: Option<TextMap>,
-    /// Its metadata; absent differs from empty.
+    /// The node's metadata. `None` and an empty map are distinct, as they are in the API.
     pub meta: Option<TextMap>,
-    /// Its region and zone.
     pub locality: Option<Box<Locality>>,
-    /// The index of its creation.
     pub create_index: Index,
-    /// The index of its last change.
     pub modify_index: Index,
 }
 
@@ -39,7 +36,7 @@ pub struct NodeRow {
 #[serde(rename_all = "PascalCase")]
 pub struct Locality {
     pub region: String,
-    /// The zone within it.
+    /// The zone within the region.
     pub zone: String,
 }
 
@@ -49,7 +46,7 @@ pub struct Locality {
 pub struct Address {
     /// Host name or IP address.
     pub address: Text,
-    /// The port; some clients send invalid numbers, and Consul keeps them.
+    /// The port is an `i64` because some clients send invalid ports, and Consul stores them.
     pub port: i64,
 }
 
@@ -57,9 +54,9 @@ pub struct Address {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Weights {
-    /// While it is passing.
+    /// The weight while the instance's status is passing.
     pub passing: i64,
-    /// While it is warning.
+    /// The weight while the instance's status is warning.
     pub warning: i64,
 }
 
@@ -76,43 +73,42 @@ impl Default for Weights {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ServiceRow {
-    /// The node it runs on, as that was registered.
+    /// The name of the node that the instance runs on, spelled as in the registration.
     pub node: NodeName,
-    /// Its permanent identity, made by the leader's admission at its first registration.
+    /// The instance's permanent identity. The leader generates it for the first registration.
     pub uuid: uuid::Uuid,
-    /// Empty for a typical service, else the kind of proxy or gateway.
+    /// The kind of proxy or gateway, or an empty string for an ordinary service.
     pub kind: Text,
-    /// Its id on its node.
+    /// The instance's id, which is unique on its node.
     #[serde(rename = "ID")]
     pub id: ServiceId,
-    /// Its service's name.
     pub service: ServiceName,
-    /// Its tags; absent differs from empty.
+    /// The instance's tags. `None` and an empty list are distinct, as they are in the API.
     pub tags: Option<Tags>,
-    /// Its address, empty if it is the node's.
+    /// The instance's address, or an empty string if it uses its node's address.
     pub address: Text,
-    /// Further addresses by tag; absent differs from empty.
+    /// Additional addresses by tag. `None` and an empty map are distinct.
     pub tagged_addresses: Option<TaggedAddresses>,
-    /// Its metadata; absent differs from empty.
+    /// The instance's metadata. `None` and an empty map are distinct, as they are in the API.
     pub meta: Option<TextMap>,
-    /// Its port, 0 if it has none.
+    /// The instance's port, or 0 if it has none.
     pub port: i64,
     pub weights: Weights,
-    /// The destination service of a proxy, else empty; the same as in its settings.
+    /// The destination service of a proxy, or empty for other instances. This is a copy of
+    /// `Proxy.DestinationServiceName`, which is also stored in `other`.
     pub proxy_destination: ServiceName,
-    /// True if the instance implements the mesh's protocol itself; the same as in its settings.
+    /// True if the instance implements the mesh's protocol itself, without a proxy. This is a copy
+    /// of `Connect.Native`, which is also stored in `other`.
     pub connect_native: bool,
-    /// The index of its creation.
     pub create_index: Index,
-    /// The index of its last change.
     pub modify_index: Index,
-    /// The fields that only clients use.
+    /// The remaining API fields, which are stored as sent because only clients use them.
     #[serde(rename = "*")]
     pub other: OtherFields,
 }
 
 impl ServiceRow {
-    /// The service whose mesh endpoint this is, in lower case.
+    /// If this instance is a mesh endpoint, returns the lowercase name of the service it serves.
     pub fn connect_destination(&self) -> Option<ServiceName> {
         if self.connect_native {
             Some(self.service.folded())
@@ -124,32 +120,31 @@ impl ServiceRow {
     }
 }
 
-/// The state of a check. Clients may also send other texts.
+/// The status of a check. Besides the three standard values, clients may send any string.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CheckStatus {
-    /// Healthy.
     Passing,
-    /// Unhealthy but usable.
+    /// The checked instance or node is unhealthy, but still usable.
     Warning,
-    /// Not usable, or not known yet.
+    /// The checked instance or node is not usable, or its health is not known yet.
     #[default]
     Critical,
-    /// Any other text, as sent.
+    /// A non-standard status, stored as the client sent it.
     Other(String),
 }
 
 impl CheckStatus {
-    /// Critical if a check is, else a warning unless all pass.
+    /// Returns the worst status of these checks, or passing if there are none. A non-standard
+    /// status counts as a warning.
     pub(super) fn of_all<'a>(checks: impl Iterator<Item = &'a Arc<CheckRow>>) -> CheckStatus {
-        let known = |check: &Arc<CheckRow>| match &check.status {
+        let statuses = checks.map(|check| match &check.status {
             CheckStatus::Other(_) => CheckStatus::Warning,
             status => status.clone(),
-        };
-        checks.map(known).max().unwrap_or(CheckStatus::Passing)
+        });
+        statuses.max().unwrap_or(CheckStatus::Passing)
     }
 
-    /// The status as text.
     pub fn as_str(&self) -> &str {
         match self {
             CheckStatus::Passing => "passing",
@@ -175,41 +170,38 @@ impl From<&str> for CheckStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct CheckRow {
-    /// The node it belongs to, as that was registered.
+    /// The name of the node that the check belongs to, spelled as in the registration.
     pub node: NodeName,
-    /// Its id on its node.
+    /// The check's id, which is unique on its node.
     #[serde(rename = "CheckID")]
     pub id: CheckId,
-    /// Its display name.
+    /// The check's display name.
     pub name: Text,
-    /// Its state.
     pub status: CheckStatus,
-    /// Free notes.
+    /// Free-form notes for human readers.
     pub notes: Text,
-    /// The output of the last run.
+    /// The output of the check's last run.
     pub output: String,
-    /// The instance it checks, empty for a node's check.
+    /// The id of the instance that is checked, or empty for a node check.
     #[serde(rename = "ServiceID")]
     pub service_id: ServiceId,
-    /// That instance's service.
+    /// The service name of the checked instance.
     pub service_name: ServiceName,
-    /// That instance's tags; absent differs from empty.
+    /// The tags of the checked instance. `None` and an empty list are distinct.
     pub service_tags: Option<Tags>,
-    /// The kind of check, such as `http`; empty if unknown.
+    /// The kind of check, such as `http`, or empty if it is unknown.
     #[serde(rename = "Type")]
     pub kind: Text,
-    /// Its interval as a Go duration, empty if it has none.
+    /// The check's interval as a Go duration, or empty if it has none.
     pub interval: Text,
-    /// Its timeout as a Go duration, empty if it has none.
+    /// The check's timeout as a Go duration, or empty if it has none.
     pub timeout: Text,
-    /// The index of its creation.
     pub create_index: Index,
-    /// The index of its last change.
     pub modify_index: Index,
-    /// The fields that only clients use.
+    /// The remaining API fields, which are stored as sent because only clients use them.
     #[serde(rename = "*")]
     pub other: OtherFields,
-    /// When its status changed.
+    /// The times of the check's recent status changes. They are not serialised.
     #[serde(skip)]
     pub changes: StatusChanges,
 }
@@ -219,8 +211,8 @@ mod tests {
     use super::*;
     use crate::catalog::Instance;
 
-    /// With the counts of its `Arc`, each row fills its block of glibc's allocator to the last
-    /// byte: one more would cost 16 for each instance.
+    /// Together with the reference counts of its `Arc`, each row exactly fills a block of glibc's
+    /// allocator. One more byte in a row would cost 16 bytes for each instance.
     #[test]
     fn rows_stay_small() {
         assert!(

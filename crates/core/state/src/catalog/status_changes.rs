@@ -1,24 +1,26 @@
-//! When the status of a check changed. Only lists for people show this. It is neither in snapshots
-//! nor in messages, so a server knows only the changes that it has applied since its start.
+//! Records when the status of a check changed. Only listings meant for people show these times.
+//! They are not part of snapshots or messages, so a server knows only the changes that it has
+//! applied since it started.
 
 use std::fmt;
 
 use super::rows::{CheckRow, CheckStatus};
 
-/// A check flaps if all its remembered changes are this recent.
+/// A check is flapping if its last four status changes all happened within this period.
 const FLAPPING_PERIOD_S: u32 = 10 * 60;
 
-/// Times are in seconds since 1970, and 0 if unknown. All values are equal, so that rows compare by
-/// what is replicated.
+/// The times at which a check was created and changed its status, in seconds since 1970, or 0 if
+/// unknown. Any two values compare as equal, so that check rows compare only by replicated fields.
 #[derive(Clone, Copy, Default)]
 pub struct StatusChanges {
     created_s: u32,
-    /// The newest comes first.
+    /// The times of the last four status changes, newest first.
     changed_s: [u32; 4],
 }
 
 impl StatusChanges {
-    /// The status changes of a check with this status after an entry of this time.
+    /// Returns the times for a check that is written with `status` at `wall_ms`. `old` is the
+    /// check's previous row, if it had one.
     pub(super) fn after(old: Option<&CheckRow>, status: &CheckStatus, wall_ms: u64) -> Self {
         let now_s = u32::try_from(wall_ms / 1000).unwrap_or_default();
         let Some(old) = old else {
@@ -35,7 +37,7 @@ impl StatusChanges {
         changes
     }
 
-    /// When it got its status; 0 if that is unknown.
+    /// The time at which the check got its current status, or 0 if that is unknown.
     pub fn since_s(self) -> u32 {
         self.changed_s[0].max(self.created_s)
     }
@@ -43,7 +45,7 @@ impl StatusChanges {
     pub fn is_flapping(self, now_s: u32) -> bool {
         self.changed_s
             .iter()
-            .all(|at| *at > now_s.saturating_sub(FLAPPING_PERIOD_S))
+            .all(|changed_s| *changed_s > now_s.saturating_sub(FLAPPING_PERIOD_S))
     }
 }
 

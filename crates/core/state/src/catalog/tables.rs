@@ -17,48 +17,49 @@ use crate::ids::{CheckId, NodeName, ServiceId, ServiceName};
 use crate::shared_strings::{OtherFields, share, share_map, share_some};
 use crate::table::{HotSet, HotTable, Order as _, RowSet, Table, seconds_of};
 
-/// The catalog's tables and their secondary indexes. Names are in lower case in keys.
+/// The catalog's tables and their secondary indexes. Node and service names in keys are lowercase.
 #[derive(Clone, Debug, Default)]
 pub struct CatalogTables {
     pub(crate) nodes: HotTable<NodeName, Arc<NodeRow>>,
-    /// Node ids (lower case) to names.
+    /// Maps each lowercase node id to the node's name.
     node_ids: Table<String, NodeName>,
     pub(crate) services: RowSet<ByNode>,
     pub(crate) by_service: RowSet<ByService>,
     pub(crate) checks: RowSet<ChecksByNode>,
-    /// Checks by service instance; node checks have the empty id.
+    /// The checks, sorted by their instance. Node checks have an empty service id.
     checks_of: RowSet<ByInstance>,
     /// The checks that do not pass.
     pub(crate) failing: HotSet<(NodeName, CheckId)>,
-    /// The instances whose service name contains a capital letter.
+    /// The instances whose service name contains a capital letter. ACL rules are case-sensitive, so
+    /// listings cannot authorise these instances by their lowercase name.
     pub(crate) capitalised: HotSet<(ServiceName, InstanceKey)>,
-    /// Mesh endpoints by their service.
+    /// The mesh endpoints, keyed by the service that they serve.
     pub(crate) by_connect: HotSet<(ServiceName, InstanceKey)>,
     pub(super) callers: Callers,
     /// The virtual addresses of the services that have mesh endpoints.
     pub(crate) virtuals: VirtualAddresses,
-    /// The index that each read waits on.
+    /// The indexes that blocking queries wait on.
     pub(crate) indexes: WatchIndexes,
-    /// Of the instances and checks.
+    /// The total size that the instances and checks have in a backup.
     pub(crate) backup_bytes: BackupBytes,
 }
 
 pub(crate) type InstanceKey = (NodeName, ServiceId);
 
 impl CatalogTables {
-    /// The node of a name, in any case.
+    /// Looks up a node by its name, ignoring case.
     pub fn node(&self, name: &NodeName) -> Option<&Arc<NodeRow>> {
         self.nodes.get(&name.folded())
     }
 
-    /// The node of an id, in any case.
+    /// Looks up a node by its id, ignoring case.
     pub fn node_by_id(&self, id: &str) -> Option<&Arc<NodeRow>> {
         self.node_ids
             .get(&id.to_lowercase())
             .and_then(|name| self.node(name))
     }
 
-    /// One service instance.
+    /// Looks up a service instance by its node and id.
     pub fn service(&self, node: &NodeName, id: &ServiceId) -> Option<&Arc<ServiceRow>> {
         self.services.get((Folded(node.as_str()), id.as_str()))
     }
@@ -68,13 +69,12 @@ impl CatalogTables {
         self.virtuals.address(service)
     }
 
-    /// One check.
     pub fn check(&self, node: &NodeName, id: &CheckId) -> Option<&Arc<CheckRow>> {
         self.checks.get((Folded(node.as_str()), id.as_str()))
     }
 }
 
-/// These methods change a row and its secondary indexes together.
+/// Each `load_*` and `unload_*` method changes a row together with its secondary indexes.
 impl CatalogTables {
     pub(crate) fn load_node(&mut self, row: Arc<NodeRow>) {
         if !row.id.is_empty() {
@@ -85,17 +85,18 @@ impl CatalogTables {
     }
 
     pub(crate) fn load_service(&mut self, row: ServiceRow) -> Arc<ServiceRow> {
-        let like = self.first_instance(&row.service).cloned();
-        self.load_service_like(row, like.as_deref())
+        let sibling = self.first_instance(&row.service).cloned();
+        self.load_service_like(row, sibling.as_deref())
     }
 
-    /// The same if the caller knows another instance of the service, or that there is none.
+    /// Stores an instance like `load_service`, but saves a lookup. `sibling` is another instance of
+    /// the same service to share strings with, or `None` if there is none.
     pub(crate) fn load_service_like(
         &mut self,
         mut row: ServiceRow,
-        like: Option<&ServiceRow>,
+        sibling: Option<&ServiceRow>,
     ) -> Arc<ServiceRow> {
-        self.share_service(&mut row, like);
+        self.share_service(&mut row, sibling);
         let row = Arc::new(row);
         let key = (row.node.folded(), row.id.clone());
         let service = row.service.folded();
@@ -109,8 +110,8 @@ impl CatalogTables {
             self.by_connect.insert((destination, key));
         }
         self.backup_bytes.add(&row);
-        self.backup_bytes
-            .remove(self.services.insert(&row).as_ref());
+        let replaced = self.services.insert(&row);
+        self.backup_bytes.remove(replaced.as_ref());
         row
     }
 
@@ -125,28 +126,29 @@ impl CatalogTables {
             self.failing.insert(key);
         }
         self.backup_bytes.add(&row);
-        self.backup_bytes.remove(self.checks.insert(&row).as_ref());
+        let replaced = self.checks.insert(&row);
+        self.backup_bytes.remove(replaced.as_ref());
         row
     }
 
-    /// Lets an instance share equal texts with its node and with another instance of its service:
-    /// there are many rows, and most texts are the same in all instances.
-    fn share_service(&self, row: &mut ServiceRow, like: Option<&ServiceRow>) {
+    /// Makes an instance share the memory of equal strings with its node and with another instance
+    /// of its service. There are many rows, and most strings are the same in all instances.
+    fn share_service(&self, row: &mut ServiceRow, sibling: Option<&ServiceRow>) {
         if let Some(node) = self.node(&row.node) {
             row.node.share(&node.node);
         }
         if row.service.as_str() == row.id.as_str() {
             row.service = row.id.as_service_name();
         }
-        let Some(like) = like else { return };
-        row.service.share(&like.service);
-        share(&mut row.other.0, &like.other.0);
-        row.proxy_destination.share(&like.proxy_destination);
-        share_some(&mut row.tags, like.tags.as_ref());
-        share_map(&mut row.meta, like.meta.as_ref());
+        let Some(sibling) = sibling else { return };
+        row.service.share(&sibling.service);
+        share(&mut row.other.0, &sibling.other.0);
+        row.proxy_destination.share(&sibling.proxy_destination);
+        share_some(&mut row.tags, sibling.tags.as_ref());
+        share_map(&mut row.meta, sibling.meta.as_ref());
     }
 
-    /// The same for a check, its instance and its node.
+    /// Makes a check share the memory of equal strings with its node and its instance.
     fn share_check(&self, row: &mut CheckRow) {
         if let Some(node) = self.node(&row.node) {
             row.node.share(&node.node);
@@ -196,12 +198,12 @@ impl CatalogTables {
         Some(row)
     }
 
-    /// Every node, by name.
+    /// Every node, sorted by name.
     pub fn all_nodes(&self) -> impl Iterator<Item = &Arc<NodeRow>> {
         self.nodes.iter().map(|(_, row)| row)
     }
 
-    /// Every check, by node and id.
+    /// Every check, sorted by node and id.
     pub fn all_checks(&self) -> impl Iterator<Item = &Arc<CheckRow>> {
         self.checks.iter()
     }
@@ -213,36 +215,36 @@ impl CatalogTables {
             .filter_map(|(node, id)| Some((node, self.check(node, id)?)))
     }
 
-    /// The checks on a node that do not pass, by id.
+    /// The checks on a node that do not pass, sorted by id.
     pub(super) fn failing_on(&self, node: &NodeName) -> impl Iterator<Item = &Arc<CheckRow>> {
         seconds_of(&self.failing, node.folded()).filter_map(|id| self.check(node, id))
     }
 
-    /// Every instance, by node and id.
+    /// Every instance, sorted by node and id.
     pub fn all_services(&self) -> impl Iterator<Item = &Arc<ServiceRow>> {
         self.services.iter()
     }
 
-    /// Every instance, by service, node and id.
+    /// Every instance, sorted by service, node and id.
     pub fn all_instances(&self) -> impl Iterator<Item = &Arc<ServiceRow>> {
         self.by_service.iter()
     }
 
-    /// The instances on a node, by id.
+    /// The instances on a node, sorted by id.
     pub fn services_on(&self, node: &NodeName) -> impl Iterator<Item = &Arc<ServiceRow>> + use<'_> {
         let rows = self.services.starting_at((Folded(node.as_str()), ""));
         let node = node.clone();
         rows.take_while(move |row| Folded(row.node.as_str()) == Folded(node.as_str()))
     }
 
-    /// The node checks and service checks on a node, by id.
+    /// The node checks and service checks on a node, sorted by id.
     pub fn checks_on(&self, node: &NodeName) -> impl Iterator<Item = &Arc<CheckRow>> + use<'_> {
         let rows = self.checks.starting_at((Folded(node.as_str()), ""));
         let node = node.clone();
         rows.take_while(move |row| Folded(row.node.as_str()) == Folded(node.as_str()))
     }
 
-    /// The checks of one instance, by id; of the node itself for the empty id.
+    /// The checks of one instance, sorted by id. An empty `id` selects the node's own checks.
     pub fn checks_of(
         &self,
         node: &NodeName,
@@ -258,7 +260,7 @@ impl CatalogTables {
         })
     }
 
-    /// The instances of a service, by node and id.
+    /// The instances of a service, sorted by node and id.
     pub fn instances(
         &self,
         service: &ServiceName,
@@ -277,7 +279,7 @@ impl CatalogTables {
             .filter(|row| Folded(row.service.as_str()) == service)
     }
 
-    /// The mesh endpoints of a service, by node and id.
+    /// The mesh endpoints of a service, sorted by node and id.
     pub fn endpoints(
         &self,
         service: &ServiceName,
@@ -286,52 +288,54 @@ impl CatalogTables {
         keys.filter_map(|(node, id)| self.service(node, id))
     }
 
-    /// The instances of a neighbourhood, by service, node and id.
+    /// The instances and mesh endpoints that `wanted` selects, sorted by service, node and id.
     pub(super) fn neighbourhood(&self, wanted: &Neighbourhood) -> Vec<&Arc<ServiceRow>> {
-        let mut served = Vec::from_iter(&wanted.services);
+        let mut mesh_services: Vec<_> = wanted.services.iter().collect();
         if wanted.has_callers {
-            served.extend(
-                wanted
-                    .services
-                    .iter()
-                    .flat_map(|name| self.callers.of(name)),
-            );
+            for name in &wanted.services {
+                mesh_services.extend(self.callers.of(name));
+            }
         }
-        served.order();
-        served.dedup();
+        mesh_services.order();
+        mesh_services.dedup();
+
         let mut rows: Vec<_> = wanted
             .services
             .iter()
             .flat_map(|name| self.instances(name))
             .collect();
-        rows.extend(served.into_iter().flat_map(|name| self.endpoints(name)));
+        rows.extend(
+            mesh_services
+                .into_iter()
+                .flat_map(|name| self.endpoints(name)),
+        );
         rows.order_by_key(|&row| ByService::key(row));
         rows.dedup_by(|one, other| Arc::ptr_eq(one, other));
         rows
     }
 
-    /// Instances with their nodes and checks, as in health queries. The checks of a node are found
-    /// once for consecutive instances on it: a node may have thousands of both.
+    /// Joins instances with their nodes and checks, as health queries return them. A node's checks
+    /// are looked up once for consecutive instances on it, because it may have thousands of both.
     pub fn with_checks<'a>(
         &'a self,
         rows: impl Iterator<Item = &'a Arc<ServiceRow>>,
     ) -> impl Iterator<Item = Instance> {
-        let mut last: Option<(&NodeName, &Arc<NodeRow>)> = None;
-        let mut of_node: Vec<&Arc<CheckRow>> = Vec::new();
+        let mut last_node: Option<(&NodeName, &Arc<NodeRow>)> = None;
+        let mut node_checks: Vec<&Arc<CheckRow>> = Vec::new();
         rows.filter_map(move |service| {
-            let node = match last {
+            let node = match last_node {
                 Some((name, node)) if *name == service.node => node,
                 _ => {
                     let node = self.node(&service.node)?;
-                    of_node.clear();
-                    of_node.extend(self.checks_of(&service.node, &ServiceId::default()));
-                    last = Some((&service.node, node));
+                    node_checks.clear();
+                    node_checks.extend(self.checks_of(&service.node, &ServiceId::default()));
+                    last_node = Some((&service.node, node));
                     node
                 }
             };
-            let of_service = self.checks_of(&service.node, &service.id);
-            let mut checks = SmallVec::with_capacity(of_node.len() + 1);
-            checks.extend(of_node.iter().copied().chain(of_service).cloned());
+            let service_checks = self.checks_of(&service.node, &service.id);
+            let mut checks = SmallVec::with_capacity(node_checks.len() + 1);
+            checks.extend(node_checks.iter().copied().chain(service_checks).cloned());
             Some(Instance {
                 node: node.clone(),
                 service: service.clone(),
@@ -340,25 +344,26 @@ impl CatalogTables {
         })
     }
 
-    /// Instances with their nodes and their status. That of a node is found once for consecutive
-    /// instances on it.
+    /// Joins instances with their nodes and their overall status. A node's status is computed once
+    /// for consecutive instances on it.
     pub(super) fn with_status<'a>(
         &'a self,
         rows: impl Iterator<Item = &'a Arc<ServiceRow>>,
     ) -> impl Iterator<Item = InstanceStatus> {
-        let mut last: Option<(&NodeName, &Arc<NodeRow>, CheckStatus)> = None;
+        let mut last_node: Option<(&NodeName, &Arc<NodeRow>, CheckStatus)> = None;
         rows.filter_map(move |service| {
-            let (node, of_node) = match &last {
+            let (node, node_status) = match &last_node {
                 Some((name, node, status)) if **name == service.node => (*node, status),
                 _ => {
                     let node = self.node(&service.node)?;
                     let status =
                         CheckStatus::of_all(self.checks_of(&service.node, &ServiceId::default()));
-                    (node, &last.insert((&service.node, node, status)).2)
+                    let (_, _, status) = last_node.insert((&service.node, node, status));
+                    (node, &*status)
                 }
             };
-            let own = CheckStatus::of_all(self.checks_of(&service.node, &service.id));
-            let status = of_node.clone().max(own);
+            let service_status = CheckStatus::of_all(self.checks_of(&service.node, &service.id));
+            let status = node_status.clone().max(service_status);
             Some(InstanceStatus {
                 node: node.clone(),
                 service: service.clone(),

@@ -1,5 +1,5 @@
-//! The further addresses of an instance. An agent gives two to each service with an IP address,
-//! and a `BTreeMap` would take the memory of eleven for them.
+//! A compact map for the tagged addresses of an instance. An agent adds two of them to each service
+//! with an IP address, and a `BTreeMap` would allocate space for eleven.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,21 +10,20 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::rows::Address;
 use crate::shared_strings::Text;
 
-/// Addresses, ascending by unique tag. Clones share the memory. The encoding is that of a
-/// `BTreeMap`.
-// A slice would make the pointer in each row twice as large.
+/// Addresses sorted by their unique tags. Clones share their memory. The serialised form is the
+/// same as that of a `BTreeMap`.
+// An `Arc<[_]>` would save an allocation, but would double the size of the pointer in each row.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct TaggedAddresses(Arc<Vec<(Text, Address)>>);
 
 impl TaggedAddresses {
-    /// The address under a tag.
     pub fn get(&self, tag: &str) -> Option<&Address> {
         self.0
             .get(self.position(tag).ok()?)
             .map(|(_, address)| address)
     }
 
-    /// The addresses, ascending by tag.
+    /// Iterates over the tags and their addresses, sorted by tag.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Address)> {
         self.0.iter().map(|(tag, address)| (tag.as_str(), address))
     }
@@ -37,21 +36,22 @@ impl TaggedAddresses {
     /// Adds or replaces the address under a tag.
     pub(super) fn insert(&mut self, tag: &str, address: Address) {
         let (start, end) = match self.position(tag) {
-            Ok(at) => (at, at + 1),
-            Err(at) => (at, at),
+            Ok(position) => (position, position + 1),
+            Err(position) => (position, position),
         };
         let before = self.0.iter().take(start);
         let after = self.0.iter().skip(end);
         let new = (Text::from(tag), address);
-        *self = TaggedAddresses::of_ascending(before.chain([&new]).chain(after).cloned());
+        *self = TaggedAddresses::from_sorted(before.chain([&new]).chain(after).cloned());
     }
 
     fn position(&self, tag: &str) -> Result<usize, usize> {
-        self.0.binary_search_by(|(own, _)| own.as_str().cmp(tag))
+        self.0
+            .binary_search_by(|(stored, _)| stored.as_str().cmp(tag))
     }
 
-    fn of_ascending(pairs: impl Iterator<Item = (Text, Address)>) -> TaggedAddresses {
-        // `collect` may reserve room for four.
+    fn from_sorted(pairs: impl Iterator<Item = (Text, Address)>) -> TaggedAddresses {
+        // Allocate the exact size, because `collect` may reserve space for at least four items.
         let mut all = Vec::with_capacity(pairs.size_hint().0);
         all.extend(pairs);
         TaggedAddresses(Arc::new(all))
@@ -63,7 +63,7 @@ impl<A: Into<Address>> From<BTreeMap<String, A>> for TaggedAddresses {
         let pairs = map
             .into_iter()
             .map(|(tag, address)| (tag.into(), address.into()));
-        TaggedAddresses::of_ascending(pairs)
+        TaggedAddresses::from_sorted(pairs)
     }
 }
 

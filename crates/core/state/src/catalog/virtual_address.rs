@@ -1,9 +1,9 @@
-//! The virtual addresses of services in the mesh: one for each service that has endpoints there.
-//! Transparent proxies send its traffic to those endpoints.
+//! The virtual addresses of services in the mesh. Each service with mesh endpoints has one, and
+//! transparent proxies route traffic for that address to those endpoints.
 //!
-//! Invariants: no two services share an address. Its endpoints and configuration entries store it,
-//! so that a snapshot restores it. Source: transcripts/agent/registration.txt;
-//! Consul 2.1 documentation, "Terminating gateways".
+//! Invariants: no two services share an address. A service's endpoints and configuration entries
+//! store its address, so loading a snapshot restores it.
+//! Source: transcripts/agent/registration.txt; Consul 2.1 documentation, "Terminating gateways".
 
 use std::net::Ipv4Addr;
 
@@ -12,34 +12,35 @@ use super::tables::CatalogTables;
 use crate::ids::ServiceName;
 use crate::table::{HotTable, Table};
 
-/// The tag of a virtual address among an instance's others.
+/// The tag under which an instance's tagged addresses contain its service's virtual address.
 pub const VIRTUAL_TAG: &str = "consul-virtual";
 
-/// The network of virtual addresses; the first is one above.
+/// The network 240.0.0.0/4, from which virtual addresses are assigned, starting with 240.0.0.1.
 const NETWORK: u32 = 0xf000_0000;
-/// The highest number: the next one is the broadcast address.
+/// The highest host number that can be assigned. The next one is the broadcast address.
 const NUMBER_MAX: u32 = 0x0fff_fffe;
 
-/// The address of each service, as its number within the network.
+/// Assigns virtual addresses to services. Each address is stored as its host number in `NETWORK`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VirtualAddresses {
-    of: HotTable<ServiceName, u32>,
-    /// The numbers in use as runs, from the first to the last of each.
+    numbers: HotTable<ServiceName, u32>,
+    /// The numbers in use, as runs of consecutive numbers. Maps a run's first number to its last.
     runs: Table<u32, u32>,
-    /// The services that keep their number without an endpoint, and how often entries name each.
+    /// How many times configuration entries refer to each service. A service in this table keeps
+    /// its number even if it has no endpoints.
     pinned: HotTable<ServiceName, u32>,
 }
 
 impl VirtualAddresses {
     pub fn address(&self, service: &ServiceName) -> Option<Ipv4Addr> {
-        self.of
+        self.numbers
             .get(&service.folded())
             .map(|number| Ipv4Addr::from(NETWORK + number))
     }
 
-    /// The number of a service, or the lowest free one.
+    /// Returns the number assigned to a service, or the lowest free number if it has none yet.
     fn number_for(&self, service: &ServiceName) -> Option<u32> {
-        if let Some(number) = self.of.get(service) {
+        if let Some(number) = self.numbers.get(service) {
             return Some(*number);
         }
         let lowest = match self.runs.get(&1) {
@@ -49,14 +50,15 @@ impl VirtualAddresses {
         (lowest <= NUMBER_MAX).then_some(lowest)
     }
 
-    /// Reserves the address in the row of an endpoint; call it for every such row.
+    /// Reserves the virtual address stored in an endpoint's row. Call it for every mesh endpoint.
     pub fn add_endpoint(&mut self, row: &ServiceRow, service: &ServiceName) {
-        if let Some(number) = number_on(row) {
+        if let Some(number) = stored_number(row) {
             self.take(service, number);
         }
     }
 
-    /// Returns the number of a service with a configuration entry: `wanted`, if that is possible.
+    /// Reserves a number for a service that a configuration entry refers to, and returns it. A
+    /// service without a number gets `wanted` if that is free. Returns 0 if no number is left.
     pub fn pin(&mut self, service: &ServiceName, wanted: u32) -> u32 {
         if (1..=NUMBER_MAX).contains(&wanted) {
             self.take(service, wanted);
@@ -73,7 +75,7 @@ impl VirtualAddresses {
     /// Undoes one call of [`VirtualAddresses::pin`].
     pub fn unpin(&mut self, service: &ServiceName) {
         match self.pinned.get_mut(service) {
-            Some(count @ 2..) => *count -= 1,
+            Some(count) if *count > 1 => *count -= 1,
             _ => self.clear_pins(service),
         }
     }
@@ -82,32 +84,38 @@ impl VirtualAddresses {
         self.pinned.remove(service);
     }
 
-    /// Reserves a number for a service, unless another service has it.
+    /// Assigns a number to a service, unless the service has one already or the number is in use.
     fn take(&mut self, service: &ServiceName, number: u32) {
-        if self.of.contains_key(service) || self.is_used(number) {
+        if self.numbers.contains_key(service) || self.is_used(number) {
             return;
         }
-        self.of.insert(service.clone(), number);
+        self.numbers.insert(service.clone(), number);
+
+        // Merge the number with the runs directly before and after it.
         let mut first = number;
         let mut last = number;
-        if let Some((before, _)) = self.run_up_to(number).filter(|(_, end)| end + 1 == number) {
-            self.runs.remove(&before);
-            first = before;
+        if let Some((previous_first, previous_last)) = self.run_up_to(number)
+            && previous_last + 1 == number
+        {
+            self.runs.remove(&previous_first);
+            first = previous_first;
         }
-        if let Some(after) = self.runs.remove(&(number + 1)) {
-            last = after;
+        if let Some(next_last) = self.runs.remove(&(number + 1)) {
+            last = next_last;
         }
         self.runs.insert(first, last);
     }
 
-    /// Frees the address of a service that has no endpoints left.
+    /// Frees the address of a service that has no endpoints left, unless the address is pinned.
     pub fn release(&mut self, service: &ServiceName) {
         if self.pinned.contains_key(service) {
             return;
         }
-        let Some(number) = self.of.remove(service) else {
+        let Some(number) = self.numbers.remove(service) else {
             return;
         };
+
+        // Split the run that contains the number.
         let Some((first, last)) = self.run_up_to(number) else {
             return;
         };
@@ -125,7 +133,7 @@ impl VirtualAddresses {
             .is_some_and(|(_, last)| number <= last)
     }
 
-    /// The last run that begins at or before a number.
+    /// Returns the first and last number of the last run that starts at or before `number`.
     fn run_up_to(&self, number: u32) -> Option<(u32, u32)> {
         self.runs
             .last_before(&(number + 1))
@@ -133,8 +141,8 @@ impl VirtualAddresses {
     }
 }
 
-/// Adds the virtual address of its service to the row of a mesh endpoint, with the endpoint's own
-/// port.
+/// If the row is a mesh endpoint, adds its service's virtual address to its tagged addresses, with
+/// the endpoint's own port.
 pub(super) fn put_on(tables: &CatalogTables, row: &mut ServiceRow) {
     let Some(destination) = row.connect_destination() else {
         return;
@@ -142,18 +150,16 @@ pub(super) fn put_on(tables: &CatalogTables, row: &mut ServiceRow) {
     let Some(number) = tables.virtuals.number_for(&destination) else {
         return;
     };
-    let address = Ipv4Addr::from(NETWORK + number).to_string().into();
-    let all = row.tagged_addresses.get_or_insert_default();
-    all.insert(
-        VIRTUAL_TAG,
-        Address {
-            address,
-            port: row.port,
-        },
-    );
+    let address = Address {
+        address: Ipv4Addr::from(NETWORK + number).to_string().into(),
+        port: row.port,
+    };
+    let tagged_addresses = row.tagged_addresses.get_or_insert_default();
+    tagged_addresses.insert(VIRTUAL_TAG, address);
 }
 
-fn number_on(row: &ServiceRow) -> Option<u32> {
+/// Returns the host number of the virtual address among the row's tagged addresses.
+fn stored_number(row: &ServiceRow) -> Option<u32> {
     let tagged = row.tagged_addresses.as_ref()?.get(VIRTUAL_TAG)?;
     let address: Ipv4Addr = tagged.address.parse().ok()?;
     let number = u32::from(address).checked_sub(NETWORK)?;
@@ -186,7 +192,7 @@ mod tests {
                 let number = plain.get(&service).copied().unwrap_or(free);
                 prop_assert_eq!(found.number_for(&service), Some(number));
                 if comes {
-                    // Rows of a snapshot come in any order, with numbers beyond the next.
+                    // A snapshot loads rows in any order, so a number need not be the lowest free.
                     let number = if foreign == 8 { number } else { foreign };
                     found.take(&service, number);
                     let is_free = !plain.values().any(|used| *used == number);

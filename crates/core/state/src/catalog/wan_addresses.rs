@@ -1,4 +1,4 @@
-//! `translate_wan_addrs`: callers in another datacenter get the tagged address `wan`.
+//! Implements `translate_wan_addrs`: callers in another datacenter get the address tagged `wan`.
 //!
 //! Source: Consul 2.1 documentation, "General parameters", `translate_wan_addrs`.
 
@@ -10,19 +10,30 @@ use crate::feed::Row;
 
 const WAN: &str = "wan";
 
-/// Replaces the addresses of nodes and services that have one for other datacenters.
+/// Replaces the address of each node and instance in an answer with its WAN address, if it has one.
 pub fn translate_body(body: &mut CatalogBody) {
     match body {
-        CatalogBody::Nodes(nodes) => nodes.iter_mut().for_each(|node| translate(node, [])),
-        CatalogBody::Node(Some((node, services))) => translate(node, services),
-        CatalogBody::Instances(all) => all.iter_mut().for_each(translate_instance),
-        CatalogBody::InstanceStatuses(all) => {
-            all.iter_mut()
-                .for_each(|it| translate(&mut it.node, [&mut it.service]));
+        CatalogBody::Nodes(nodes) => {
+            for node in nodes {
+                translate_node(node);
+            }
         }
-        CatalogBody::NodeInfos(all) => {
-            all.iter_mut()
-                .for_each(|it| translate(&mut it.node, &mut it.services));
+        CatalogBody::Node(Some((node, services))) => {
+            translate_node(node);
+            services.iter_mut().for_each(translate_service);
+        }
+        CatalogBody::Instances(instances) => instances.iter_mut().for_each(translate_instance),
+        CatalogBody::InstanceStatuses(instances) => {
+            for instance in instances {
+                translate_node(&mut instance.node);
+                translate_service(&mut instance.service);
+            }
+        }
+        CatalogBody::NodeInfos(infos) => {
+            for info in infos {
+                translate_node(&mut info.node);
+                info.services.iter_mut().for_each(translate_service);
+            }
         }
         CatalogBody::Node(None)
         | CatalogBody::Services(_)
@@ -32,16 +43,17 @@ pub fn translate_body(body: &mut CatalogBody) {
     }
 }
 
-/// Replaces the addresses of an instance and its node, if they have one for other datacenters.
+/// Replaces the addresses of an instance and its node with their WAN addresses, if they have any.
 pub fn translate_instance(instance: &mut Instance) {
-    translate(&mut instance.node, [&mut instance.service]);
+    translate_node(&mut instance.node);
+    translate_service(&mut instance.service);
 }
 
-/// The same for a row of the feed.
+/// Replaces the addresses in a row of the change feed with their WAN addresses, if there are any.
 pub fn translate_row(row: &mut Row) {
     match row {
         Row::Instance(instance) => translate_instance(Arc::make_mut(instance)),
-        Row::Node(node) => translate(node, []),
+        Row::Node(node) => translate_node(node),
         Row::Key(_) | Row::Entry(_) | Row::CaRoot(_) | Row::Check(_) => {}
     }
 }
@@ -54,28 +66,22 @@ pub fn wan_address(node: &NodeRow) -> Option<&str> {
         .filter(|address| !address.is_empty())
 }
 
-fn translate<'a>(
-    node: &mut Arc<NodeRow>,
-    services: impl IntoIterator<Item = &'a mut Arc<ServiceRow>>,
-) {
+fn translate_node(node: &mut Arc<NodeRow>) {
     if let Some(address) = wan_address(node).map(str::to_owned) {
         Arc::make_mut(node).address = address;
     }
-    for service in services {
-        let Some(wan) = service
-            .tagged_addresses
-            .as_ref()
-            .and_then(|all| all.get(WAN))
-            .cloned()
-        else {
-            continue;
-        };
-        let service = Arc::make_mut(service);
-        if !wan.address.is_empty() {
-            service.address = wan.address;
-        }
-        if wan.port != 0 {
-            service.port = wan.port;
-        }
+}
+
+fn translate_service(service: &mut Arc<ServiceRow>) {
+    let tagged_addresses = service.tagged_addresses.as_ref();
+    let Some(wan) = tagged_addresses.and_then(|all| all.get(WAN)).cloned() else {
+        return;
+    };
+    let service = Arc::make_mut(service);
+    if !wan.address.is_empty() {
+        service.address = wan.address;
+    }
+    if wan.port != 0 {
+        service.port = wan.port;
     }
 }

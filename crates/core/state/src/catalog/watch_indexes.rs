@@ -1,9 +1,9 @@
-//! The index of each query of the catalog. Clients wait for an index to rise, and with a single one
-//! every write would wake them all. So each service and node has its own. A removed one loses it,
-//! and uses the index of the latest removal instead.
+//! The indexes that catalog queries report. Clients wait for an index to rise, and with a single
+//! index every write would wake them all. Each service and node therefore has its own. Once a
+//! service or node is removed, its queries report the index of the latest removal instead.
 //!
 //! Invariant: an index never decreases, even if its row is removed and registered again, and it
-//! moves whenever the answer changes. Source: Consul 2.1 documentation, "Blocking queries";
+//! rises whenever the answer changes. Source: Consul 2.1 documentation, "Blocking queries";
 //! transcripts catalog/basic, health/*.
 
 use serde::Serialize;
@@ -13,16 +13,16 @@ use crate::ids::{Index, NodeName, ServiceName};
 use crate::table::HotTable;
 use crate::watch::Topic;
 
-/// The indexes of the catalog's tables.
+/// The index of the last change to each of the catalog's tables.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct TableIndexes {
-    /// The node table; a service's registration moves it too.
+    /// The index of the node table. A change to a service instance raises it too.
     pub nodes: Index,
     pub services: Index,
     pub checks: Index,
-    /// When a service last lost its last instance or its last mesh endpoint.
+    /// The latest index at which any service lost its last instance or its last mesh endpoint.
     pub extinct: Index,
-    /// When a node was last removed.
+    /// The latest index at which any node was removed.
     pub node_extinct: Index,
 }
 
@@ -30,16 +30,18 @@ pub(crate) struct TableIndexes {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WatchIndexes {
     pub all: TableIndexes,
-    /// Each service with instances: they, their checks and their nodes move it.
+    /// The index of each service that has instances. It rises when an instance, one of its checks
+    /// or its node changes.
     pub by_service: HotTable<ServiceName, Index>,
-    /// Each service with mesh endpoints.
+    /// The index of the mesh endpoints of each service that has any.
     pub by_connect: HotTable<ServiceName, Index>,
-    /// Each node with its services.
+    /// The index of each node. It rises when the node or one of its instances changes.
     pub by_node: HotTable<NodeName, Index>,
 }
 
 impl WatchIndexes {
-    /// The index of a service; without instances, one that a new registration will exceed.
+    /// The index of a service. For a service without instances, this is an index that its next
+    /// registration will exceed.
     pub fn of_service(&self, service: &ServiceName) -> Index {
         self.by_service
             .get(&service.folded())
@@ -47,17 +49,18 @@ impl WatchIndexes {
             .unwrap_or_else(|| self.absent())
     }
 
-    /// The same for its checks, if the query has only those on some nodes.
+    /// The index of a service's checks, for a query that selects them by node metadata. For a
+    /// service without instances, this is the index of the whole catalog.
     pub fn of_service_checks(&self, service: &ServiceName) -> Index {
-        let all = || self.all.nodes.max(self.all.services).max(self.all.checks);
+        let catalog_index = || self.all.nodes.max(self.all.services).max(self.all.checks);
         self.by_service
             .get(&service.folded())
             .copied()
-            .unwrap_or_else(all)
+            .unwrap_or_else(catalog_index)
     }
 
-    /// The index of a service's mesh endpoints; without any, that of the service as long as no
-    /// service was ever lost.
+    /// The index of a service's mesh endpoints. If it has none, this is the latest index at which
+    /// any service disappeared, or the service's own index if that has never happened.
     ///
     /// Source: recording random/catalog8.
     pub fn of_connect(&self, service: &ServiceName) -> Index {
@@ -73,12 +76,12 @@ impl WatchIndexes {
         self.by_service.len()
     }
 
-    /// Their names in lower case.
+    /// The lowercase names of all services that have instances.
     pub fn service_names(&self) -> impl Iterator<Item = &ServiceName> {
         self.by_service.keys()
     }
 
-    /// The index of a node with its services.
+    /// The index of a node and its instances. An unknown node has that of the latest node removal.
     pub fn of_node(&self, node: &NodeName) -> Index {
         self.by_node
             .get(&node.folded())
@@ -86,7 +89,7 @@ impl WatchIndexes {
             .unwrap_or(self.all.node_extinct)
     }
 
-    /// The topic of the changes that move the index of a service without instances.
+    /// The topic whose changes raise the index that is reported for a service without instances.
     pub fn topic_of_absent(&self) -> Topic {
         if self.all.extinct == Index(0) {
             Topic::Services
@@ -95,6 +98,7 @@ impl WatchIndexes {
         }
     }
 
+    /// The index that is reported for a service without instances.
     fn absent(&self) -> Index {
         if self.all.extinct == Index(0) {
             self.all.nodes.max(self.all.services)

@@ -1,6 +1,6 @@
-//! Registration and deregistration. Clients register the same thing again and again, which must not
-//! wake those who watch it. So each row is compared with the stored one, and only a difference
-//! moves indexes. A removal also takes what depends on the row: checks, and their sessions.
+//! Registration and deregistration. Clients register the same data again and again, and that must
+//! not wake blocking queries. Each row is therefore compared with the stored one, and only a
+//! difference raises indexes. Removing a row also removes its checks and ends their sessions.
 //!
 //! Source: transcripts catalog/*; Consul 2.1 documentation, "Catalog HTTP API", "Anti-entropy".
 
@@ -18,25 +18,26 @@ use crate::outcome::{Outcome, Refusal};
 use crate::session;
 use crate::store::Writer;
 
-/// One registration of a node with a service and checks. The indexes of the rows are ignored.
+/// Registers a node, optionally with a service and checks. The indexes in the rows are ignored.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct Register {
     pub node: NodeRow,
     /// True to leave an existing node's own fields as they are.
     pub skip_node_update: bool,
-    /// A service instance on it; the node in its row is ignored.
+    /// An instance to register on the node. The node name in its row is ignored.
     pub service: Option<ServiceRow>,
-    /// Checks of the node or of instances on it.
+    /// Checks to register, for the node or for instances on it.
     pub checks: Vec<CheckRow>,
 }
 
-/// One deregistration: of an instance with its checks, else of a check, else of the whole node.
+/// Removes an instance, a check or a whole node. `service_id` takes precedence over `check_id`, and
+/// if neither is set, the node is removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Deregister {
     pub node: NodeName,
-    /// The instance, if any.
+    /// The instance to remove, together with its checks.
     pub service_id: Option<ServiceId>,
-    /// The check, if any.
+    /// The check to remove.
     pub check_id: Option<CheckId>,
 }
 
@@ -44,14 +45,15 @@ pub struct Deregister {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum CatalogCommand {
     Register(Box<Register>),
-    /// Deregisters; an absent row is not an error.
+    /// Removes an instance, a check or a node. It is not an error if the row does not exist.
     Deregister(Deregister),
-    /// Several, in order, each on its own: an agent's changes in one entry. None is a batch.
+    /// Several commands in one log entry, as an agent sends its changes. They are applied in order,
+    /// and each succeeds or fails on its own. Batches cannot be nested.
     Batch(#[serde(deserialize_with = "decode_batch")] Vec<CatalogCommand>),
 }
 
-/// A command in a batch, as it is decoded. Its type does not contain itself, so that received bytes
-/// cannot exhaust the stack.
+/// A command in a batch, as it is decoded. Unlike `CatalogCommand`, this type is not recursive, so
+/// deeply nested input cannot overflow the stack.
 #[derive(DeserializePositional)]
 enum BatchItem {
     Register(Box<Register>),
@@ -70,8 +72,13 @@ fn decode_batch<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<CatalogCommand
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &CatalogCommand) -> Outcome {
     match command {
         CatalogCommand::Register(register) => {
-            // Only a check without an id is refused after rows have changed.
-            let result = if register.checks.iter().any(|it| check_id_of(it).is_empty()) {
+            // A check without an id is the only cause of a refusal after rows have already been
+            // changed, so only that case needs a rollback.
+            let lacks_check_id = register
+                .checks
+                .iter()
+                .any(|check| check_id_of(check).is_empty());
+            let result = if lacks_check_id {
                 writer.all_or_nothing(|writer| apply_register(writer, register))
             } else {
                 apply_register(writer, register)
@@ -89,8 +96,8 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &CatalogCommand) -> Outcom
             let mut first_refusal = None;
             for command in commands {
                 let outcome = apply(writer, command);
-                if matches!(outcome, Outcome::Refused(_)) {
-                    first_refusal = first_refusal.or(Some(outcome));
+                if first_refusal.is_none() && matches!(outcome, Outcome::Refused(_)) {
+                    first_refusal = Some(outcome);
                 }
             }
             first_refusal.unwrap_or(Outcome::Flag(true))
@@ -102,6 +109,7 @@ fn apply_register(writer: &mut Writer<'_>, register: &Register) -> Result<(), Re
     let catalog = &writer.tables.catalog;
     let has_service = |id: &ServiceId| catalog.service(&register.node.node, id).is_some();
     refuse_strange_checks(has_service, register)?;
+
     let node = &register.node.node;
     if !register.skip_node_update || writer.tables.catalog.node(node).is_none() {
         put_node(writer, &register.node)?;
@@ -109,18 +117,19 @@ fn apply_register(writer: &mut Writer<'_>, register: &Register) -> Result<(), Re
     if let Some(service) = &register.service {
         put_service(writer, node, service)?;
     }
-    register
-        .checks
-        .iter()
-        .try_for_each(|check| put_check(writer, node, check))
+    for check in &register.checks {
+        put_check(writer, node, check)?;
+    }
+    Ok(())
 }
 
-/// Refuses a registration with a check of another node, or of an instance that neither the node
-/// nor the registration has. This comes before all other rules. `has_service` is true for the
-/// instances that the node has.
+/// Refuses a registration that contains a check for another node, or for an instance that is
+/// neither on the node nor in the registration. This rule is applied before all others.
+/// `has_service` tells whether the node already has an instance with a given id.
 ///
 /// # Errors
-/// With the first such check. Source: recordings random/catalog4, random/catalog7.
+/// Returns a refusal that names the first such check.
+/// Source: recordings random/catalog4, random/catalog7.
 pub fn refuse_strange_checks(
     has_service: impl Fn(&ServiceId) -> bool,
     register: &Register,
@@ -159,8 +168,8 @@ fn apply_deregister(writer: &mut Writer<'_>, deregister: &Deregister) {
     }
 }
 
-/// Registers an instance, or changes it; an identical registration changes nothing. An instance
-/// without an id gets its service's name.
+/// Registers or updates an instance. An identical registration changes nothing. An instance without
+/// an id uses its service name as its id.
 pub(crate) fn put_service(
     writer: &mut Writer<'_>,
     node: &NodeName,
@@ -170,6 +179,7 @@ pub(crate) fn put_service(
     if catalog.node(node).is_none() {
         return Err(Refusal::MissingNode);
     }
+
     let mut row = desired.clone();
     row.id = service_id_of(desired);
     row.node = node.clone();
@@ -187,6 +197,7 @@ pub(crate) fn put_service(
         row.modify_index = writer.index;
         catalog.unload_service(node, &row.id);
     }
+
     let row = catalog.load_service(row);
     touch_instance(writer, &row);
     if let Some(old) = old {
@@ -204,18 +215,17 @@ pub(crate) fn put_service(
 }
 
 fn service_event(row: &ServiceRow, service: &ServiceName, removed: bool) -> Event {
-    let node = row.node.clone();
-    let id = row.id.clone();
     Event::Service {
-        node,
-        id,
+        node: row.node.clone(),
+        id: row.id.clone(),
         service: service.clone(),
         removed,
     }
 }
 
-/// An instance moved to another service: queries find its checks there from now on. The checks keep
-/// the name and tags that the service had when they were registered.
+/// Reports the checks of an instance as changed after its service name has changed, because queries
+/// now find them under the new name. The check rows keep the service name and the tags that they
+/// were registered with.
 ///
 /// Source: recording random/agent2.
 fn touch_checks_of(writer: &mut Writer<'_>, row: &ServiceRow) {
@@ -233,8 +243,8 @@ fn touch_checks_of(writer: &mut Writer<'_>, row: &ServiceRow) {
     }
 }
 
-/// Registers a check, or changes it; an identical registration changes nothing. A check without
-/// an id gets its name, one without a status is critical. Its node is spelled as sent.
+/// Registers or updates a check. An identical registration changes nothing. A check without an id
+/// uses its name as its id, and one without a status is critical. The node name is stored as sent.
 pub(crate) fn put_check(
     writer: &mut Writer<'_>,
     node: &NodeName,
@@ -244,6 +254,7 @@ pub(crate) fn put_check(
     if catalog.node(node).is_none() {
         return Err(Refusal::MissingNode);
     }
+
     let mut row = desired.clone();
     row.id = check_id_of(desired);
     if row.id.is_empty() {
@@ -267,6 +278,7 @@ pub(crate) fn put_check(
         row.service_tags = found.tags.clone();
         Some(found.clone())
     };
+
     row.create_index = writer.index;
     row.modify_index = writer.index;
     let old = catalog.check(node, &row.id).cloned();
@@ -282,6 +294,7 @@ pub(crate) fn put_check(
             remove_check(writer, node, &old.id);
         }
     }
+
     let row = writer.tables.catalog.load_check(row);
     touch_check(writer, &row, instance.as_deref(), false);
     if row.status == CheckStatus::Critical {
@@ -296,7 +309,8 @@ pub(crate) fn remove_service(writer: &mut Writer<'_>, node: &NodeName, id: &Serv
     let Some(row) = catalog.service(node, id).cloned() else {
         return;
     };
-    for check in catalog.checks_of(node, id).cloned().collect::<Vec<_>>() {
+    let checks: Vec<_> = catalog.checks_of(node, id).cloned().collect();
+    for check in checks {
         remove_check(writer, node, &check.id);
     }
     writer.tables.catalog.unload_service(node, id);
@@ -318,7 +332,7 @@ pub(crate) fn remove_check(writer: &mut Writer<'_>, node: &NodeName, id: &CheckI
     session::end_for_check(writer, node, id);
 }
 
-/// Moves the indexes of everything that shows a check, and wakes its readers.
+/// Raises the index of every query that shows this check, and emits the events that wake them.
 fn touch_check(
     writer: &mut Writer<'_>,
     row: &CheckRow,

@@ -1,4 +1,4 @@
-//! What reads coordinates; every answer carries the index of the whole table.
+//! Reads of network coordinates, and sorting by distance. Every answer has the whole table's index.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use crate::ids::{Index, NodeName};
 /// One read of coordinates.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum CoordinateQuery {
-    /// The coordinates of every node, of one segment if one is named.
+    /// The coordinates of all nodes, limited to one network segment if a segment is given.
     Nodes(Option<String>),
-    /// The coordinates of one node, of one segment if one is named.
+    /// The coordinates of one node, limited to one network segment if a segment is given.
     Node(NodeName, Option<String>),
 }
 
@@ -27,17 +27,16 @@ pub(crate) fn answer(
         CoordinateQuery::Nodes(segment) => (tables.iter().collect(), segment),
         CoordinateQuery::Node(node, segment) => (tables.of(node).collect(), segment),
     };
-    let wanted = |row: &&&Arc<CoordinateRow>| segment.as_ref().is_none_or(|s| *s == row.segment);
     let rows = rows
-        .iter()
-        .filter(wanted)
-        .map(|row| Arc::clone(row))
+        .into_iter()
+        .filter(|row| segment.as_ref().is_none_or(|name| *name == row.segment))
+        .cloned()
         .collect();
     (tables.index, rows)
 }
 
-/// Sorts rows by the estimated round trip from a node. Nodes without a coordinate come last, and
-/// equal distances keep their order. Without a coordinate of the node itself, nothing moves.
+/// Sorts rows by their estimated round-trip time from the node `from`. Nodes without a coordinate
+/// come last, and ties keep their order. If `from` has no coordinate, the order is unchanged.
 ///
 /// Source: Consul 2.1 documentation, "Catalog HTTP API"; Consul 2.1 documentation of `near`.
 pub fn sort_near<T>(
@@ -53,7 +52,7 @@ pub fn sort_near<T>(
     rows.order_by_cached_key(|row| Distance(distance_s(tables, &origins, node_of(row))));
 }
 
-/// A number of seconds, as a sort key.
+/// A round-trip time in seconds. Unlike `f64`, it implements `Ord`, so it can be a sort key.
 struct Distance(f64);
 
 impl Ord for Distance {
@@ -76,11 +75,13 @@ impl PartialEq for Distance {
 
 impl Eq for Distance {}
 
-/// The distance within a segment that both are in; infinite if there is none.
+/// Returns the distance between two nodes in the first segment in which both have a coordinate, or
+/// infinity if they share no segment.
 fn distance_s(tables: &CoordinateTables, from: &[&Arc<CoordinateRow>], to: &NodeName) -> f64 {
-    let both = |origin: &&Arc<CoordinateRow>| {
-        let other = tables.get(to, &origin.segment)?;
-        Some(origin.coordinate.distance_s(&other.coordinate))
-    };
-    from.iter().find_map(both).unwrap_or(f64::INFINITY)
+    for origin in from {
+        if let Some(target) = tables.get(to, &origin.segment) {
+            return origin.coordinate.distance_s(&target.coordinate);
+        }
+    }
+    f64::INFINITY
 }

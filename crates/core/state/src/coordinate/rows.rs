@@ -1,4 +1,4 @@
-//! The rows: one coordinate for each node and segment.
+//! The table of network coordinates, which has one row for each node and network segment.
 
 use std::sync::Arc;
 
@@ -11,18 +11,19 @@ use crate::table::Table;
 /// How many dimensions a coordinate has.
 pub const DIMENSIONS: usize = 8;
 
-/// A network coordinate. Distances between coordinates are round trips in seconds.
+/// A network coordinate. The distance between two coordinates estimates their round-trip time, in
+/// seconds.
 ///
 /// Source: Consul 2.1 documentation of network coordinates.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct Coordinate {
-    /// The position in space.
+    /// The node's position in Euclidean space.
     pub vec: [f64; DIMENSIONS],
-    /// The estimated error; smaller is better.
+    /// The estimated error of this coordinate. Smaller is better.
     pub error: f64,
-    /// An offset for estimates, since real networks are not Euclidean.
+    /// An offset that is added to distances, because real networks are not Euclidean.
     pub adjustment: f64,
-    /// The part of a round trip that is the same to all others.
+    /// The part of the round-trip time that is the same from this node to every other node.
     pub height: f64,
 }
 
@@ -51,20 +52,25 @@ impl Coordinate {
         if adjusted > 0.0 { adjusted } else { distance }
     }
 
-    /// True if this measured coordinate is worth a write in place of the stored one. One without
-    /// measurements never is, so that the coordinate from a client stays.
+    /// True if this coordinate differs enough from the stored one to be worth a write. A coordinate
+    /// without measurements never is, so that it does not overwrite one that an API client has set.
     pub fn replaces(&self, stored: &Coordinate) -> bool {
-        /// Smaller moves are the noise of a local network.
+        /// The smallest movement worth a write, in seconds. Less is just noise on a local network.
         const MOVE_S_MIN: f64 = 0.000_25;
+
+        if *self == Coordinate::default() {
+            return false;
+        }
+        if *stored == Coordinate::default() {
+            return true;
+        }
         let squares = self
             .vec
             .iter()
             .zip(&stored.vec)
             .map(|(new, old)| (new - old).powi(2));
         let offset = (self.height + self.adjustment) - (stored.height + stored.adjustment);
-        let is_measured = |it: &Coordinate| *it != Coordinate::default();
-        is_measured(self)
-            && (!is_measured(stored) || squares.sum::<f64>().sqrt() + offset.abs() >= MOVE_S_MIN)
+        squares.sum::<f64>().sqrt() + offset.abs() >= MOVE_S_MIN
     }
 
     /// True if every number is finite.
@@ -80,9 +86,9 @@ impl Coordinate {
 /// The coordinate of a node.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct CoordinateRow {
-    /// The node, as it was registered.
+    /// The node's name, spelled as it is in the catalog.
     pub node: NodeName,
-    /// The part of the pool in which it was measured; empty for the whole pool.
+    /// The network segment of the measurements, or empty for the whole gossip pool.
     pub segment: String,
     pub coordinate: Coordinate,
 }
@@ -91,24 +97,25 @@ pub struct CoordinateRow {
 #[derive(Clone, Debug, Default)]
 pub struct CoordinateTables {
     rows: Table<(NodeName, String), Arc<CoordinateRow>>,
-    /// The index of the last change.
+    /// The index of the last change to any coordinate.
     pub(crate) index: Index,
 }
 
 impl CoordinateTables {
-    /// Every coordinate, by node.
+    /// Every coordinate, sorted by node.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<CoordinateRow>> {
         self.rows.values()
     }
 
-    /// The coordinates of a node, by segment.
+    /// The coordinates of a node, sorted by segment.
     pub fn of(&self, node: &NodeName) -> impl Iterator<Item = &Arc<CoordinateRow>> + use<'_> {
         let start = (node.folded(), String::new());
         let rows = self.rows.starting_at(&start);
-        rows.map_while(move |((name, _), row)| (*name == start.0).then_some(row))
+        rows.take_while(move |((name, _), _)| *name == start.0)
+            .map(|(_, row)| row)
     }
 
-    /// Puts a row in place.
+    /// Inserts a row, replacing any row for the same node and segment.
     pub(crate) fn load(&mut self, row: Arc<CoordinateRow>) {
         self.rows
             .insert((row.node.folded(), row.segment.clone()), row);
@@ -118,7 +125,7 @@ impl CoordinateTables {
         self.rows.get(&(node.folded(), segment.to_owned()))
     }
 
-    /// Removes the coordinates of a node. True if there were any.
+    /// Removes the coordinates of a node. Returns true if there were any.
     pub(crate) fn remove(&mut self, node: &NodeName) -> bool {
         let segments: Vec<String> = self.of(node).map(|row| row.segment.clone()).collect();
         for segment in &segments {

@@ -20,28 +20,27 @@ pub(crate) fn apply(writer: &mut Writer<'_>, updates: &[CoordinateRow]) -> Outco
             ..update.clone()
         };
         let coordinates = &mut writer.tables.coordinates;
-        if coordinates
-            .get(&row.node, &row.segment)
-            .is_none_or(|stored| **stored != row)
-        {
+        let stored = coordinates.get(&row.node, &row.segment);
+        if stored.is_none_or(|stored| **stored != row) {
             coordinates.load(Arc::new(row));
             is_changed = true;
         }
     }
     if is_changed {
-        touch(writer);
+        record_change(writer);
     }
     Outcome::Flag(is_changed)
 }
 
 /// Removes the coordinates of a removed node.
 pub(crate) fn remove_of_node(writer: &mut Writer<'_>, node: &NodeName) {
-    if writer.tables.coordinates.remove(node) {
-        touch(writer);
+    let had_coordinates = writer.tables.coordinates.remove(node);
+    if had_coordinates {
+        record_change(writer);
     }
 }
 
-fn touch(writer: &mut Writer<'_>) {
+fn record_change(writer: &mut Writer<'_>) {
     writer.tables.coordinates.index = writer.index;
     writer.events.push(Event::Coordinates);
 }

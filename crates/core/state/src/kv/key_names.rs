@@ -1,19 +1,19 @@
-//! The names that a new key may not have. Older keys, and restored ones, may have any name.
+//! Validates the names of new keys. Existing keys and restored keys may have any name.
 
-/// The reason why a key is invalid, if it is.
+/// Returns the error message for an invalid key name, or `None` if the name is valid.
 pub fn key_complaint(sent: &[u8]) -> Option<&'static str> {
     if sent.starts_with(b" ") || sent.ends_with(b" ") {
-        Some(KEY_BLANKS)
+        Some(SURROUNDING_SPACES)
     } else if sent
         .split(|byte| *byte == b'/')
         .any(|segment| segment == b"..")
     {
-        Some(KEY_PARENTS)
+        Some(PARENT_SEGMENT)
     } else {
         None
     }
 }
 
-/// Source: transcripts/kv/names.txt.
-const KEY_BLANKS: &str = "invalid key name, leading/trailing spaces are not allowed";
-const KEY_PARENTS: &str = "invalid key name, '..' segments are not allowed";
+/// The error message for a key that starts or ends with a space. Source: transcripts/kv/names.txt.
+const SURROUNDING_SPACES: &str = "invalid key name, leading/trailing spaces are not allowed";
+const PARENT_SEGMENT: &str = "invalid key name, '..' segments are not allowed";

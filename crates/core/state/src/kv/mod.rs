@@ -1,4 +1,5 @@
-//! Key/value: ordered byte keys with flags, a lock and two indexes.
+//! The key/value store. Keys are ordered byte strings. Each has a value, flags, a lock, and the
+//! indexes of its creation and its last change.
 //!
 //! Source: Consul 2.1 documentation of the KV store API; transcripts kv/*.
 

@@ -1,6 +1,6 @@
-//! Queries of keys, and the index of each answer. Clients wait for the index of a prefix to rise,
-//! but its remaining keys show nothing of a delete. So the index is that of the newest change among
-//! both the keys and the tombstones under the prefix.
+//! Answers KV queries, and finds the index of each answer. Clients wait for the index of a prefix
+//! to rise, but a delete leaves no trace in the remaining keys. The index of a prefix is therefore
+//! that of the newest change among both its keys and the tombstones of its deleted keys.
 //!
 //! Source: Consul 2.1 documentation, "Blocking queries"; transcripts kv/blocking, kv/basic.
 
@@ -14,17 +14,17 @@ use crate::acl::{Resource, RowFilter};
 use crate::ids::{Index, Key};
 use crate::watch::Topic;
 
-/// One read of keys.
+/// A read of the key/value store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum KvQuery {
-    /// One key.
+    /// The row of a single key.
     Get(Key),
     /// Every row under a prefix.
     List(Key),
-    /// The names under a prefix, cut after the first separator beyond it.
+    /// The key names under a prefix, each cut after the first separator that follows the prefix.
     Keys {
         prefix: Key,
-        /// Where names are cut; empty cuts nothing.
+        /// The separator after which names are cut. If it is empty, names are returned in full.
         separator: Vec<u8>,
     },
 }
@@ -32,16 +32,16 @@ pub enum KvQuery {
 /// The answer to a read of keys.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum KvBody {
-    /// Rows in byte order; none means not found.
+    /// Rows, sorted by the bytes of their keys. An empty list means that nothing was found.
     Rows(Vec<Arc<KvRow>>),
-    /// Names in byte order.
+    /// Key names, sorted by their bytes.
     Keys(Vec<Key>),
 }
 
 impl KvQuery {
-    /// The topics that end a wait for another answer. An empty list has the index of the whole
-    /// table and also wakes for neighbouring keys, as in Consul: clients that read several prefixes
-    /// one after the other rely on it.
+    /// The topics whose changes wake this query when it blocks. As in Consul, an empty list has the
+    /// index of the whole table and also wakes for neighbouring keys. Clients that read several
+    /// prefixes one after the other rely on that.
     pub(crate) fn topics(&self, tables: &KvTables) -> Vec<Topic> {
         match self {
             KvQuery::Get(key) => vec![Topic::KvKey(key.clone())],
@@ -74,7 +74,8 @@ pub(crate) fn answer(
             rows.retain(|row| filter.shows(Resource::Key, row.key()));
             (prefix_index(tables, prefix, newest), KvBody::Rows(rows))
         }
-        // The index of any other prefix depends on all its rows, and so does `is_filtered`.
+        // Only this case can skip rows. The index of a non-empty prefix depends on all of its rows,
+        // and so does `is_filtered` if the caller may not read every key.
         KvQuery::Keys { prefix, separator }
             if prefix.is_empty() && filter.shows_all(Resource::Key) =>
         {
@@ -83,28 +84,28 @@ pub(crate) fn answer(
         }
         KvQuery::Keys { prefix, separator } => {
             let mut newest = None;
-            let rows = tables.scan(prefix).filter(|row| {
-                newest = newest.max(Some(row.modify_index));
-                filter.shows(Resource::Key, row.key())
-            });
+            let rows = tables
+                .scan(prefix)
+                // Hidden rows count for the index too, so note it before they are filtered out.
+                .inspect(|row| newest = newest.max(Some(row.modify_index)))
+                .filter(|row| filter.shows(Resource::Key, row.key()));
             let keys = names(rows, prefix, separator);
             (prefix_index(tables, prefix, newest), KvBody::Keys(keys))
         }
     }
 }
 
-/// The index of a list of the keys with a prefix. This visits them all.
+/// Returns the index that a list of the keys under `prefix` would have. It visits every such key.
 pub fn list_index(tables: &KvTables, prefix: &Key) -> Index {
-    prefix_index(
-        tables,
-        prefix,
-        tables.scan(prefix).map(|row| row.modify_index).max(),
-    )
+    let newest = tables.scan(prefix).map(|row| row.modify_index).max();
+    prefix_index(tables, prefix, newest)
 }
 
-/// The index of the newest change under the prefix, deletions included. The empty prefix has the
-/// index of the whole table, and so has one without keys and tombstones. Tombstones of the deletion
-/// of a larger tree do not count for that.
+/// Returns the index of the newest change under a prefix, including deletions. `newest` is the
+/// highest modify index among the prefix's keys.
+///
+/// The empty prefix has the index of the whole table, and so does a prefix with neither keys nor
+/// tombstones. Tombstones from the recursive delete of a shorter prefix do not count in that test.
 ///
 /// Source: recordings random/kv1, random/kv2.
 fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index {
@@ -123,7 +124,7 @@ fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index
     if is_known { index } else { tables.index }
 }
 
-/// The names of the rows under a prefix.
+/// Returns the distinct names of `rows`, each cut after the first separator that follows `prefix`.
 pub(crate) fn names<'a>(
     rows: impl Iterator<Item = &'a Arc<KvRow>>,
     prefix: &Key,
@@ -139,18 +140,18 @@ pub(crate) fn names<'a>(
     names
 }
 
-/// The name up to and including the first separator beyond the prefix.
+/// Cuts a name after the first separator that follows its first `prefix_len` bytes.
 fn cut<'a>(name: &'a [u8], prefix_len: usize, separator: &[u8]) -> &'a [u8] {
     if separator.is_empty() {
         return name;
     }
     let rest = name.get(prefix_len..).unwrap_or_default();
-    match rest
+    let position = rest
         .windows(separator.len())
-        .position(|window| window == separator)
-    {
-        Some(at) => name
-            .get(..prefix_len + at + separator.len())
+        .position(|window| window == separator);
+    match position {
+        Some(position) => name
+            .get(..prefix_len + position + separator.len())
             .unwrap_or(name),
         None => name,
     }

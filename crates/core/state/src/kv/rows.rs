@@ -15,41 +15,42 @@ use crate::table::{HotSet, HotTable, Set, Tree, compare_by_key, read_ahead};
 
 /// One key with its value.
 ///
-/// The offset of the key's end, the tenancy, the key, the length of the attributes, the attributes
-/// and the value are one allocation, in this order. Tenancy and key are the row's key in the table,
-/// so that a lookup compares plain bytes. The attributes are the flags, the lock index and the
-/// session. Those at the end are left out if they are not set, so most rows have none.
+/// `bytes` packs these parts into one allocation, in this order: the offset of the key's end, the
+/// tenancy, the key, the length of the attributes, the attributes, and the value. The tenancy and
+/// the key together are the row's key in the table, so a lookup compares plain bytes. The
+/// attributes are the flags, the lock index and the session. Trailing attributes that are not set
+/// are omitted, so most rows have none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KvRow {
     bytes: Box<[u8]>,
-    /// The index of its creation.
     pub create_index: Index,
-    /// The index of its last change.
     pub modify_index: Index,
+    /// A note that the history attaches to the row of a newly created key. It is not serialised.
     pub(crate) creation: CreationSlot,
 }
 
 /// The lock of a row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Lock {
-    /// The session that holds it.
+    /// The session that holds the lock, if any.
     pub session: Option<SessionId>,
-    /// How often it was taken.
+    /// The number of times that the lock has been acquired.
     pub lock_index: u64,
 }
 
-/// Where each attribute of a row ends.
+/// The offset at which the flags end within a row's attributes. The lock index and the session
+/// follow them.
 const FLAGS_END: u8 = 8;
 const LOCK_INDEX_END: u8 = 16;
 const SESSION_END: u8 = 32;
 
 const OFFSET_BYTES: usize = size_of::<u32>();
 
-/// How many bytes of a row's key are its tenancy.
+/// The length of the tenancy, which is stored in front of each key.
 const TENANCY_BYTES: usize = 4;
 
 impl KvRow {
-    /// A row with both indexes at `index`.
+    /// Creates a row whose create index and modify index are both `index`.
     pub fn new(
         tenancy: Tenancy,
         key: &[u8],
@@ -72,12 +73,12 @@ impl KvRow {
         self.full_key().get(TENANCY_BYTES..).unwrap_or_default()
     }
 
-    /// The key as an identifier of its own.
+    /// Returns an owned copy of the key.
     pub fn key_owned(&self) -> Key {
         Key::from(self.key())
     }
 
-    /// The value; empty is the same as none.
+    /// The key's value. An empty value is not distinguished from a missing one.
     pub fn value(&self) -> &[u8] {
         let (_, value) = self.after_key();
         value
@@ -91,12 +92,12 @@ impl KvRow {
         }
     }
 
-    /// The user's number.
+    /// The key's flags: a number that clients may set, and that Tribune does not interpret.
     pub fn flags(&self) -> u64 {
         self.attribute(FLAGS_END).map_or(0, u64::from_ne_bytes)
     }
 
-    /// The row after its session has released the lock.
+    /// Returns a copy of the row whose lock has been released. The lock index is kept.
     #[must_use]
     pub(crate) fn without_session(&self) -> KvRow {
         let tenancy = self.full_key().get(..TENANCY_BYTES).unwrap_or_default();
@@ -112,14 +113,14 @@ impl KvRow {
         }
     }
 
-    /// The session that holds its lock.
+    /// The session that holds the row's lock, if any.
     pub fn session(&self) -> Option<SessionId> {
         self.attribute(SESSION_END)
             .map(Uuid::from_bytes)
             .map(SessionId)
     }
 
-    /// The row with an empty value.
+    /// Returns a copy of the row with an empty value.
     #[must_use]
     pub(crate) fn without_value(&self) -> KvRow {
         let value_offset = self.bytes.len() - self.value().len();
@@ -131,6 +132,7 @@ impl KvRow {
         }
     }
 
+    /// The tenancy followed by the key, which is how the table orders its rows.
     #[inline]
     fn full_key(&self) -> &[u8] {
         self.bytes
@@ -145,37 +147,37 @@ impl KvRow {
             .map_or(0, |offset| u32::from_ne_bytes(*offset) as usize)
     }
 
-    /// The attribute that ends at `end`; none if it is left out.
+    /// Returns the attribute that ends at offset `end`, or `None` if the row omits it.
     fn attribute<const BYTES: usize>(&self, end: u8) -> Option<[u8; BYTES]> {
         let (attributes, _) = self.after_key();
         attributes.get(..usize::from(end))?.last_chunk().copied()
     }
 
-    /// The attributes and the value.
+    /// Splits the bytes that follow the key into the attributes and the value.
     #[inline]
     fn after_key(&self) -> (&[u8], &[u8]) {
         let Some([length, rest @ ..]) = self.bytes.get(self.key_end()..) else {
-            return Default::default();
+            return (&[], &[]);
         };
         rest.split_at_checked(usize::from(*length))
             .unwrap_or_default()
     }
 }
 
-/// The bytes of a [`KvRow`].
+/// Packs the parts of a [`KvRow`] into its single byte buffer.
 #[expect(clippy::expect_used, reason = "the size of an entry limits a key")]
 fn pack(tenancy: &[u8], key: &[u8], flags: u64, lock: Lock, value: &[u8]) -> Box<[u8]> {
     let key_end = OFFSET_BYTES + TENANCY_BYTES + key.len();
-    let attribute_bytes = match lock {
-        Lock {
-            session: Some(_), ..
-        } => SESSION_END,
-        Lock {
-            lock_index: 1.., ..
-        } => LOCK_INDEX_END,
-        _ if flags != 0 => FLAGS_END,
-        _ => 0,
+    let attribute_bytes = if lock.session.is_some() {
+        SESSION_END
+    } else if lock.lock_index != 0 {
+        LOCK_INDEX_END
+    } else if flags != 0 {
+        FLAGS_END
+    } else {
+        0
     };
+
     let mut bytes = Vec::with_capacity(key_end + 1 + usize::from(attribute_bytes) + value.len());
     bytes.extend_from_slice(&u32::try_from(key_end).expect("a short key").to_ne_bytes());
     bytes.extend_from_slice(tenancy);
@@ -194,19 +196,27 @@ fn pack(tenancy: &[u8], key: &[u8], flags: u64, lock: Lock, value: &[u8]) -> Box
     bytes.into()
 }
 
-/// A row in a snapshot: key and value are copied once, into the snapshot.
+/// Serialises a row as a tuple. The key and the value are borrowed, so they are copied only once,
+/// straight into the output.
 impl Serialize for KvRow {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        struct Plain<'a>(&'a [u8]);
-        impl Serialize for Plain<'_> {
+        /// Serialises a slice as one byte string instead of as a sequence of numbers.
+        struct ByteString<'a>(&'a [u8]);
+        impl Serialize for ByteString<'_> {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 serializer.serialize_bytes(self.0)
             }
         }
-        let key = Plain(self.key());
-        let value = Plain(self.value());
+
+        let key = ByteString(self.key());
+        let value = ByteString(self.value());
         let indexes = (self.create_index, self.modify_index);
-        let lock = Some(self.lock()).filter(|lock| *lock != Lock::default());
+        let lock = self.lock();
+        let lock = if lock == Lock::default() {
+            None
+        } else {
+            Some(lock)
+        };
         (key, value, self.flags(), lock, indexes).serialize(serializer)
     }
 }
@@ -237,12 +247,12 @@ impl Borrow<[u8]> for KvItem {
 
 compare_by_key!(KvItem, |item| item.0.full_key());
 
-/// The rest of a deleted key, so that no index decreases.
+/// The record of a deleted key. It keeps the index of a prefix from decreasing after the delete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Tombstone {
-    /// The index of the deletion.
+    /// The index at which the key was deleted.
     pub index: Index,
-    /// The bytes of the prefix whose tree was deleted; none if the key itself was named.
+    /// The length of the prefix if a recursive delete removed the key, and otherwise `None`.
     pub tree_bytes: Option<u32>,
 }
 
@@ -250,15 +260,16 @@ pub(crate) struct Tombstone {
 #[derive(Clone, Debug, Default)]
 pub struct KvTables {
     pub(crate) rows: Tree<KvItem>,
-    /// Deleted keys, so that a prefix's index never decreases.
+    /// The tombstones of deleted keys, which keep the index of a prefix from decreasing.
     tombstones: HotTable<Key, Tombstone>,
-    /// The same by index, to find the oldest.
+    /// The tombstones sorted by index, so that the oldest is easy to find.
     tombstones_by_index: HotSet<(Index, Key)>,
-    /// The locks of each session.
+    /// The keys whose locks each session holds.
     pub(crate) held: Set<(SessionId, Key)>,
     /// The index of the newest change of the whole table, deletions included.
     pub(crate) index: Index,
-    /// The smallest index of any prefix: it rises when tombstones are reaped and at a restore.
+    /// A lower bound for the index of every prefix. It rises when tombstones are reaped, and when a
+    /// backup is restored.
     pub(crate) floor: Index,
     pub(crate) backup_bytes: BackupBytes,
 }
@@ -287,7 +298,7 @@ impl KvTables {
         self.rows.get(full_key(key).as_slice()).map(|item| &item.0)
     }
 
-    /// The lock of a key; that of an absent one was never taken.
+    /// Returns the lock of a key. A key that does not exist has a lock that was never acquired.
     pub(crate) fn lock(&self, key: &Key) -> Lock {
         self.get(key).map(|row| row.lock()).unwrap_or_default()
     }
@@ -299,18 +310,19 @@ impl KvTables {
         rows.take_while(move |row| row.full_key().starts_with(&first))
     }
 
-    /// The same, but faster for many rows. It reads a few dozen more than the caller takes.
+    /// Returns the rows under a prefix like `under`, but is faster if there are many. It prefetches
+    /// a few dozen rows beyond those that the caller consumes.
     pub(crate) fn scan(&self, prefix: &Key) -> impl Iterator<Item = &Arc<KvRow>> + use<'_> {
         let first = full_key(prefix.as_bytes());
         let rows = self.rows.starting_at(first.as_slice()).map(|item| &item.0);
-        // This reads both allocations of a row.
+        // `key_end` reads both allocations of a row, so both are loaded into the processor's cache.
         let rows = read_ahead(rows, |row| row.key_end());
         rows.take_while(move |row| row.full_key().starts_with(&first))
     }
 
-    /// The distinct names of all keys, where `name_of` cuts a key after its first folder. This
-    /// visits at most two keys of each folder: a jump costs more than a step, so it waits for the
-    /// second.
+    /// Returns the distinct top-level names, where `name_of` cuts a key after its first separator.
+    /// At most two keys are visited for each name. Seeking past a name's keys costs more than one
+    /// step, so the iterator seeks only when a second key has the same name.
     pub(crate) fn top_names(&self, name_of: impl Fn(&[u8]) -> &[u8]) -> Vec<Key> {
         let tenancy = full_key(&[]);
         let mut rows = self.rows.starting_at(tenancy.as_slice());
@@ -320,7 +332,8 @@ impl KvTables {
         {
             let name = name_of(row.key());
             if names.last().is_some_and(|last| last.as_bytes() == name) {
-                rows = self.rows.starting_at(end_of(&full_key(name)).as_slice());
+                let next_name = prefix_end(&full_key(name));
+                rows = self.rows.starting_at(next_name.as_slice());
             } else {
                 names.push(Key::from(name));
             }
@@ -328,49 +341,49 @@ impl KvTables {
         names
     }
 
-    /// The start that a prefix without keys has in common with its neighbours: the keys that share
-    /// the longest start with it, and those from which these branch off.
+    /// For a prefix without keys, returns the shorter prefix that covers its neighbours. These are
+    /// the keys that have the most leading bytes in common with it, and the next closest keys.
     pub(crate) fn shared_with_neighbours(&self, prefix: &Key) -> Key {
-        let shared = self.shared_outside(prefix.as_bytes(), prefix.as_bytes());
+        let shared = self.longest_match_outside(prefix.as_bytes(), prefix.as_bytes());
         if shared == 0 {
             return Key::default();
         }
         let nearest = prefix.as_bytes().get(..shared).unwrap_or_default();
-        // Neighbours share at least one byte.
-        Key(prefix
-            .0
-            .slice(..self.shared_outside(nearest, prefix.as_bytes()).max(1)))
+        let next_shared = self.longest_match_outside(nearest, prefix.as_bytes());
+        // Keep at least one byte: a key with nothing in common with the prefix is not a neighbour.
+        Key(prefix.0.slice(..next_shared.max(1)))
     }
 
-    /// The longest start that `name` shares with a key that does not begin with `start`.
-    fn shared_outside(&self, start: &[u8], name: &[u8]) -> usize {
-        let start = KvRow::new(Tenancy::default(), start, &[], 0, Lock::default(), Index(0));
-        let start = start.full_key();
+    /// Returns the greatest number of leading bytes that `name` has in common with any key that
+    /// does not start with `excluded`. `excluded` must be a prefix of `name`, so that only the keys
+    /// directly before and after its range need to be compared.
+    fn longest_match_outside(&self, excluded: &[u8], name: &[u8]) -> usize {
+        let first_row = KvRow::new(
+            Tenancy::default(),
+            excluded,
+            &[],
+            0,
+            Lock::default(),
+            Index(0),
+        );
+        let start = first_row.full_key();
         let before = self.rows.last_before(start);
-        let end = end_of(start);
+        let end = prefix_end(start);
         let after = self.rows.starting_at(end.as_slice()).next();
-        let shared = |item: &KvItem| {
-            item.0
-                .key()
-                .iter()
-                .zip(name)
-                .take_while(|(one, other)| one == other)
-                .count()
-        };
         before
             .into_iter()
             .chain(after)
-            .map(shared)
+            .map(|item| common_prefix_len(item.0.key(), name))
             .max()
             .unwrap_or_default()
     }
 
-    /// Every tombstone, by key.
+    /// Every tombstone, sorted by key.
     pub(crate) fn tombstones(&self) -> impl Iterator<Item = (&Key, &Tombstone)> {
         self.tombstones.iter()
     }
 
-    /// The tombstones from a key on.
+    /// The tombstones whose keys sort at or after `key`.
     pub(crate) fn tombstones_from(&self, key: &Key) -> impl Iterator<Item = (&Key, &Tombstone)> {
         self.tombstones.range::<_, Key>(key.clone()..)
     }
@@ -401,39 +414,42 @@ impl KvTables {
         }
     }
 
-    /// Removes the oldest tombstones up to an index, at most `most`. The floor rises so that no
-    /// prefix's index decreases.
-    pub(crate) fn reap(&mut self, through: Index, most: u32) {
-        for _ in 0..most {
-            let oldest = self.tombstones_by_index.get_min().cloned();
-            let Some((index, key)) = oldest.filter(|(index, _)| *index <= through) else {
+    /// Removes up to `count_max` of the oldest tombstones whose index is at most `through`. This
+    /// raises `floor`, so that the index of a prefix does not decrease.
+    pub(crate) fn reap(&mut self, through: Index, count_max: u32) {
+        for _ in 0..count_max {
+            let Some((index, key)) = self.tombstones_by_index.get_min().cloned() else {
                 return;
             };
+            if index > through {
+                return;
+            }
             self.remove_tombstone(&key);
             self.floor = self.floor.max(index);
         }
     }
 
-    /// Puts a row in place of the one before, and returns that.
+    /// Inserts a row, and returns the row that it replaced.
     pub(crate) fn put(&mut self, row: Arc<KvRow>) -> Option<Arc<KvRow>> {
         let old = self.rows.insert(KvItem(row.clone())).map(|old| old.0);
         self.backup_bytes.add(&row);
         self.backup_bytes.remove(old.as_ref());
-        let before = old.as_ref().and_then(|old| old.session());
-        let after = row.session();
-        if before == after {
+
+        let old_holder = old.as_ref().and_then(|old| old.session());
+        let new_holder = row.session();
+        if old_holder == new_holder {
             return old;
         }
-        if let Some(session) = before {
+        if let Some(session) = old_holder {
             self.held.remove(&(session, row.key_owned()));
         }
-        if let Some(session) = after {
+        if let Some(session) = new_holder {
             self.held.insert((session, row.key_owned()));
         }
         old
     }
 
-    /// Leaves a tombstone in place of a row, and returns the row.
+    /// Removes a key, leaves a tombstone in its place, and returns the removed row.
     pub(crate) fn remove(&mut self, key: &Key, tombstone: Tombstone) -> Option<Arc<KvRow>> {
         let KvItem(row) = self.rows.remove(full_key(key.as_bytes()).as_slice())?;
         self.backup_bytes.remove(Some(&row));
@@ -446,9 +462,16 @@ impl KvTables {
     }
 }
 
-/// The first name after all that begin with `start`.
-fn end_of(start: &[u8]) -> Vec<u8> {
-    let mut end = start.to_vec();
+fn common_prefix_len(left: &[u8], right: &[u8]) -> usize {
+    left.iter()
+        .zip(right)
+        .take_while(|(one, other)| one == other)
+        .count()
+}
+
+/// Returns the smallest key that sorts after every key that starts with `prefix`.
+fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+    let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
         if last < u8::MAX {
             end.push(last + 1);
@@ -458,6 +481,7 @@ fn end_of(start: &[u8]) -> Vec<u8> {
     end
 }
 
+/// Puts the default tenancy in front of a key, which gives its key in the table.
 fn full_key(key: &[u8]) -> SmallVec<[u8; 128]> {
     let mut bytes = SmallVec::with_capacity(TENANCY_BYTES + key.len());
     bytes.extend_from_slice(&Tenancy::default().0.to_be_bytes());
@@ -465,7 +489,7 @@ fn full_key(key: &[u8]) -> SmallVec<[u8; 128]> {
     bytes
 }
 
-/// The keys that an entry has changed, each before and after.
+/// The old and the new row of each key that a log entry has changed. `None` means no such key.
 pub(crate) type KeyChanges = SmallVec<[(Option<Arc<KvRow>>, Option<Arc<KvRow>>); 1]>;
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! Writes of keys. Clients that share a key coordinate through conditions: a write can require a
-//! modify index, or take a lock for a session. Entries are applied one at a time, so nothing comes
-//! between the test and the write. Locks are advisory: a plain write succeeds without them.
+//! Writes to the key/value store. Clients that share a key coordinate through conditions: a write
+//! can require a modify index, or acquire a lock for a session. Log entries are applied one at a
+//! time, so the test and the write are atomic. Locks are advisory: a plain write ignores them.
 //!
 //! Source: Consul 2.1 documentation, "KV Store HTTP API"; transcripts kv/cas, session/locks.
 
@@ -16,38 +16,35 @@ use crate::ids::{Index, Key, SessionId, Tenancy};
 use crate::outcome::{Outcome, Refusal};
 use crate::store::Writer;
 
-/// The value and flags of a write.
+/// A key with the value and the flags to write to it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct KvSet {
-    /// Which key.
     pub key: Key,
-    /// Its new value.
     pub value: Bytes,
-    /// Its new flags.
     pub flags: u64,
 }
 
-/// One write of keys.
+/// A write to the key/value store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum KvCommand {
-    /// Writes a key, also if a session holds its lock.
+    /// Writes a key, even if a session holds its lock.
     Set(KvSet),
-    /// Writes a key if its modify index is this; 0 means that it must not exist.
+    /// Writes a key if it has the given modify index. Index 0 means that the key must not exist.
     Cas(KvSet, Index),
-    /// Writes a key and takes its lock for a session. The text is the session as sent.
+    /// Writes a key and acquires its lock. The string is the session id as the client sent it.
     Lock(KvSet, String),
     /// Writes a key and releases its lock.
     Unlock(KvSet, String),
     /// Removes a key.
     Delete(Key),
-    /// Removes a key if its modify index is this.
+    /// Removes a key if it has the given modify index.
     DeleteCas(Key, Index),
     /// Removes every key under a prefix.
     DeleteTree(Key),
 }
 
 impl KvCommand {
-    /// Its key or prefix.
+    /// The key that the command changes, or the prefix of a recursive delete.
     pub fn key(&self) -> &Key {
         match self {
             KvCommand::Set(set)
@@ -60,7 +57,7 @@ impl KvCommand {
         }
     }
 
-    /// True if it only removes keys.
+    /// True if the command only removes keys.
     pub fn only_deletes(&self) -> bool {
         matches!(
             self,
@@ -69,7 +66,7 @@ impl KvCommand {
     }
 }
 
-/// Applies one write.
+/// Applies a KV write. The outcome's flag is false if the write's condition did not hold.
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &KvCommand) -> Outcome {
     let is_done = match command {
         KvCommand::Set(set) => {
@@ -88,18 +85,18 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &KvCommand) -> Outcome {
             Some(id) => lock(writer, set, id),
             None => return unknown_session(session),
         },
-        // An unknown session holds no lock, which is not an error; a missing session is one.
+        // Unlocking with an unknown session returns false, but omitting the session is an error.
         // Source: transcripts/cli/kv.txt, transcripts/txn/more.txt.
         KvCommand::Unlock(_, session) if session.is_empty() => return unknown_session(session),
-        KvCommand::Unlock(set, session) => {
-            let id = writer.tables.sessions.parse(session);
-            id.is_some_and(|id| unlock(writer, set, id))
-        }
+        KvCommand::Unlock(set, session) => match writer.tables.sessions.parse(session) {
+            Some(id) => unlock(writer, set, id),
+            None => false,
+        },
         KvCommand::Delete(key) => {
             delete(writer, key, None);
             true
         }
-        // An absent key counts as deleted, whatever the index.
+        // Deleting a key that does not exist succeeds, whichever index is expected.
         KvCommand::DeleteCas(key, expected) => {
             let row = writer.tables.kv.get(key);
             let is_current = row.is_none_or(|row| row.modify_index == *expected);
@@ -125,21 +122,18 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &KvCommand) -> Outcome {
     Outcome::Flag(is_done)
 }
 
-/// Gives a key the value and the flags of a row, or deletes it, as a client would.
+/// Writes the value and the flags of `row` to a key, or deletes the key if `row` is `None`. The
+/// effect is the same as that of a client's plain write or delete.
 pub(crate) fn replace(writer: &mut Writer<'_>, key: &Key, row: Option<&KvRow>) {
     let Some(row) = row else {
         return delete(writer, key, None);
     };
-    let value = Bytes::copy_from_slice(row.value());
-    write(
-        writer,
-        &KvSet {
-            key: key.clone(),
-            value,
-            flags: row.flags(),
-        },
-        None,
-    );
+    let set = KvSet {
+        key: key.clone(),
+        value: Bytes::copy_from_slice(row.value()),
+        flags: row.flags(),
+    };
+    write(writer, &set, None);
 }
 
 fn unknown_session(session: &str) -> Outcome {
@@ -150,7 +144,7 @@ fn unknown_session(session: &str) -> Outcome {
     })
 }
 
-/// False if another session holds the lock.
+/// Writes a key and acquires its lock. Returns false if another session holds the lock.
 fn lock(writer: &mut Writer<'_>, set: &KvSet, session: SessionId) -> bool {
     let Lock {
         session: holder,
@@ -161,71 +155,59 @@ fn lock(writer: &mut Writer<'_>, set: &KvSet, session: SessionId) -> bool {
         Some(_) => return false,
         None => lock_index + 1,
     };
-    write(
-        writer,
-        set,
-        Some(Lock {
-            session: Some(session),
-            lock_index,
-        }),
-    );
+    let acquired = Lock {
+        session: Some(session),
+        lock_index,
+    };
+    write(writer, set, Some(acquired));
     true
 }
 
-/// False if the session does not hold the lock.
+/// Writes a key and releases its lock. Returns false if the session does not hold the lock.
 fn unlock(writer: &mut Writer<'_>, set: &KvSet, session: SessionId) -> bool {
     let lock = writer.tables.kv.lock(&set.key);
-    let is_holder = lock.session == Some(session);
-    if is_holder {
-        write(
-            writer,
-            set,
-            Some(Lock {
-                session: None,
-                ..lock
-            }),
-        );
+    if lock.session != Some(session) {
+        return false;
     }
-    is_holder
+    let released = Lock {
+        session: None,
+        ..lock
+    };
+    write(writer, set, Some(released));
+    true
 }
 
-/// Deletes a key, as part of a tree if the bytes of that tree's prefix are given.
+/// Deletes a key. For a recursive delete, `tree_bytes` is the length of the deleted prefix.
 fn delete(writer: &mut Writer<'_>, key: &Key, tree_bytes: Option<u32>) {
-    let Writer {
-        tables,
-        index,
-        events,
-        keys,
-        ..
-    } = writer;
-    if let Some(row) = tables.kv.remove(
-        key,
-        Tombstone {
-            index: *index,
-            tree_bytes,
-        },
-    ) {
-        keys.push((Some(row), None));
-        events.push(Event::Kv {
-            key: key.clone(),
-            removed: true,
-        });
-    }
+    let tombstone = Tombstone {
+        index: writer.index,
+        tree_bytes,
+    };
+    let Some(row) = writer.tables.kv.remove(key, tombstone) else {
+        return;
+    };
+    writer.keys.push((Some(row), None));
+    writer.events.push(Event::Kv {
+        key: key.clone(),
+        removed: true,
+    });
 }
 
-/// Writes a key. An identical row changes nothing, so that no query wakes without need. Without a
-/// new lock, the holder stays and the lock index becomes zero.
+/// Writes a key. Writing an identical row changes nothing, so it wakes no blocking query. If `lock`
+/// is `None`, the current holder keeps the lock, but the lock index is reset to zero.
 fn write(writer: &mut Writer<'_>, set: &KvSet, lock: Option<Lock>) {
     let old = writer.tables.kv.get(&set.key);
     let lock = lock.unwrap_or(Lock {
         session: old.and_then(|old| old.session()),
         lock_index: 0,
     });
-    if old.is_some_and(|old| {
+    let is_unchanged = old.is_some_and(|old| {
         old.value() == &*set.value && old.flags() == set.flags && old.lock() == lock
-    }) {
+    });
+    if is_unchanged {
         return;
     }
+
     let index = writer.index;
     let create_index = old.map_or(index, |old| old.create_index);
     let mut row = KvRow::new(
@@ -243,11 +225,11 @@ fn write(writer: &mut Writer<'_>, set: &KvSet, lock: Option<Lock>) {
 
 fn put(writer: &mut Writer<'_>, key: &Key, mut row: KvRow) {
     row.modify_index = writer.index;
+    // A row copied from an earlier version must not keep that version's note from the history.
     row.creation.0.take();
     let row = Arc::new(row);
-    writer
-        .keys
-        .push((writer.tables.kv.put(row.clone()), Some(row)));
+    let old = writer.tables.kv.put(row.clone());
+    writer.keys.push((old, Some(row)));
     writer.tables.kv.index = writer.index;
     writer.events.push(Event::Kv {
         key: key.clone(),
@@ -256,11 +238,15 @@ fn put(writer: &mut Writer<'_>, key: &Key, mut row: KvRow) {
 }
 
 /// Releases or deletes every key that a session holds, and returns those keys.
-pub(crate) fn release_all(writer: &mut Writer<'_>, session: SessionId, delete: bool) -> Vec<Key> {
+pub(crate) fn release_all(
+    writer: &mut Writer<'_>,
+    session: SessionId,
+    should_delete: bool,
+) -> Vec<Key> {
     let keys: Vec<Key> = writer.tables.kv.held.seconds_of(session).cloned().collect();
     for key in &keys {
-        if delete {
-            self::delete(writer, key, None);
+        if should_delete {
+            delete(writer, key, None);
         } else if let Some(row) = writer.tables.kv.get(key).cloned() {
             put(writer, key, row.without_session());
         }

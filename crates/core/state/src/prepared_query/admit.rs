@@ -1,5 +1,6 @@
-//! Checks a prepared query before it enters the log. Applying it cannot do that: versions of this
-//! program may differ in which definitions and regular expressions they accept.
+//! Validates a prepared query before it enters the log. This cannot wait until the entry is
+//! applied, because servers of different versions may accept different definitions and regular
+//! expressions, and all servers must apply an entry in the same way.
 
 use tribune_api::duration::GoDuration;
 use tribune_api::prepared_query::{PreparedQuery, ServiceQuery};
@@ -13,14 +14,16 @@ use crate::outcome::Outcome;
 use crate::secret::HIDDEN;
 use crate::store::Tables;
 
-/// A watch of a query holds one blocking query for each target.
+/// Limits a query's failover targets, because watching it holds one blocking query per target.
 pub(super) const FAILOVER_TARGETS_MAX: usize = 64;
-/// Room for as many queries as there may be, each with a few tags and datacenters.
+/// Limits the total size of all prepared queries. It is enough for the maximum number of queries,
+/// each with a few tags and datacenters.
 pub(super) const QUERIES_BYTES_MAX: usize = 48 << 20;
-/// Each variable may become a whole name.
+/// Limits the variables in a template, because each may expand to the whole name that was queried.
 pub(super) const VARIABLES_MAX: usize = 256;
 
-/// Returns the outcome of a write if it ends here. A change needs the permission for both names.
+/// Checks the permissions for a write and validates it. Returns an outcome if the write is refused,
+/// and `None` if it should be proposed. An update needs permission for the old and the new name.
 pub(crate) fn admit(
     tables: &Tables,
     rights: &Rights,
@@ -31,45 +34,70 @@ pub(crate) fn admit(
         PreparedCommand::Delete(_) => None,
     };
     let old = replaced(&tables.prepared, command);
-    let rows = new
-        .into_iter()
-        .chain(old.iter().flatten().map(|row| &***row));
-    rows.filter_map(|row| row.need(Access::Write))
-        .try_for_each(|need| rights.require(need))?;
-    let checked = old.and_then(|old| {
-        let Some(row) = new else { return Ok(()) };
-        let query = row.query();
-        validate(&query)?;
-        check_fits(tables, row)?;
-        // A restore may bring more than the limit. Such queries can still shrink.
-        let growth = row.bytes().saturating_sub(old.map_or(0, |old| old.bytes()));
-        if growth > 0 && tables.prepared.bytes + growth > QUERIES_BYTES_MAX {
-            return Err(QueryWriteError::TooManyBytes);
-        }
-        if row.is_template {
-            let old_count = old.map_or(0, |old| template::count_variables(old.query()));
-            if template::count_variables(query.clone()) > VARIABLES_MAX.max(old_count) {
-                return Err(DefinitionError::TooManyVariables.into());
-            }
-            template::render(&query, "")?;
-        }
-        Ok(())
-    });
-    Ok(checked.err().map(Outcome::from))
+
+    if let Some(row) = new {
+        require_write(rights, row)?;
+    }
+    if let Ok(Some(row)) = &old {
+        require_write(rights, row)?;
+    }
+
+    let result = match (old, new) {
+        (Err(error), _) => Err(error),
+        (Ok(old), Some(new)) => check_new_row(tables, new, old.map(|old| &**old)),
+        (Ok(_), None) => Ok(()),
+    };
+    Ok(result.err().map(Outcome::from))
 }
 
-/// Says why a write of this query would be refused in any cluster. A restore takes it anyway.
+fn require_write(rights: &Rights, row: &PreparedRow) -> Result<(), Denial> {
+    match row.need(Access::Write) {
+        Some(need) => rights.require(need),
+        None => Ok(()),
+    }
+}
+
+/// Validates a query that is created or that replaces `old`, and checks it against the limits.
+fn check_new_row(
+    tables: &Tables,
+    row: &PreparedRow,
+    old: Option<&PreparedRow>,
+) -> Result<(), QueryWriteError> {
+    let query = row.query();
+    validate(&query)?;
+    check_fits(tables, row)?;
+
+    // A restore can leave the table above its size limit, so only growth is refused.
+    let growth = row
+        .bytes()
+        .saturating_sub(old.map_or(0, PreparedRow::bytes));
+    if growth > 0 && tables.prepared.bytes + growth > QUERIES_BYTES_MAX {
+        return Err(QueryWriteError::TooManyBytes);
+    }
+
+    if row.is_template {
+        let old_count = old.map_or(0, |old| template::count_variables(old.query()));
+        if template::count_variables(query.clone()) > VARIABLES_MAX.max(old_count) {
+            return Err(DefinitionError::TooManyVariables.into());
+        }
+        template::render(&query, "")?;
+    }
+    Ok(())
+}
+
+/// Returns the reason why any cluster would refuse to write this query, if there is one. A restore
+/// accepts such a query anyway.
 pub fn complaint(row: &PreparedRow) -> Option<String> {
     let query = row.query();
-    if let Err(why) = validate(&query) {
-        return Some(why.to_string());
+    if let Err(error) = validate(&query) {
+        return Some(error.to_string());
     }
     if !row.is_template {
         return None;
     }
     template::render(&query, "")
         .err()
-        .map(|why| why.to_string())
+        .map(|error| error.to_string())
 }
 
 fn validate(query: &PreparedQuery) -> Result<(), DefinitionError> {
@@ -86,9 +114,9 @@ fn validate(query: &PreparedQuery) -> Result<(), DefinitionError> {
     let ttl = &query.dns.ttl;
     match ttl.parse() {
         Ok(GoDuration(nanos)) if nanos < 0 => Err(DefinitionError::NegativeTtl { nanos }),
-        Err(why) if !ttl.is_empty() => Err(DefinitionError::InvalidTtl {
+        Err(error) if !ttl.is_empty() => Err(DefinitionError::InvalidTtl {
             ttl: ttl.clone(),
-            why,
+            why: error,
         }),
         _ => Ok(()),
     }
@@ -98,23 +126,25 @@ fn validate_service(query: &ServiceQuery) -> Result<(), DefinitionError> {
     let failover = &query.failover;
     let nearest = query.failover.nearest_n;
     let targets = failover.targets.as_deref().unwrap_or_default();
-    let has_list = failover
+    let has_datacenters = failover
         .datacenters
         .as_ref()
         .is_some_and(|names| !names.is_empty());
-    Err(if query.service.is_empty() {
-        DefinitionError::NoService
+    let has_other_failover = nearest > 0 || has_datacenters;
+
+    if query.service.is_empty() {
+        Err(DefinitionError::NoService)
     } else if nearest < 0 {
-        DefinitionError::NegativeNearest(nearest)
-    } else if !targets.is_empty() && (nearest > 0 || has_list) {
-        DefinitionError::MixedFailover
+        Err(DefinitionError::NegativeNearest(nearest))
+    } else if !targets.is_empty() && has_other_failover {
+        Err(DefinitionError::MixedFailover)
     } else if targets.len() > FAILOVER_TARGETS_MAX {
-        DefinitionError::TooManyTargets
+        Err(DefinitionError::TooManyTargets)
     } else if !query.peer.is_empty() || targets.iter().any(|target| !target.peer.is_empty()) {
-        DefinitionError::Peering
+        Err(DefinitionError::Peering)
     } else if !query.sameness_group.is_empty() {
-        DefinitionError::SamenessGroup
+        Err(DefinitionError::SamenessGroup)
     } else {
-        return Ok(());
-    })
+        Ok(())
+    }
 }

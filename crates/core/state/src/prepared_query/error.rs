@@ -1,7 +1,7 @@
 //! Why a write of a prepared query is refused.
 //!
-//! Invariant: the messages of applying a write are never reworded, since servers compare the hashes
-//! of refusals.
+//! Invariant: a message that applying a log entry can produce is never reworded, because servers
+//! compare the hashes of refusals.
 //! Source: recordings query/, random/query*.
 
 use tribune_api::duration::ParseDurationError;
@@ -39,8 +39,8 @@ pub(super) enum QueryWriteError {
     InvalidSession(String),
 }
 
-/// True if a write was refused with this text because it exceeds a limit. Servers send no more than
-/// the text.
+/// True if `refusal` is the message for a write that exceeds a limit. This has to compare strings,
+/// because servers send only the message of a refusal.
 pub fn is_over_limit(refusal: &str) -> bool {
     let errors = [
         QueryWriteError::TooMany,
@@ -59,7 +59,7 @@ impl From<QueryWriteError> for Outcome {
     }
 }
 
-/// What is wrong with a query, whatever the others are.
+/// A mistake in a query's own definition, which does not depend on any stored data.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DefinitionError {
     #[error("Must be bound to a session")]
@@ -91,7 +91,7 @@ pub(super) enum DefinitionError {
     SamenessGroup,
 }
 
-/// Why a template cannot be filled in.
+/// The reason why the variables of a template cannot be filled in.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum TemplateError {
     #[error("Bad Template.Type '{0}'")]

@@ -19,18 +19,18 @@ use crate::shared_strings::TextMap;
 pub struct Execute {
     /// The id or the name of the query.
     pub name: String,
-    /// Replaces the query's `Near`, unless it is empty.
+    /// Overrides the query's `Near` setting. An empty string keeps that setting.
     pub near: String,
-    /// The node and the datacenter of the agent that asks.
+    /// The node name of the agent that sends the request.
     pub agent: NodeName,
     pub agent_datacenter: String,
-    /// True if that agent has `translate_wan_addrs`.
+    /// True if the requesting agent has `translate_wan_addrs` enabled.
     pub uses_wan_addresses: bool,
-    /// The address that `_ip` stands for.
+    /// The client's IP address, which `near=_ip` refers to.
     pub client: Option<IpAddr>,
-    /// The most instances; 0 for all.
+    /// The maximum number of instances to return, or 0 for no limit.
     pub limit: usize,
-    /// True for the mesh endpoints of the service.
+    /// True to return the service's mesh endpoints instead of its instances.
     pub connect: bool,
 }
 
@@ -39,15 +39,15 @@ pub struct Execute {
 pub struct Execution {
     pub service: String,
     pub instances: Vec<Instance>,
-    /// As the query has it.
+    /// The DNS TTL from the query's definition, as an unparsed duration.
     pub dns_ttl: String,
-    /// The datacenter of the instances; without any, the last one that answered.
+    /// The datacenter of the instances. If there are none, this is the last one that answered.
     pub datacenter: String,
-    /// The number of other datacenters that were asked.
+    /// The number of other datacenters that were queried during failover.
     pub failovers: usize,
-    /// True if access control left instances out.
+    /// True if instances were omitted because the token may not read them.
     pub is_filtered: bool,
-    /// The time since the server has heard from the leader; none without a leader.
+    /// The time since the server last heard from the leader, or `None` if there is no leader.
     pub last_contact_ms: Option<u64>,
 }
 
@@ -58,66 +58,77 @@ pub struct QueryTarget {
     pub service: String,
 }
 
-/// What the result of a prepared query depends on. It stays until one of these indexes moves.
+/// The indexes that the result of a prepared query depends on. The result stays valid until one of
+/// them changes.
 #[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct Dependencies {
-    /// The index of all definitions.
+    /// The index of the table of prepared query definitions.
     pub definitions: Index,
-    /// Each place that was asked, with its index; none if it has not answered.
+    /// Each target that was queried, with the index of its answer, or `None` if it did not answer.
     pub targets: Vec<(QueryTarget, Option<Index>)>,
-    /// True if they were asked for mesh endpoints.
+    /// True if the targets were queried for mesh endpoints.
     pub connect: bool,
 }
 
 impl Execution {
-    /// How long resolvers may cache it, if the query says so.
+    /// How long DNS resolvers may cache the result, or `None` if the query sets no TTL.
     pub fn ttl(&self) -> Option<Duration> {
         self.dns_ttl.parse().ok().map(GoDuration::to_std)
     }
 }
 
-/// True if an instance of the query's service is healthy, and has its tags and metadata.
+/// True if an instance is healthy, and has the tags and the metadata that the query asks for.
 pub fn selects(query: &ServiceQuery, instance: &Instance) -> bool {
     let consumer = Consumer::Dns {
         only_passing: query.only_passing,
     };
-    let is_ignored = |check: &CheckRow| {
-        query
-            .ignore_check_ids
-            .iter()
-            .flatten()
-            .any(|id| id == check.id.as_str())
-    };
-    let fits_tag = |tag: &String| match tag.strip_prefix('!') {
-        Some(tag) => !has_tag(&instance.service, tag),
-        None => has_tag(&instance.service, tag),
-    };
-    instance
+    let is_healthy = instance
         .checks
         .iter()
-        .all(|check| !consumer.excludes(&check.status) || is_ignored(check))
-        && query.tags.iter().flatten().all(fits_tag)
+        .all(|check| !consumer.excludes(&check.status) || is_ignored(query, check));
+    is_healthy
+        && query
+            .tags
+            .iter()
+            .flatten()
+            .all(|tag| matches_tag(instance, tag))
         && has_meta(instance.node.meta.as_ref(), query.node_meta.as_ref())
         && has_meta(instance.service.meta.as_ref(), query.service_meta.as_ref())
 }
 
-fn has_meta(meta: Option<&TextMap>, wanted: Option<&BTreeMap<String, String>>) -> bool {
-    let value = |key| meta.and_then(|meta| meta.get(key));
-    wanted
-        .into_iter()
-        .flatten()
-        .all(|(key, wanted)| value(key) == Some(wanted.as_str()))
+fn is_ignored(query: &ServiceQuery, check: &CheckRow) -> bool {
+    let mut ignored_ids = query.ignore_check_ids.iter().flatten();
+    ignored_ids.any(|id| id == check.id.as_str())
 }
 
-/// Sorts by the round trip from a node. Its own instances come first, also without a coordinate.
+/// True if the instance has the tag. A leading `!` means that it must not have the tag.
+fn matches_tag(instance: &Instance, tag: &str) -> bool {
+    match tag.strip_prefix('!') {
+        Some(excluded) => !has_tag(&instance.service, excluded),
+        None => has_tag(&instance.service, tag),
+    }
+}
+
+fn has_meta(meta: Option<&TextMap>, wanted: Option<&BTreeMap<String, String>>) -> bool {
+    let Some(wanted) = wanted else {
+        return true;
+    };
+    wanted
+        .iter()
+        .all(|(key, value)| meta.and_then(|meta| meta.get(key)) == Some(value.as_str()))
+}
+
+/// Sorts instances by their round-trip time from `node`. Instances on that node come first, even if
+/// it has no coordinate.
 pub fn sort_from(coordinates: &CoordinateTables, node: &NodeName, instances: &mut [Instance]) {
     sort_near(coordinates, node, instances, |instance| &instance.node.node);
     let node = node.folded();
     instances.sort_by_cached_key(|instance| instance.node.node.folded() != node);
 }
 
-/// The places to ask in turn after the query's own. `others` are all datacenters except `home`, the
-/// nearest first.
+/// Returns the failover targets in the order in which to try them. `home` is the query's own
+/// datacenter, and `others` lists all other datacenters, nearest first. Unknown datacenters and
+/// duplicates are skipped.
 pub fn failover_order(query: &ServiceQuery, home: &str, others: &[&str]) -> Vec<QueryTarget> {
     let failover = &query.failover;
     let nearest = others
@@ -129,27 +140,39 @@ pub fn failover_order(query: &ServiceQuery, home: &str, others: &[&str]) -> Vec<
         .targets
         .iter()
         .flatten()
-        .map(|it| (&*it.datacenter, &*it.service));
+        .map(|target| (&*target.datacenter, &*target.service));
+    // In each pair of datacenter and service, an empty string stands for the query's own.
+    let candidates = nearest.chain(listed).map(|name| (name, "")).chain(targets);
+
+    // The list starts with the query's own target so that duplicates of it are skipped too. That
+    // first item is not returned.
     let mut order = vec![QueryTarget {
         datacenter: home.into(),
         service: query.service.clone(),
     }];
-    for (name, service) in nearest.chain(listed).map(|name| (name, "")).chain(targets) {
-        let name = if name.is_empty() { home } else { name };
-        let mut known = others.iter().copied().chain([home]);
-        let target = known
-            .find(|known| is_same_datacenter(known, name))
-            .map(|name| QueryTarget {
-                datacenter: name.to_owned(),
-                service: if service.is_empty() {
-                    &query.service
-                } else {
-                    service
-                }
-                .to_owned(),
-            });
-        let new = target.filter(|target| !order.contains(target));
-        order.extend(new);
+    for (datacenter, service) in candidates {
+        let datacenter = if datacenter.is_empty() {
+            home
+        } else {
+            datacenter
+        };
+        let service = if service.is_empty() {
+            &query.service
+        } else {
+            service
+        };
+        let mut known_datacenters = others.iter().copied().chain([home]);
+        let Some(known) = known_datacenters.find(|known| is_same_datacenter(known, datacenter))
+        else {
+            continue;
+        };
+        let target = QueryTarget {
+            datacenter: known.to_owned(),
+            service: service.to_owned(),
+        };
+        if !order.contains(&target) {
+            order.push(target);
+        }
     }
     order.split_off(1)
 }

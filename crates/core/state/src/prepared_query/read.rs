@@ -1,6 +1,7 @@
 //! Reads the definitions of prepared queries.
 //!
-//! Invariant: only a management token sees a stored token, and the ids of queries without a name.
+//! Invariant: only a management token can see the token stored in a query, or list the queries that
+//! have no name.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -11,13 +12,13 @@ use super::write::NOT_AN_ID;
 use crate::acl::{Access, Resource, Rights, RowFilter, is_uuid};
 use crate::secret::HIDDEN;
 
-/// Variants are appended, never reordered.
+/// A read of prepared query definitions. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum PreparedRead {
     List,
     /// The query with this id.
     Get(String),
-    /// The query that this id or name stands for, with its variables filled in.
+    /// The query that this id or name resolves to. A template has its variables filled in.
     Resolve(String),
 }
 
@@ -39,22 +40,17 @@ pub(crate) fn answer(
     filter: &RowFilter<'_>,
 ) -> Result<Vec<PreparedRow>, PreparedError> {
     let is_management = rights.allows(Resource::Acl.write(""));
-    let shown = |mut row: PreparedRow| {
-        if !is_management && !row.token.is_empty() {
-            row.token = HIDDEN.into();
-        }
-        row
-    };
     let row = match read {
         PreparedRead::List => {
-            let is_listed = |row: &PreparedRow| {
-                is_management
-                    || row
-                        .need(Access::Read)
-                        .is_some_and(|need| filter.allows(need))
+            let is_readable = |row: &PreparedRow| {
+                row.need(Access::Read)
+                    .is_some_and(|need| filter.allows(need))
             };
-            let rows = tables.iter().filter(|row| is_listed(row));
-            return Ok(rows.map(|row| shown(PreparedRow::clone(row))).collect());
+            let rows = tables
+                .iter()
+                .filter(|row| is_management || is_readable(row))
+                .map(|row| redacted(PreparedRow::clone(row), is_management));
+            return Ok(rows.collect());
         }
         PreparedRead::Get(id) if !is_uuid(id) => {
             return Err(PreparedError::Invalid(NOT_AN_ID.to_owned()));
@@ -63,24 +59,31 @@ pub(crate) fn answer(
         PreparedRead::Resolve(name) => tables.resolve(name),
     };
     let row = row.ok_or(PreparedError::NotFound)?;
-    if !is_management
-        && row
-            .need(Access::Read)
-            .is_some_and(|need| rights.require(need).is_err())
-    {
-        return Err(PreparedError::Denied);
+    if !is_management && let Some(need) = row.need(Access::Read) {
+        rights.require(need).map_err(|_| PreparedError::Denied)?;
     }
-    Ok(vec![shown(match read {
-        PreparedRead::Resolve(name) if row.is_template => {
-            if row.id.eq_ignore_ascii_case(name) {
-                let why = "a template needs a name to fill in: use one in place of its id";
-                return Err(PreparedError::Invalid(why.to_owned()));
-            }
-            let query = template::render(&row.query(), name);
-            query
-                .map_err(|why| PreparedError::Invalid(why.to_string()))?
-                .into()
-        }
+
+    let row = match read {
+        PreparedRead::Resolve(name) if row.is_template => render_template(row, name)?,
         _ => PreparedRow::clone(row),
-    })])
+    };
+    Ok(vec![redacted(row, is_management)])
+}
+
+fn render_template(row: &PreparedRow, name: &str) -> Result<PreparedRow, PreparedError> {
+    if row.id.eq_ignore_ascii_case(name) {
+        let message = "a template needs a name to fill in: use one in place of its id";
+        return Err(PreparedError::Invalid(message.to_owned()));
+    }
+    let query = template::render(&row.query(), name)
+        .map_err(|error| PreparedError::Invalid(error.to_string()))?;
+    Ok(query.into())
+}
+
+/// Hides the token that is stored in a query, unless the caller has a management token.
+fn redacted(mut row: PreparedRow, is_management: bool) -> PreparedRow {
+    if !is_management && !row.token.is_empty() {
+        row.token = HIDDEN.into();
+    }
+    row
 }

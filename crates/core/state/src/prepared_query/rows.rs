@@ -1,4 +1,4 @@
-//! The rows of prepared queries, and how a name finds one.
+//! The table of prepared queries, and the rules by which a name resolves to one of them.
 
 use std::sync::Arc;
 
@@ -10,25 +10,26 @@ use crate::acl::{Access, Credential, Need, Resource};
 use crate::ids::Index;
 use crate::table::{HotTable, Set};
 
-/// The longest name of a query, and of what a template answers: twice the longest DNS name.
+/// The maximum length of a query's name, and of a name that a template matches. It is about twice
+/// the length of the longest DNS name.
 pub(super) const QUERY_NAME_BYTES_MAX: usize = 512;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PreparedRow {
-    /// In lower case.
+    /// The query's UUID, in lower case.
     pub id: String,
     pub name: String,
     pub session: String,
     pub token: Credential,
     pub is_template: bool,
-    /// The other fields as JSON, so that a new one needs no new data format.
+    /// The remaining API fields as JSON, so that adding one does not change the data format.
     definition: Arc<str>,
     pub create_index: Index,
     pub modify_index: Index,
 }
 
 impl PreparedRow {
-    /// The query as the API has it, with its token.
+    /// Converts the row to the API's type. The result includes the query's token.
     pub fn query(&self) -> PreparedQuery {
         PreparedQuery {
             id: self.id.clone(),
@@ -41,7 +42,7 @@ impl PreparedRow {
         }
     }
 
-    /// The length of all its strings.
+    /// The total length of the row's strings, which counts towards the table's size limit.
     pub(super) fn bytes(&self) -> usize {
         let texts = [
             &self.id,
@@ -53,19 +54,27 @@ impl PreparedRow {
         texts.into_iter().map(str::len).sum()
     }
 
-    /// The permission for this query. One without a name needs none: its id is the secret.
+    /// Returns the permission needed to access this query. A plain query without a name needs none,
+    /// because its id acts as a secret. A template without a name matches every name, so it needs
+    /// permission for all names.
     pub(super) fn need(&self, access: Access) -> Option<Need<'_>> {
         let need = Resource::Query.need(access, &self.name);
-        if self.name.is_empty() {
-            self.is_template.then(|| need.and_below())
-        } else {
+        if !self.name.is_empty() {
             Some(need)
+        } else if self.is_template {
+            Some(need.and_below())
+        } else {
+            None
         }
     }
 
-    /// The template that answers every name has an empty one.
+    /// Returns the row's key in the table of names. A plain query without a name has no key, but a
+    /// template without a name has the empty key, which is a prefix of every name.
     fn name_key(&self) -> Option<String> {
-        (self.is_template || !self.name.is_empty()).then(|| self.name.to_lowercase())
+        if self.name.is_empty() && !self.is_template {
+            return None;
+        }
+        Some(self.name.to_lowercase())
     }
 }
 
@@ -102,13 +111,13 @@ impl From<PreparedQuery> for PreparedRow {
 #[derive(Clone, Debug, Default)]
 pub struct PreparedTables {
     by_id: HotTable<String, Arc<PreparedRow>>,
-    /// In lower case.
+    /// The queries keyed by their lowercase names.
     by_name: HotTable<String, Arc<PreparedRow>>,
-    /// The ids of a session in lower case, and of a query.
+    /// Pairs of a lowercase session id and the id of a query that is bound to that session.
     by_session: Set<(String, String)>,
-    /// The sum of [`PreparedRow::bytes`].
+    /// The sum of [`PreparedRow::bytes`] over all queries.
     pub(super) bytes: usize,
-    /// The index of the newest change.
+    /// The index of the last change to any prepared query.
     pub(crate) index: Index,
 }
 
@@ -117,26 +126,30 @@ impl PreparedTables {
         self.by_id.get(&id.to_lowercase())
     }
 
-    /// The query with this id, else with this name, else the template with the longest prefix.
+    /// Finds the query with this id, or else the query with this name, or else the template whose
+    /// name is the longest prefix of this name.
     pub(super) fn resolve(&self, name: &str) -> Option<&Arc<PreparedRow>> {
         if name.len() > QUERY_NAME_BYTES_MAX {
             return None;
         }
         let name = name.to_lowercase();
-        let prefixes = (0..name.len()).rev().filter_map(|end| name.get(..end));
-        let mut shorter = prefixes.filter_map(|prefix| self.by_name.get(prefix));
-        let exact = self.by_id.get(&name).or_else(|| self.by_name.get(&name));
-        exact.or_else(|| shorter.find(|row| row.is_template))
+        if let Some(row) = self.by_id.get(&name).or_else(|| self.by_name.get(&name)) {
+            return Some(row);
+        }
+        let prefixes_longest_first = (0..name.len()).rev().filter_map(|end| name.get(..end));
+        prefixes_longest_first
+            .filter_map(|prefix| self.by_name.get(prefix))
+            .find(|row| row.is_template)
     }
 
-    /// Another query that has the name of this one.
+    /// Returns a different query that already uses this row's name.
     pub(crate) fn rival(&self, row: &PreparedRow) -> Option<&Arc<PreparedRow>> {
         self.by_name
             .get(&row.name_key()?)
             .filter(|other| other.id != row.id)
     }
 
-    /// Every query, by id.
+    /// Every query, sorted by id.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<PreparedRow>> {
         self.by_id.values()
     }

@@ -1,7 +1,7 @@
 //! Fills in the variables of a template: `${name.full}`, `${name.prefix}`, `${name.suffix}`,
-//! `${match(N)}` and `${agent.segment}`. They work in every string of its `Service`.
+//! `${match(N)}` and `${agent.segment}`. They may appear in any string of its `Service` block.
 //!
-//! Invariant: a value is never searched for variables, so a name cannot add one.
+//! Invariant: substituted values are not expanded again, so a name cannot inject a variable.
 
 use tribune_api::prepared_query::{FailoverTarget, PreparedQuery, QueryFailover, ServiceQuery};
 
@@ -10,7 +10,8 @@ use crate::filter::{FilterError, Groups};
 
 const PREFIX_MATCH: &str = "name_prefix_match";
 
-/// The query that a template gives for a name. An error does not depend on the name.
+/// Fills in a template's variables for the queried `name`. Whether this fails does not depend on
+/// the name, so rendering with an empty name validates a template.
 pub(super) fn render(template: &PreparedQuery, name: &str) -> Result<PreparedQuery, TemplateError> {
     let options = &template.template;
     if options.kind != PREFIX_MATCH {
@@ -29,12 +30,10 @@ pub(super) fn render(template: &PreparedQuery, name: &str) -> Result<PreparedQue
     for text in strings_of(&mut query.service) {
         *text = variables.fill(text)?;
     }
-    if options.remove_empty_tags {
-        query
-            .service
-            .tags
-            .iter_mut()
-            .for_each(|tags| tags.retain(|tag| !tag.is_empty()));
+    if options.remove_empty_tags
+        && let Some(tags) = &mut query.service.tags
+    {
+        tags.retain(|tag| !tag.is_empty());
     }
     Ok(query)
 }
@@ -46,9 +45,9 @@ pub(super) fn count_variables(mut template: PreparedQuery) -> usize {
         .sum()
 }
 
-/// The strings that may have variables, in the order of their fields. The keys of maps have none.
+/// Returns the strings that may contain variables, in field order. Map keys are not expanded.
 fn strings_of(query: &mut ServiceQuery) -> Vec<&mut String> {
-    // The patterns name every field, so that a new one cannot be forgotten.
+    // The patterns list every field, so that adding a field is a compile error until it is handled.
     let ServiceQuery {
         service,
         sameness_group,
@@ -94,6 +93,7 @@ fn bad_regexp(error: FilterError) -> TemplateError {
     }
 }
 
+/// The values of the template variables for one queried name.
 struct Variables<'a> {
     name: &'a str,
     prefix: &'a str,
@@ -105,33 +105,45 @@ impl<'a> Variables<'a> {
         let mut filled = String::new();
         let mut rest = text;
         while let Some((before, after)) = rest.split_once("${") {
-            let unclosed = || TemplateError::Unclosed(text.to_owned());
-            let (variable, after) = after.split_once('}').ok_or_else(unclosed)?;
-            let unknown = || TemplateError::UnknownVariable(variable.to_owned());
-            filled.extend([before, self.value(variable.trim())?.ok_or_else(unknown)?]);
+            let Some((variable, after)) = after.split_once('}') else {
+                return Err(TemplateError::Unclosed(text.to_owned()));
+            };
+            let Some(value) = self.value(variable.trim())? else {
+                return Err(TemplateError::UnknownVariable(variable.to_owned()));
+            };
+            filled.push_str(before);
+            filled.push_str(value);
             rest = after;
         }
         Ok(filled + rest)
     }
 
-    /// None if there is no such variable.
+    /// Returns the value of a variable, or `None` if there is no variable of that name.
     fn value(&mut self, variable: &str) -> Result<Option<&'a str>, TemplateError> {
-        Ok(Some(match variable {
+        let value = match variable {
             "name.full" => self.name,
             "name.prefix" => self.prefix,
             "name.suffix" => self.name.strip_prefix(self.prefix).unwrap_or(self.name),
             "agent.segment" => "",
             _ => {
-                let number = (variable.strip_prefix("match("))
-                    .and_then(|rest| rest.strip_suffix(')')?.trim().parse().ok());
-                let Some(number) = number else {
+                let Some(number) = parse_match(variable) else {
                     return Ok(None);
                 };
-                let group = self.groups.as_mut().map(|groups| groups.get(number));
-                group.transpose().map_err(bad_regexp)?.unwrap_or_default()
+                match &mut self.groups {
+                    Some(groups) => groups.get(number).map_err(bad_regexp)?,
+                    // The template has no regular expression, so every group is empty.
+                    None => "",
+                }
             }
-        }))
+        };
+        Ok(Some(value))
     }
+}
+
+/// Returns `N` if the variable has the form `match(N)`.
+fn parse_match(variable: &str) -> Option<usize> {
+    let argument = variable.strip_prefix("match(")?.strip_suffix(')')?;
+    argument.trim().parse().ok()
 }
 
 #[cfg(test)]

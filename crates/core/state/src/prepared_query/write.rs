@@ -13,13 +13,13 @@ use crate::ids::SessionId;
 use crate::outcome::Outcome;
 use crate::store::{Tables, Writer};
 
-/// The most prepared queries of a datacenter: far more than one for each service.
+/// The maximum number of prepared queries in a datacenter. It allows far more than one per service.
 pub(super) const PREPARED_QUERIES_MAX: usize = 65_536;
 
-/// Variants are appended, never reordered.
+/// A write of a prepared query. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PreparedCommand {
-    /// The row has a new, random id.
+    /// Creates a query. The row already contains its newly generated random id.
     Create(Box<PreparedRow>),
     Update(Box<PreparedRow>),
     Delete(String),
@@ -28,10 +28,10 @@ pub enum PreparedCommand {
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &PreparedCommand) -> Outcome {
     match try_apply(writer, command) {
         Ok(()) => {
-            touch(writer);
+            record_change(writer);
             Outcome::Done
         }
-        Err(why) => why.into(),
+        Err(error) => error.into(),
     }
 }
 
@@ -52,7 +52,8 @@ fn try_apply(writer: &mut Writer<'_>, command: &PreparedCommand) -> Result<(), Q
     Ok(())
 }
 
-/// The query that a command changes; none if it creates one.
+/// Returns the stored query that a command updates or deletes, or `None` if it creates a query.
+/// Fails if that query does not exist, or if a new query has a used id or exceeds the limit.
 pub(super) fn replaced<'a>(
     tables: &'a PreparedTables,
     command: &PreparedCommand,
@@ -78,30 +79,39 @@ pub(super) fn replaced<'a>(
 pub(super) const NOT_AN_ID: &str =
     "failed prepared query lookup: index error: UUID must be 36 characters";
 
-/// Checks a row against the other rows.
+/// Checks that no other query has the row's name as its name or id, and that its session exists.
 pub(super) fn check_fits(tables: &Tables, row: &PreparedRow) -> Result<(), QueryWriteError> {
     let PreparedRow { name, session, .. } = row;
-    let is_live = |id: SessionId| id.to_string().eq_ignore_ascii_case(session);
-    Err(match tables.prepared.rival(row) {
-        Some(_) if name.is_empty() => QueryWriteError::SecondCatchAll,
-        Some(_) => QueryWriteError::NameInUse(name.clone()),
-        None if tables.prepared.get(name).is_some() => QueryWriteError::NameIsId(name.clone()),
-        None if session.is_empty() || tables.sessions.parse(session).is_some_and(is_live) => {
-            return Ok(());
+    if tables.prepared.rival(row).is_some() {
+        if name.is_empty() {
+            return Err(QueryWriteError::SecondCatchAll);
         }
-        None => QueryWriteError::InvalidSession(session.clone()),
-    })
+        return Err(QueryWriteError::NameInUse(name.clone()));
+    }
+    if tables.prepared.get(name).is_some() {
+        return Err(QueryWriteError::NameIsId(name.clone()));
+    }
+    if session.is_empty() {
+        return Ok(());
+    }
+
+    // `parse` accepts several spellings of a UUID, but when a session ends, its queries are found
+    // only by the hyphenated one.
+    match tables.sessions.parse(session) {
+        Some(id) if id.to_string().eq_ignore_ascii_case(session) => Ok(()),
+        _ => Err(QueryWriteError::InvalidSession(session.clone())),
+    }
 }
 
 /// Deletes the queries of a session that has ended.
 pub(crate) fn remove_of_session(writer: &mut Writer<'_>, session: SessionId) {
     for id in writer.tables.prepared.of_session(session.to_string()) {
         Arc::make_mut(&mut writer.tables.prepared).remove(&id);
-        touch(writer);
+        record_change(writer);
     }
 }
 
-fn touch(writer: &mut Writer<'_>) {
+fn record_change(writer: &mut Writer<'_>) {
     Arc::make_mut(&mut writer.tables.prepared).index = writer.index;
     writer.events.push(Event::PreparedQueries);
 }

@@ -1,6 +1,6 @@
-//! The sessions that a write may end, before it is applied. The leader gives their locks to nobody
-//! else meanwhile, because the lock delay starts only when a session ends. Overestimating is safe,
-//! so all sessions of an affected node count.
+//! Predicts which sessions a write may end, before the write is applied. Until then, the leader
+//! lets nobody else acquire their locks, because the lock delay starts only when a session ends.
+//! Overestimating is safe, so every session of an affected node is included.
 
 use std::collections::BTreeSet;
 
@@ -9,18 +9,18 @@ use crate::catalog::{CatalogCommand, CheckRow, CheckStatus, NodeRow};
 use crate::txn::{TxnOp, Verb};
 use crate::{Command, NodeName, SessionId, View};
 
-/// What a write may do to sessions.
+/// The effect that a write may have on sessions.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Risk {
-    /// The sessions of the nodes that the write renames, gives another id, removes something from,
-    /// or makes critical.
+    /// The sessions of every node that the write renames, gives a different id, removes something
+    /// from, or gives a critical check.
     pub sessions: Vec<SessionId>,
-    /// True if the write has a node id that the catalog does not know. If an earlier write in the
-    /// log gives this id to another node, the later write renames that node.
+    /// True if the write contains a node id that is not in the catalog. If an earlier write that is
+    /// not yet applied gives this id to another node, this write will rename that node.
     pub has_unknown_node_id: bool,
 }
 
-/// Finds the sessions that a write may end. The end of a restore may end any session.
+/// Finds the sessions that a write may end. Finishing a restore may end any session.
 pub fn at_risk(view: &View, command: &Command) -> Risk {
     let mut search = Search {
         view,
@@ -29,7 +29,11 @@ pub fn at_risk(view: &View, command: &Command) -> Risk {
     };
     match command {
         Command::Catalog(command) => search.add_catalog_command(command),
-        Command::Txn(txn) => txn.ops.iter().for_each(|op| search.add_operation(op)),
+        Command::Txn(txn) => {
+            for op in &txn.ops {
+                search.add_operation(op);
+            }
+        }
         Command::Backup(BackupCommand::Finish { .. }) => {
             let sessions = view.sessions().iter().map(|row| row.id).collect();
             return Risk {
@@ -52,7 +56,7 @@ pub fn at_risk(view: &View, command: &Command) -> Risk {
 /// Collects the nodes that a write affects.
 struct Search<'a> {
     view: &'a View,
-    /// In lower case, because a batch may name the same node in several spellings.
+    /// The affected nodes. Names are lowercase, because a batch may spell one node in several ways.
     nodes: BTreeSet<NodeName>,
     has_unknown_node_id: bool,
 }
@@ -67,7 +71,11 @@ impl Search<'_> {
                 }
             }
             CatalogCommand::Deregister(deregister) => self.add_node(&deregister.node),
-            CatalogCommand::Batch(all) => all.iter().for_each(|one| self.add_catalog_command(one)),
+            CatalogCommand::Batch(commands) => {
+                for command in commands {
+                    self.add_catalog_command(command);
+                }
+            }
         }
     }
 
@@ -84,7 +92,8 @@ impl Search<'_> {
         }
     }
 
-    /// A node that gets another id counts too, because the next operation may rename it by that id.
+    /// Adds the nodes that writing this row may rename or replace. A node that only gets a new id
+    /// is included too, because the next operation may rename it by that id.
     fn add_node_row(&mut self, row: &NodeRow) {
         if row.id.is_empty() {
             return;

@@ -1,5 +1,6 @@
-//! The keys that were recently deleted with their sessions, for the audit log. No outcome names
-//! them. Like the feed's journal, this follows from the entries and is in no snapshot.
+//! Remembers the keys that were recently deleted because their sessions ended. The audit log needs
+//! them, and no write's outcome reports them. Like the feed's journal, this data is derived from
+//! the log entries and is not stored in snapshots.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,12 +14,13 @@ use crate::event::Event;
 use crate::ids::{Index, Key, LogIndex, NodeName, SessionId};
 use crate::table::Queue;
 
-/// The memory for earlier entries. Their readers come within milliseconds.
+/// The memory limit for the deletions of earlier log entries. It can be small, because readers
+/// fetch them within milliseconds.
 const BYTES_MAX: usize = 1 << 20;
-/// The memory of an entry, a session or a name, besides its text.
+/// The estimated memory of each remembered entry, session, node or key, excluding the key's bytes.
 const ITEM_BYTES: usize = 64;
 
-/// The end of a session, with the keys that it has deleted.
+/// A session that has ended, with the keys that were deleted as a result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SessionDeletion {
     pub at: LogIndex,
@@ -27,13 +29,14 @@ pub struct SessionDeletion {
     pub keys: Vec<Key>,
 }
 
-/// Selects the ends of sessions. Variants are appended, never reordered.
+/// Selects ended sessions by what ended them. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum EndCause {
     Any,
-    /// The end of this session.
+    /// Selects only the session with this id.
     Session(SessionId),
-    /// An entry that has changed one of these nodes, or a service or check on it.
+    /// Selects the sessions ended by a log entry that changed one of these nodes, or a service or
+    /// check on one of them.
     Nodes(Vec<NodeName>),
 }
 
@@ -44,9 +47,10 @@ pub(crate) struct RecentDeletions {
 }
 
 #[derive(Debug)]
+/// The keys that one log entry has deleted by ending sessions.
 struct EntryDeletions {
     index: Index,
-    /// The nodes that the entry has changed, in lower case.
+    /// The lowercase names of the nodes that the log entry changed.
     nodes: BTreeSet<NodeName>,
     deletions: Vec<SessionDeletion>,
     bytes: usize,
@@ -54,21 +58,25 @@ struct EntryDeletions {
 
 impl RecentDeletions {
     pub fn record(&mut self, at: LogIndex, index: Index, wall_ms: u64, events: &[Event]) {
-        let deletion = |(session, keys): (SessionId, &[Key])| SessionDeletion {
-            at,
-            wall_ms,
-            session,
-            keys: keys.to_vec(),
-        };
-        let deletions: Vec<_> = deleted_with_sessions(events).map(deletion).collect();
+        let mut deletions = Vec::new();
+        for (session, keys) in deleted_with_sessions(events) {
+            deletions.push(SessionDeletion {
+                at,
+                wall_ms,
+                session,
+                keys: keys.to_vec(),
+            });
+        }
         if deletions.is_empty() {
             return;
         }
+
         while self.bytes > BYTES_MAX
             && let Some(oldest) = self.entries.pop_front()
         {
             self.bytes -= oldest.bytes;
         }
+
         let nodes = events.iter().filter_map(changed_node).collect_set();
         let keys = deletions.iter().flat_map(|deletion| &deletion.keys);
         let bytes = ITEM_BYTES * (1 + nodes.len() + deletions.len())
@@ -82,7 +90,7 @@ impl RecentDeletions {
         }));
     }
 
-    /// The deletions after an index, oldest first, with the keys that the caller may read.
+    /// Returns the deletions after `index`, oldest first, with only the keys the caller may read.
     pub fn after(
         &self,
         index: Index,
@@ -90,18 +98,25 @@ impl RecentDeletions {
         filter: &RowFilter<'_>,
     ) -> Vec<SessionDeletion> {
         let mut found = Vec::new();
-        for entry in self
+        let entries = self
             .entries
             .newest_first()
-            .take_while(|entry| entry.index > index)
-        {
-            let is_selected = |deletion: &&SessionDeletion| match cause {
-                EndCause::Any => true,
-                EndCause::Session(id) => deletion.session == *id,
-                EndCause::Nodes(all) => all.iter().any(|node| entry.nodes.contains(&node.folded())),
-            };
-            found.extend(entry.deletions.iter().rev().filter(is_selected).cloned());
+            .take_while(|entry| entry.index > index);
+        for entry in entries {
+            for deletion in entry.deletions.iter().rev() {
+                let is_selected = match cause {
+                    EndCause::Any => true,
+                    EndCause::Session(id) => deletion.session == *id,
+                    EndCause::Nodes(nodes) => nodes
+                        .iter()
+                        .any(|node| entry.nodes.contains(&node.folded())),
+                };
+                if is_selected {
+                    found.push(deletion.clone());
+                }
+            }
         }
+
         found.retain_mut(|deletion| {
             deletion.keys.retain(|key| filter.shows(Resource::Key, key));
             !deletion.keys.is_empty()
@@ -111,7 +126,8 @@ impl RecentDeletions {
     }
 }
 
-/// The sessions whose end has deleted keys. The event of an end directly follows its keys' events.
+/// Finds the sessions whose keys were deleted when they ended, and returns each with its keys. This
+/// relies on the event for the end of a session directly following the events for its keys.
 pub(crate) fn deleted_with_sessions(events: &[Event]) -> impl Iterator<Item = (SessionId, &[Key])> {
     events.windows(2).filter_map(|pair| match pair {
         [

@@ -1,4 +1,5 @@
-//! Sessions: they hold the locks of keys, and end with their node, with a check or with their TTL.
+//! Sessions, which hold the locks on keys. A session ends when its node is removed, when one of its
+//! checks fails or is removed, or when its TTL expires.
 //!
 //! Source: Consul 2.1 documentation of sessions; transcripts session/*.
 

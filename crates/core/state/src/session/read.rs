@@ -12,9 +12,9 @@ use crate::watch::Topic;
 /// One read of sessions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum SessionQuery {
-    /// One session.
+    /// The session with this id.
     Info(SessionId),
-    /// No session, for an invalid id: the answer has only the table's index.
+    /// Matches no session. It is used for an invalid id, so that the answer still has an index.
     None,
     Node(NodeName),
     /// Every session.
@@ -22,8 +22,8 @@ pub enum SessionQuery {
 }
 
 impl SessionQuery {
-    /// The topics that end a wait for another answer. Only the readers of one live session do not
-    /// wake when other sessions begin or end.
+    /// The topics whose changes wake this query when it blocks. A query for one existing session
+    /// wakes only for that session. Every other query wakes whenever any session begins or ends.
     pub(crate) fn topics(&self, tables: &SessionTables) -> Vec<Topic> {
         match self {
             SessionQuery::Info(id) if tables.get(*id).is_some() => vec![Topic::Session(*id)],

@@ -12,38 +12,36 @@ use crate::table::{Set, Table};
 /// What happens to the keys of a session that ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, DeserializePositional)]
 pub enum Behavior {
-    /// Their locks are released.
+    /// The keys are kept, and their locks are released.
     #[default]
     Release,
-    /// They are deleted.
+    /// The keys are deleted.
     Delete,
 }
 
-/// One session.
+/// A session, which a client uses to hold locks on keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SessionRow {
     pub id: SessionId,
-    /// Its display name.
+    /// The session's display name.
     pub name: String,
-    /// Its node, as sent.
+    /// The node that the session is bound to, spelled as the client sent it.
     pub node: NodeName,
-    /// How long its keys stay locked after it ends, in nanoseconds.
+    /// How long nobody can acquire the session's locks after it ends, in nanoseconds.
     pub lock_delay_ns: u64,
-    /// What happens to its keys.
+    /// What happens to the session's keys when it ends.
     pub behavior: Behavior,
-    /// Its time to live as it was sent, empty if it has none.
+    /// The session's TTL as the client sent it, or an empty string if it has none.
     pub ttl: String,
-    /// The same in milliseconds, 0 if it has none.
+    /// The parsed TTL in milliseconds, or 0 if the session has none.
     pub ttl_ms: u64,
-    /// The node's checks it depends on; absent differs from empty.
+    /// The node checks that the session depends on. `None` and an empty list are distinct.
     pub node_checks: Option<Vec<CheckId>>,
-    /// The services' checks it depends on: their ids, with a namespace as sent.
+    /// The service checks that the session depends on, each with the namespace that was sent.
     pub service_checks: Option<Vec<(CheckId, String)>>,
-    /// The older list of checks of any kind: the session depends on them too.
+    /// More checks that the session depends on, of any kind, from the API's older `Checks` field.
     pub checks: Vec<CheckId>,
-    /// The index of its creation.
     pub create_index: Index,
-    /// The index of its last change.
     pub modify_index: Index,
 }
 
@@ -51,11 +49,11 @@ pub struct SessionRow {
 #[derive(Clone, Debug, Default)]
 pub struct SessionTables {
     rows: Table<SessionId, Arc<SessionRow>>,
-    /// By node, in lower case.
+    /// The sessions of each node, keyed by the node's lowercase name.
     by_node: Set<(NodeName, SessionId)>,
-    /// By node and check.
+    /// The sessions that depend on each check, keyed by lowercase node name and check id.
     by_check: Set<((NodeName, CheckId), SessionId)>,
-    /// The index of the newest change.
+    /// The index of the last change to any session.
     pub(crate) index: Index,
     pub lock_delays: SavedDelays,
 }
@@ -65,23 +63,23 @@ impl SessionTables {
         self.rows.get(&id)
     }
 
-    /// The live session whose id this text is, if any.
+    /// Parses a session id. Returns `None` if it is malformed, or if no such session exists.
     pub fn parse(&self, text: &str) -> Option<SessionId> {
         let id = SessionId(uuid::Uuid::try_parse(text).ok()?);
         self.rows.contains_key(&id).then_some(id)
     }
 
-    /// Every session, by id.
+    /// Every session, sorted by id.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<SessionRow>> {
         self.rows.values()
     }
 
-    /// The sessions of a node, by id.
+    /// The ids of a node's sessions, in sorted order.
     pub(crate) fn of_node(&self, node: &NodeName) -> impl Iterator<Item = SessionId> + use<'_> {
         self.by_node.seconds_of(node.folded()).copied()
     }
 
-    /// The sessions that depend on a check, by id.
+    /// The ids of the sessions that depend on a check, in sorted order.
     pub(crate) fn of_check(
         &self,
         node: &NodeName,
@@ -114,7 +112,7 @@ impl SessionTables {
 }
 
 impl SessionRow {
-    /// Every check it depends on.
+    /// The ids of all checks that the session depends on.
     pub fn all_checks(&self) -> impl Iterator<Item = &CheckId> {
         let services = self.service_checks.iter().flatten().map(|(id, _)| id);
         self.checks

@@ -1,5 +1,6 @@
-//! The lock delays by the time that the cluster has run, for a server that starts from a snapshot.
-//! A running server measures them on its own clock.
+//! The lock delays as part of the replicated state, measured by how long the cluster has run. They
+//! let a server that starts from a snapshot honour the delays that are still in effect. A running
+//! server measures lock delays on its own clock instead.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -8,6 +9,7 @@ use crate::event::Event;
 use crate::ids::Key;
 use crate::table::Set;
 
+/// The lock delays that are in effect, sorted by the time at which they expire.
 #[derive(Clone, Debug, Default)]
 pub struct SavedDelays(pub(crate) Set<SavedDelay>);
 
@@ -19,35 +21,31 @@ pub(crate) struct SavedDelay {
 }
 
 impl SavedDelays {
-    /// Each key with the milliseconds that remain of its delay.
+    /// Returns each key that is under a lock delay, with the milliseconds that remain.
     pub fn remaining(&self, now_ms: u64) -> impl Iterator<Item = (Key, u64)> {
-        self.0.iter().filter_map(
-            move |SavedDelay {
-                      end_ms,
-                      length_ms,
-                      key,
-                  }| {
-                Some((key.clone(), end_ms.checked_sub(now_ms)?.min(*length_ms)))
-            },
-        )
+        self.0.iter().filter_map(move |delay| {
+            let remaining_ms = delay.end_ms.checked_sub(now_ms)?;
+            Some((delay.key.clone(), remaining_ms.min(delay.length_ms)))
+        })
     }
 
-    /// True if an entry at this time would drop a delay.
+    /// True if a delay has expired by `now_ms`, so that the next log entry would remove it.
     pub fn has_any_ended(&self, now_ms: u64) -> bool {
         self.0.first().is_some_and(|delay| delay.end_ms <= now_ms)
     }
 
-    /// Adds the delays that an entry starts, and drops the ones that are over.
+    /// Adds the delays that a log entry's events start, and removes the delays that have expired.
     pub(crate) fn record(&mut self, now_ms: u64, events: &[Event]) {
         for event in events {
             if let Event::Session {
                 released,
-                lock_delay_ms: length_ms @ 1..,
+                lock_delay_ms,
                 ..
             } = event
+                && *lock_delay_ms > 0
             {
-                let end_ms = now_ms.saturating_add(*length_ms);
-                let length_ms = *length_ms;
+                let length_ms = *lock_delay_ms;
+                let end_ms = now_ms.saturating_add(length_ms);
                 for key in released {
                     self.0.insert(SavedDelay {
                         end_ms,
@@ -57,16 +55,16 @@ impl SavedDelays {
                 }
             }
         }
-        while let Some(ended) = self
-            .0
-            .first()
-            .filter(|delay| delay.end_ms <= now_ms)
-            .cloned()
+
+        while let Some(earliest) = self.0.first()
+            && earliest.end_ms <= now_ms
         {
-            self.0.remove(&ended);
+            let expired = earliest.clone();
+            self.0.remove(&expired);
         }
     }
 
+    /// Moves the end of every delay back by `by_ms`, after the clock has been set back that far.
     pub(crate) fn move_back(&mut self, by_ms: u64) {
         let before = std::mem::take(&mut self.0);
         for delay in before.iter() {

@@ -1,6 +1,6 @@
-//! How sessions begin and end. A client that has failed cannot release its locks. So its session
-//! depends on a node and on checks, and the entry that removes one of them, or makes a check
-//! critical, also ends the session and releases or deletes its keys.
+//! How sessions begin and end. A client that has failed cannot release its locks, so its session
+//! depends on a node and on checks. The log entry that removes one of them, or makes one of the
+//! checks critical, also ends the session and releases or deletes its keys.
 //!
 //! Source: Consul 2.1 documentation, "Sessions"; transcripts session/*.
 
@@ -17,11 +17,12 @@ use crate::kv;
 use crate::outcome::{Outcome, Refusal};
 use crate::store::Writer;
 
-/// The longest effective lock delay; a longer one is shown as sent.
+/// The longest lock delay that takes effect. A session with a longer one still shows it as sent.
 /// Source: Consul 2.1 documentation of sessions.
 pub const LOCK_DELAY_NS_MAX: u64 = 60_000_000_000;
 
-/// A session to begin: a row whose indexes do not count. Its id is nil until the leader admits it.
+/// A session to create. The row's indexes are ignored, and its id is nil until the leader admits
+/// the command and assigns one.
 pub type SessionCreate = SessionRow;
 
 /// One write of sessions.
@@ -29,7 +30,7 @@ pub type SessionCreate = SessionRow;
 pub enum SessionCommand {
     /// Begins a session.
     Create(SessionCreate),
-    /// Ends a session; one that does not exist is not an error.
+    /// Ends a session. It is not an error if the session does not exist.
     Destroy(SessionId),
 }
 
@@ -56,10 +57,9 @@ fn begin(writer: &mut Writer<'_>, create: &SessionCreate) -> Result<(), Refusal>
     if tables.sessions.get(create.id).is_some() {
         return Err(Refusal::SessionExists(create.id));
     }
-    tables
-        .catalog
-        .node(&create.node)
-        .ok_or(Refusal::MissingNode)?;
+    if tables.catalog.node(&create.node).is_none() {
+        return Err(Refusal::MissingNode);
+    }
     for check in create.all_checks() {
         let found = tables.catalog.check(&create.node, check);
         let found = found.ok_or_else(|| Refusal::MissingCheck(check.to_string()))?;
@@ -70,6 +70,7 @@ fn begin(writer: &mut Writer<'_>, create: &SessionCreate) -> Result<(), Refusal>
             ));
         }
     }
+
     let row = SessionRow {
         create_index: *index,
         modify_index: *index,
@@ -92,6 +93,7 @@ fn end(writer: &mut Writer<'_>, id: SessionId) {
     crate::prepared_query::remove_of_session(writer, id);
 }
 
+/// Builds the event for a session that has been created.
 pub(crate) fn begun(id: SessionId) -> Event {
     Event::Session {
         id,
@@ -101,6 +103,7 @@ pub(crate) fn begun(id: SessionId) -> Event {
     }
 }
 
+/// Builds the event for a session that has ended. `released` lists the keys whose locks it held.
 pub(crate) fn ended(row: &SessionRow, released: Vec<Key>) -> Event {
     let lock_delay_ms = row.lock_delay_ns.min(LOCK_DELAY_NS_MAX).div_ceil(1_000_000);
     Event::Session {
@@ -113,19 +116,16 @@ pub(crate) fn ended(row: &SessionRow, released: Vec<Key>) -> Event {
 
 /// Ends the sessions of a removed node.
 pub(crate) fn end_for_node(writer: &mut Writer<'_>, node: &NodeName) {
-    for id in writer.tables.sessions.of_node(node).collect::<Vec<_>>() {
+    let ids: Vec<_> = writer.tables.sessions.of_node(node).collect();
+    for id in ids {
         end(writer, id);
     }
 }
 
-/// Ends the sessions that depend on a check that is critical or removed.
+/// Ends the sessions that depend on a check, after the check has become critical or been removed.
 pub(crate) fn end_for_check(writer: &mut Writer<'_>, node: &NodeName, check: &CheckId) {
-    for id in writer
-        .tables
-        .sessions
-        .of_check(node, check)
-        .collect::<Vec<_>>()
-    {
+    let ids: Vec<_> = writer.tables.sessions.of_check(node, check).collect();
+    for id in ids {
         end(writer, id);
     }
 }

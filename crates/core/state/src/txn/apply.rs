@@ -1,8 +1,9 @@
-//! Runs transactions. Each operation must see the earlier ones, yet one failure must undo them all.
-//! So they run on a cheap clone of the tables, which replaces the state only if all succeed.
+//! Runs transactions. Each operation must see the effects of the earlier ones, yet one failure must
+//! undo them all. They therefore run on a cheap clone of the tables, which replaces the state only
+//! if all of them succeed.
 //!
-//! Every operation is tried, so that the answer has every error, unless one is invalid in itself.
-//! The operations on keys are here, those on the catalog in catalog.rs.
+//! Operations keep running after a failure, so that the answer lists every error. If one is invalid
+//! in any state, none of them runs. KV operations are in this file, the others in `catalog.rs`.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use crate::kv::{self, KvCommand, KvRow, KvTables};
 use crate::outcome::Outcome;
 use crate::store::{Tables, Writer};
 
-/// Runs a transaction; a failed one changes nothing.
+/// Runs a transaction. If any of its operations fails, nothing changes.
 pub(crate) fn apply(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
     let outcome = writer.all_or_nothing(|writer| {
         let outcome = run(writer, ops, answers);
@@ -35,23 +36,24 @@ pub(crate) fn read(tables: &Tables, ops: &[TxnOp]) -> TxnOutcome {
 
 fn run(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
     let mut outcome = TxnOutcome::default();
-    outcome.errors.extend(
-        ops.iter()
-            .enumerate()
-            .filter_map(|(n, op)| Some((n, catalog::preflight(op)?))),
-    );
+    for (position, op) in ops.iter().enumerate() {
+        if let Some(message) = catalog::preflight(op) {
+            outcome.errors.push((position, message));
+        }
+    }
     if !outcome.errors.is_empty() {
         return outcome;
     }
+
     let mut results = Results::new(answers);
-    for (n, op) in ops.iter().enumerate() {
+    for (position, op) in ops.iter().enumerate() {
         let changes_before = writer.events.len();
         let result = match op {
-            TxnOp::Kv(op) => kv(writer, op, &mut results),
+            TxnOp::Kv(op) => apply_kv(writer, op, &mut results),
             _ => catalog::apply(writer, op, &mut results),
         };
-        if let Err(why) = result {
-            outcome.errors.push((n, why.to_string()));
+        if let Err(error) = result {
+            outcome.errors.push((position, error.to_string()));
         }
         if results.is_too_long() {
             break;
@@ -67,23 +69,23 @@ fn run(writer: &mut Writer<'_>, ops: &[TxnOp], answers: Answers) -> TxnOutcome {
     }
 }
 
-fn kv(writer: &mut Writer<'_>, op: &KvOp, results: &mut Results) -> Result<(), OpError> {
+fn apply_kv(writer: &mut Writer<'_>, op: &KvOp, results: &mut Results) -> Result<(), OpError> {
     let KvOp::Write(command) = op else {
         return read_kv(&writer.tables.kv, op, results);
     };
     match kv::apply(writer, command) {
         Outcome::Refused(refusal) => Err(refusal.into()),
-        Outcome::Flag(false) => Err(unmet(command)),
+        Outcome::Flag(false) => Err(condition_error(command)),
         _ if command.only_deletes() => Ok(()),
         _ => {
-            let row = found(&writer.tables.kv, command.key(), OpError::KeyMissing)?;
+            let row = require_row(&writer.tables.kv, command.key(), OpError::KeyMissing)?;
             results.push(TxnResult::Kv(row.without_value().into()))
         }
     }
 }
 
-/// The error of a write whose condition did not hold.
-fn unmet(command: &KvCommand) -> OpError {
+/// Returns the error for a conditional write whose condition did not hold.
+fn condition_error(command: &KvCommand) -> OpError {
     let key = command.key().clone();
     match command {
         KvCommand::Lock(..) => OpError::LockHeld(key),
@@ -93,18 +95,18 @@ fn unmet(command: &KvCommand) -> OpError {
     }
 }
 
-/// The operations that write nothing. Source: transcript txn/more.
+/// Runs a KV operation that only reads or checks keys. Source: transcript txn/more.
 fn read_kv(kv: &KvTables, op: &KvOp, results: &mut Results) -> Result<(), OpError> {
     let row = match op {
         KvOp::Write(_) => return Ok(()),
         KvOp::GetTree(prefix) => return results.push_tree(kv, prefix),
-        KvOp::Get(key) => found(kv, key, OpError::KeyMissing)?.clone(),
+        KvOp::Get(key) => require_row(kv, key, OpError::KeyMissing)?.clone(),
         KvOp::GetOr(missing) => match kv.get(&missing.key) {
             Some(row) => row.clone(),
             None => return results.push(TxnResult::NoKv(missing.clone())),
         },
         KvOp::CheckIndex(key, expected) => {
-            let row = found(kv, key, OpError::IndexOfMissingKey)?;
+            let row = require_row(kv, key, OpError::IndexOfMissingKey)?;
             if row.modify_index != *expected {
                 return Err(OpError::IndexDiffers {
                     key: key.clone(),
@@ -115,7 +117,7 @@ fn read_kv(kv: &KvTables, op: &KvOp, results: &mut Results) -> Result<(), OpErro
             row.without_value().into()
         }
         KvOp::CheckSession(key, session) => {
-            let row = found(kv, key, OpError::SessionOfMissingKey)?;
+            let row = require_row(kv, key, OpError::SessionOfMissingKey)?;
             let holder = row.session().map(|id| id.to_string()).unwrap_or_default();
             if holder != *session {
                 return Err(OpError::SessionDiffers {
@@ -136,8 +138,8 @@ fn read_kv(kv: &KvTables, op: &KvOp, results: &mut Results) -> Result<(), OpErro
     results.push(TxnResult::Kv(row))
 }
 
-/// The row of a key; `missing` makes the error for an absent one.
-fn found<'a>(
+/// Returns the row of a key. If the key does not exist, `missing` builds the error.
+fn require_row<'a>(
     kv: &'a KvTables,
     key: &Key,
     missing: fn(Key) -> OpError,

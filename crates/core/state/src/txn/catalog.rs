@@ -1,6 +1,6 @@
 //! The operations of a transaction on nodes, service instances and checks.
 //!
-//! Source: transcripts txn/basic, txn/more for all answers and texts.
+//! Source: transcripts txn/basic and txn/more, for all answers and error messages.
 
 use tribune_api::messages::{MUST_PROVIDE_NODE, MUST_PROVIDE_SERVICE_NAME};
 
@@ -15,10 +15,11 @@ use crate::ids::{Index, NodeName};
 use crate::outcome::Refusal;
 use crate::store::Writer;
 
-/// The mistake of an operation that is invalid in any state: then no operation is tried.
+/// Returns an error message if the operation is invalid in any state. One such operation keeps the
+/// whole transaction from running.
 pub(super) fn preflight(op: &TxnOp) -> Option<String> {
     match op {
-        TxnOp::Refused(why) => Some(why.clone()),
+        TxnOp::Refused(message) => Some(message.clone()),
         TxnOp::Node(Verb::Get, _) | TxnOp::Service(Verb::Get, ..) => None,
         TxnOp::Node(_, row) if row.node.is_empty() => Some(MUST_PROVIDE_NODE.to_owned()),
         TxnOp::Service(_, _, row) if row.service.is_empty() => {
@@ -35,23 +36,26 @@ pub(super) fn apply(
     results: &mut Results,
 ) -> Result<(), OpError> {
     let result = match op {
-        TxnOp::Node(verb, row) => node(writer, *verb, row)?,
-        TxnOp::Service(verb, node, row) => service(writer, *verb, node, row)?,
-        TxnOp::Check(verb, row) => check(writer, *verb, row)?,
+        TxnOp::Node(verb, row) => apply_node(writer, *verb, row)?,
+        TxnOp::Service(verb, node, row) => apply_service(writer, *verb, node, row)?,
+        TxnOp::Check(verb, row) => apply_check(writer, *verb, row)?,
         TxnOp::Kv(_) | TxnOp::Refused(_) => None,
     };
-    result.map_or(Ok(()), |result| results.push(result))
+    if let Some(result) = result {
+        results.push(result)?;
+    }
+    Ok(())
 }
 
-fn node(
+fn apply_node(
     writer: &mut Writer<'_>,
     verb: Verb,
     desired: &NodeRow,
 ) -> Result<Option<TxnResult>, OpError> {
     let operation = Operation {
         verb,
-        name: format!("node {:?}", desired.node),
-        index: desired.modify_index,
+        row_description: format!("node {:?}", desired.node),
+        expected_index: desired.modify_index,
         find: |catalog: &CatalogTables| {
             let row = if desired.node.is_empty() {
                 catalog.node_by_id(&desired.id)
@@ -65,13 +69,14 @@ fn node(
     operation.run(writer, put, |writer| remove_node(writer, &desired.node))
 }
 
-fn service(
+fn apply_service(
     writer: &mut Writer<'_>,
     verb: Verb,
     node: &NodeName,
     desired: &ServiceRow,
 ) -> Result<Option<TxnResult>, OpError> {
-    // Only writes use the name of an instance without an id.
+    // If the operation has no instance id, a write or delete uses the service name as the id. A
+    // read does not.
     let id = if verb == Verb::Get {
         desired.id.clone()
     } else {
@@ -79,8 +84,8 @@ fn service(
     };
     let operation = Operation {
         verb,
-        name: format!("service {id:?} on node {node:?}"),
-        index: desired.modify_index,
+        row_description: format!("service {id:?} on node {node:?}"),
+        expected_index: desired.modify_index,
         find: |catalog: &CatalogTables| {
             let row = catalog.service(node, &id)?;
             Some((row.modify_index, TxnResult::Service(row.clone())))
@@ -90,7 +95,7 @@ fn service(
     operation.run(writer, put, |writer| remove_service(writer, node, &id))
 }
 
-fn check(
+fn apply_check(
     writer: &mut Writer<'_>,
     verb: Verb,
     desired: &CheckRow,
@@ -102,18 +107,18 @@ fn check(
     let id = check_id_of(desired);
     let operation = Operation {
         verb,
-        name: format!("check {id:?} on node {node:?}"),
-        index: desired.modify_index,
+        row_description: format!("check {id:?} on node {node:?}"),
+        expected_index: desired.modify_index,
         find: |catalog: &CatalogTables| {
             let row = catalog.check(node, &id)?;
             Some((row.modify_index, TxnResult::Check(row.clone())))
         },
     };
     let put = |writer: &mut Writer<'_>| match put_check(writer, node, desired) {
-        // Consul ignores a refusal here.
+        // Consul reports no error when the write of a check-and-set on a health check is refused.
         // Source: recordings random/txn1, random/txn9.
         Err(_) if verb == Verb::Cas => Ok(()),
-        done => done,
+        result => result,
     };
     operation.run(writer, put, |writer| remove_check(writer, node, &id))
 }
@@ -121,16 +126,17 @@ fn check(
 /// An operation on a node, an instance or a check.
 struct Operation<F> {
     verb: Verb,
-    /// The row as errors name it.
-    name: String,
+    /// Describes the row in error messages, for example `check "c" on node "n"`.
+    row_description: String,
     /// The modify index that a conditional operation expects.
-    index: Index,
+    expected_index: Index,
+    /// Looks up the stored row, and returns its modify index and the row as a result.
     find: F,
 }
 
 impl<F: Fn(&CatalogTables) -> Option<(Index, TxnResult)>> Operation<F> {
-    /// Runs the operation; `put` and `remove` change its row. With index zero, `cas` writes an
-    /// absent row; `delete-cas` of an absent row always fails.
+    /// Runs the operation, using `put` to write the row and `remove` to delete it. `cas` with index
+    /// zero creates a row that does not exist, whereas `delete-cas` of such a row always fails.
     ///
     /// Source: recordings txn/more, random/txn1.
     fn run(
@@ -141,20 +147,28 @@ impl<F: Fn(&CatalogTables) -> Option<(Index, TxnResult)>> Operation<F> {
     ) -> Result<Option<TxnResult>, OpError> {
         let Operation {
             verb,
-            name,
-            index,
+            row_description,
+            expected_index,
             find,
         } = self;
         let found = find(&writer.tables.catalog);
         let found_index = found.as_ref().map(|(index, _)| *index);
         match verb {
-            Verb::Get if found.is_none() => return Err(OpError::RowMissing { row: name }),
-            Verb::Get => return Ok(found.map(|(_, row)| row)),
-            Verb::Cas if found_index.unwrap_or_default() != index => {
-                return Err(OpError::StaleRowSet { row: name });
+            Verb::Get if found.is_none() => {
+                return Err(OpError::RowMissing {
+                    row: row_description,
+                });
             }
-            Verb::DeleteCas if found_index != Some(index) => {
-                return Err(OpError::StaleRowDelete { row: name });
+            Verb::Get => return Ok(found.map(|(_, row)| row)),
+            Verb::Cas if found_index.unwrap_or_default() != expected_index => {
+                return Err(OpError::StaleRowSet {
+                    row: row_description,
+                });
+            }
+            Verb::DeleteCas if found_index != Some(expected_index) => {
+                return Err(OpError::StaleRowDelete {
+                    row: row_description,
+                });
             }
             Verb::Set | Verb::Cas => put(writer)?,
             Verb::Delete | Verb::DeleteCas => {

@@ -6,7 +6,8 @@ use super::results::ANSWER_BYTES_MAX;
 use crate::ids::{Index, Key};
 use crate::outcome::Refusal;
 
-/// A `row` is a node, an instance or a check, as in `check "c" on node "n"`.
+/// The reason why an operation of a transaction fails. A field named `row` describes a node, an
+/// instance or a check, for example `check "c" on node "n"`.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OpError {
     #[error(transparent)]

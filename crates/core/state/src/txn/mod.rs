@@ -1,4 +1,4 @@
-//! Transactions: several operations on keys, nodes, services and checks, all or none.
+//! Transactions: operations on keys, nodes, services and checks that succeed or fail as one.
 //!
 //! Source: Consul 2.1 documentation of transactions; transcripts txn/*.
 
@@ -22,62 +22,61 @@ use crate::kv::KvCommand;
 /// A transaction that writes.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub struct TxnCommand {
-    /// Its operations, in order.
+    /// The operations, in the order in which they run.
     pub ops: Vec<TxnOp>,
 }
 
 /// A transaction that only reads.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct TxnQuery {
-    /// Its operations, in order, as the codec writes them: such reads never wait.
+    /// The operations in order, encoded by the codec. A read-only transaction never blocks.
     pub ops: Vec<u8>,
 }
 
-/// One operation.
+/// One operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum TxnOp {
-    /// On keys.
+    /// An operation on the key/value store.
     Kv(KvOp),
-    /// On a node.
+    /// An operation on a node.
     Node(Verb, Box<NodeRow>),
-    /// On a service instance of a node.
+    /// An operation on a service instance of the given node.
     Service(Verb, NodeName, Box<ServiceRow>),
-    /// On a check.
+    /// An operation on a health check.
     Check(Verb, Box<CheckRow>),
-    /// Refused before the transaction, for this reason.
+    /// An operation that was refused before the transaction ran. The string is the error message.
     Refused(String),
 }
 
 /// An operation on keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum KvOp {
-    /// Writes or removes.
+    /// Writes or deletes keys.
     Write(KvCommand),
-    /// Reads; a missing key is an error.
+    /// Reads a key, and fails if it does not exist.
     Get(Key),
-    /// Reads all under a prefix.
+    /// Reads all keys under a prefix.
     GetTree(Key),
-    /// Fails unless the modify index is this.
+    /// Fails unless the key has the given modify index.
     CheckIndex(Key, Index),
-    /// Fails unless the session holds the lock.
+    /// Fails unless the given session holds the key's lock.
     CheckSession(Key, String),
     /// Fails if the key exists.
     CheckNotExists(Key),
-    /// Reads; a missing key is a row of these fields.
+    /// Reads a key. If it does not exist, the result is the given placeholder instead of an error.
     GetOr(MissingKv),
 }
 
 /// What to do with a node, service or check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Verb {
-    /// Reads.
+    /// Reads the row, and fails if it does not exist.
     Get,
-    /// Writes.
+    /// Creates or updates the row.
     Set,
-    /// Writes if the row's modify index is that of the operation.
+    /// Writes the row if its stored modify index equals the one in the operation.
     Cas,
-    /// Removes.
     Delete,
-    /// Removes if the row's modify index is that of the operation.
+    /// Removes the row if its stored modify index equals the one in the operation.
     DeleteCas,
 }

@@ -9,18 +9,20 @@ use crate::catalog::{CheckRow, NodeRow, ServiceRow};
 use crate::ids::{Index, Key};
 use crate::kv::KvRow;
 
-/// The outcome of a transaction: results if there are no errors.
+/// The outcome of a transaction. It contains results only if there are no errors.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, DeserializePositional)]
 pub struct TxnOutcome {
-    /// One or more per reading operation, one per write.
+    /// The rows that the operations read or wrote, in order. A delete adds no result, and a read of
+    /// a prefix adds one for each key.
     pub results: Vec<TxnResult>,
-    /// How many results were only counted, since they are not needed.
+    /// The number of results that were counted but not stored, because nobody will read them.
     pub uncollected: usize,
-    /// The operations that failed: their number from zero, and why.
+    /// The zero-based position and the error message of each operation that failed.
     pub errors: Vec<(usize, String)>,
 }
 
-/// For the chain hash: errors distinguish outcomes, and the indexes of rows cover their contents.
+/// Hashes an outcome for the chain hash by which servers compare their states. Only the number of
+/// results and the errors are hashed, because the indexes of the rows already cover their contents.
 impl std::hash::Hash for TxnOutcome {
     fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
         (self.results.len() + self.uncollected).hash(state);
@@ -31,23 +33,23 @@ impl std::hash::Hash for TxnOutcome {
 /// One result of a transaction. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum TxnResult {
-    /// A key; its value is empty where the operation does not read.
+    /// The row of a key. Its value is included only if the operation was a read.
     Kv(Arc<KvRow>),
-    /// The result for an absent key.
+    /// The placeholder for a key that does not exist.
     NoKv(MissingKv),
     Node(Arc<NodeRow>),
-    /// A service instance.
     Service(Arc<ServiceRow>),
     Check(Arc<CheckRow>),
 }
 
-/// The result for an absent key: the fields of the operation on it.
+/// The result that `KvOp::GetOr` returns for a key that does not exist. It repeats the fields that
+/// the client sent with the operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct MissingKv {
     pub key: Key,
     pub flags: u64,
-    /// The session, as it was sent.
+    /// The session id, as the client sent it.
     pub session: String,
-    /// The modify index.
+    /// The index that the client sent, which is reported as the key's modify index.
     pub index: Index,
 }

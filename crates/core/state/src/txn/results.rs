@@ -1,8 +1,8 @@
 //! The results of a transaction while it runs, and how large its answer may become.
 //!
-//! 128 operations that read the same tree have an answer of 128 times that tree. The bytes are
-//! counted as rows are found, so that the transaction ends before it holds too many. All servers
-//! apply the same entry to the same rows, so all refuse it at the same operation.
+//! If 128 operations read the same prefix, the answer is 128 times as large as its keys. The size
+//! is therefore counted as rows are found, so that the transaction stops before it holds too many.
+//! All servers apply the same entry to the same rows, so all refuse it at the same operation.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::codec::encoded_bytes;
 use crate::ids::Key;
 use crate::kv::{KvRow, KvTables};
 
-/// The longest answer of one transaction, as JSON: a server has to hold it until it is read.
+/// Limits the JSON size of a transaction's answer, which a server holds in memory until it is read.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// The approximate length of a result as JSON without its key and value.
@@ -24,19 +24,20 @@ pub const RESULT_BYTES: usize = 160;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answers {
     Kept,
-    /// The log is replayed: results are only counted, as the chain hash needs their number.
+    /// Results are counted but not stored. This is for replaying the log, where only the chain hash
+    /// needs their number.
     Counted,
 }
 
-/// Results, counted.
+/// Collects the results of a running transaction, and tracks their number and size.
 #[derive(Debug)]
 pub(super) struct Results {
     answers: Answers,
     rows: Vec<TxnResult>,
-    /// How many there are, kept or not.
+    /// The number of results, including those that are not stored in `rows`.
     count: usize,
     bytes: usize,
-    /// Number and bytes of the trees counted since the last write.
+    /// The row count and the size of each prefix that has been counted since the last write.
     trees: SortedMap<Key, (usize, usize)>,
 }
 
@@ -54,7 +55,7 @@ impl Results {
     /// Adds a result.
     ///
     /// # Errors
-    /// If the answer becomes too long: no further operation is to be tried.
+    /// Fails if the answer becomes too long. The caller must then run no further operations.
     pub fn push(&mut self, result: TxnResult) -> Result<(), OpError> {
         self.add(1, result_bytes(&result))?;
         if self.answers == Answers::Kept {
@@ -63,14 +64,17 @@ impl Results {
         Ok(())
     }
 
-    /// Adds all rows under a prefix. The same tree read again is not counted again.
+    /// Adds all rows under a prefix. If results are only counted, the size of each prefix is
+    /// remembered, so that a repeated read does not scan it again.
     ///
     /// # Errors
-    /// As [`Results::push`].
+    /// Fails if the answer becomes too long, like [`Results::push`].
     pub fn push_tree(&mut self, kv: &KvTables, prefix: &Key) -> Result<(), OpError> {
         if self.answers == Answers::Kept {
-            let rows = kv.under(prefix).cloned();
-            return rows.map(TxnResult::Kv).try_for_each(|r| self.push(r));
+            for row in kv.under(prefix) {
+                self.push(TxnResult::Kv(row.clone()))?;
+            }
+            return Ok(());
         }
         let (count, bytes) = match self.trees.get(prefix) {
             Some(counted) => *counted,
@@ -80,7 +84,7 @@ impl Results {
         self.add(count, bytes)
     }
 
-    /// An operation wrote: trees may have changed.
+    /// Discards the remembered sizes of prefixes. Call it after a write, which may change them.
     pub fn forget_trees(&mut self) {
         self.trees.clear();
     }
@@ -98,7 +102,7 @@ impl Results {
         self.bytes > ANSWER_BYTES_MAX
     }
 
-    /// The outcome of a transaction without errors.
+    /// Converts the results into the outcome of a successful transaction.
     pub fn into_outcome(self) -> TxnOutcome {
         let uncollected = self.count - self.rows.len();
         TxnOutcome {
@@ -109,8 +113,8 @@ impl Results {
     }
 }
 
-/// The approximate bytes of the current answer to these operations as JSON, for a reservation
-/// before they run. It is at most [`ANSWER_BYTES_MAX`].
+/// Estimates the JSON size of the answer to these operations, so that memory can be reserved before
+/// they run. The estimate is at most [`ANSWER_BYTES_MAX`].
 pub(crate) fn answer_bytes(kv: &KvTables, ops: &[TxnOp]) -> usize {
     let mut trees: SortedMap<&Key, usize> = SortedMap::new();
     let mut bytes = 0_usize;
@@ -131,7 +135,8 @@ pub(crate) fn answer_bytes(kv: &KvTables, ops: &[TxnOp]) -> usize {
     bytes
 }
 
-/// The number of rows and their bytes; counting stops where one answer cannot hold them.
+/// Returns the number of rows and their size as JSON. Counting stops once they exceed the size
+/// limit of an answer.
 fn tree_size<'a>(rows: impl Iterator<Item = &'a Arc<KvRow>>) -> (usize, usize) {
     let mut count = 0;
     let mut bytes = 0;
@@ -157,7 +162,7 @@ fn result_bytes(result: &TxnResult) -> usize {
     }
 }
 
-/// A value is shown as base64: four letters for three bytes.
+/// Estimates the JSON size of a key's row. Base64 takes four characters for three bytes of a value.
 fn row_bytes(row: &KvRow) -> usize {
     RESULT_BYTES + row.key().len() + row.value().len().div_ceil(3) * 4
 }
