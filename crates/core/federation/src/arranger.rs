@@ -1,8 +1,9 @@
-//! Keeps the ownership and the streams in the state in line with the servers' settings, and with
-//! the promotions that other datacenters know. Every server runs one.
+//! Keeps the stored ownership (which datacenter is the primary) and the streams (what this
+//! datacenter copies) consistent with the servers' settings, and with the promotions that other
+//! datacenters know about. Every server runs one `Arranger`.
 //!
-//! A change of `primary_datacenter` counts once most servers have it, so a rolling restart moves
-//! the primary once, whichever server leads.
+//! A change of `primary_datacenter` takes effect once a majority of the servers have it, so a
+//! rolling restart moves the primary only once, whichever server leads.
 
 use std::time::Duration;
 
@@ -13,44 +14,50 @@ use tribune_state::copies::{
 };
 
 use crate::site::command;
-use crate::standing::{answered, newer_claim, rank, supersedes};
+use crate::standing::{answered, newer_claim, rank, related_peers, supersedes};
 use crate::{Peer, Site, promotion};
 
-/// While there is a reason to ask the other datacenters, the pause doubles between these two. The
-/// reason may be a promotion in another federation.
+/// The shortest pause between two surveys of the other datacenters. The pause doubles up to
+/// `SURVEY_PAUSE_MAX`, because the reason to survey can last: it may be a promotion in another
+/// federation, which this datacenter never follows.
 const SURVEY_PAUSE_MIN: Duration = Duration::from_millis(500);
 const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(8);
-/// A datacenter that takes over tries for this long to get the last changes of the others.
+/// How long a datacenter that is becoming the primary tries to fetch the others' last changes.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(10);
-/// A server that has restarted with new settings needs this long to find the others again.
+/// How long a server that has restarted with new settings needs to find the other datacenters.
 const REJOIN_TIME: Duration = Duration::from_secs(3);
 
+/// What the driver of an `Arranger` must do next.
 #[derive(Debug)]
 pub enum ArrangeStep {
     Idle,
     Write(Command),
-    /// Ask all other datacenters for their standing, and call [`Arranger::surveyed`].
+    /// Ask every other datacenter for its `Standing`, and then call [`Arranger::surveyed`].
     Survey,
-    /// Store what these have, with `promotion::catch_up`, and call [`Arranger::caught_up`].
+    /// Fetch the latest changes from the listed datacenters, store them with
+    /// `promotion::catch_up`, and then call [`Arranger::caught_up`].
     CatchUp(Vec<String>),
 }
 
+/// The state machine that decides when a datacenter follows another primary, or becomes one.
 #[derive(Debug, Default)]
 pub struct Arranger {
-    /// The time of the last survey; none until this server has asked since its start.
+    /// When this server last surveyed the other datacenters, or `None` if it has not done so since
+    /// it started.
     surveyed_at: Option<Duration>,
-    pause: Duration,
-    /// The promotion that the last survey has found.
-    found: Option<Claim>,
-    /// Since when it tries to take over.
+    survey_pause: Duration,
+    /// The newer promotion that the last survey found, if any.
+    found_claim: Option<Claim>,
+    /// When this datacenter began its current attempt to become the primary.
     taking_over_since: Option<Duration>,
-    /// Why it does not take over.
+    /// The reason why this datacenter cannot become the primary, as a message for the operator.
     obstacle: Option<String>,
 }
 
 impl Arranger {
-    /// `announced` is the term and the primary of the newest promotion that a running server of the
-    /// WAN pool knows. `is_pool_new` is true if one has joined or returned since the last step.
+    /// Decides what to do next. `announced` is the term and the primary of the newest promotion
+    /// that a running server in the WAN pool advertises. `is_pool_new` is true if a server has
+    /// joined or rejoined that pool since the last step.
     pub fn step(
         &mut self,
         site: Site<'_>,
@@ -63,39 +70,46 @@ impl Arranger {
         if let Some(command) = report_setting(site).or_else(|| obey_settings(site)) {
             return ArrangeStep::Write(command);
         }
+
         let is_taking_over = site.ownership().is_taking_over;
         if !is_taking_over {
             self.taking_over_since = None;
             self.obstacle = None;
         }
-        let is_new_task = is_taking_over && self.taking_over_since.is_none();
-        let has_reason = is_taking_over
-            || self.knows_promotion(site)
-            || announced > site.claim().map(rank)
-            || site.is_leader && keeps_own_tokens(site);
-        if !has_reason || is_pool_new || is_taking_over && self.obstacle.is_none() {
-            self.pause = Duration::ZERO;
+
+        let is_new_takeover = is_taking_over && self.taking_over_since.is_none();
+        let can_take_over = is_taking_over && self.obstacle.is_none();
+        let needs_survey = is_taking_over || self.has_reason_to_survey(site, announced);
+        if !needs_survey || is_pool_new || can_take_over {
+            self.survey_pause = Duration::ZERO;
         }
+
+        let pause = self.survey_pause.max(SURVEY_PAUSE_MIN);
         let is_due = self
             .surveyed_at
-            .is_none_or(|at| has_reason && site.now >= at + self.pause.max(SURVEY_PAUSE_MIN));
-        if is_due || is_new_task {
+            .is_none_or(|surveyed_at| needs_survey && site.now >= surveyed_at + pause);
+        if is_due || is_new_takeover {
             ArrangeStep::Survey
         } else {
             ArrangeStep::Idle
         }
     }
 
+    /// Decides what to do with the answers that a survey of the other datacenters has collected.
     pub fn surveyed(&mut self, site: Site<'_>, peers: &[Peer]) -> ArrangeStep {
         self.surveyed_at = Some(site.now);
-        self.pause = (2 * self.pause).clamp(SURVEY_PAUSE_MIN, SURVEY_PAUSE_MAX);
+        self.survey_pause = (2 * self.survey_pause).clamp(SURVEY_PAUSE_MIN, SURVEY_PAUSE_MAX);
         let claim = newer_claim(site, peers);
-        self.found = claim.cloned();
-        // Without an ownership, the setting would look like a change later, and undo the promotion.
-        let is_ready = site.view.copies().ownership().is_some() || site.is_primary();
+        self.found_claim = claim.cloned();
+
         if let Some(claim) = claim {
-            let command = promotion::follow(site, claim).filter(|_| is_ready);
-            return command.map_or(ArrangeStep::Idle, ArrangeStep::Write);
+            // A secondary must store its ownership before it follows a promotion. Otherwise its
+            // `primary_datacenter` would later look like a change, and would undo the promotion.
+            let is_ready = site.view.copies().ownership().is_some() || site.is_primary();
+            if !is_ready {
+                return ArrangeStep::Idle;
+            }
+            return promotion::follow(site, claim).map_or(ArrangeStep::Idle, ArrangeStep::Write);
         }
         if site.ownership().is_taking_over {
             return self.take_over(site, peers);
@@ -103,9 +117,10 @@ impl Arranger {
         join_own_federation(site, peers).map_or(ArrangeStep::Idle, ArrangeStep::Write)
     }
 
-    /// `is_complete` is false if a datacenter's changes could not be fetched or stored.
+    /// Decides whether to become the primary after an `ArrangeStep::CatchUp`. `is_complete` is
+    /// false if the changes of some datacenter could not be fetched or stored.
     pub fn caught_up(&mut self, site: Site<'_>, is_complete: bool) -> ArrangeStep {
-        let is_done = is_complete || !self.is_patient(site, CATCH_UP_TIME_MAX);
+        let is_done = is_complete || !self.is_takeover_younger_than(site, CATCH_UP_TIME_MAX);
         if site.ownership().is_taking_over && is_done && unsettled_rows(site).is_none() {
             ArrangeStep::Write(promotion::take_over(site, None))
         } else {
@@ -113,75 +128,84 @@ impl Arranger {
         }
     }
 
-    /// True while a write of the primary's rows should wait, because their owner is about to be
-    /// known. A primary that has just started may have been replaced meanwhile.
+    /// Returns true while the primary may be about to change. A write to rows that the primary
+    /// owns should wait until their owner is known.
     pub fn is_moving(&self, site: Site<'_>) -> bool {
-        let has_begun = site.view.copies().has_begun();
+        if !site.view.copies().has_begun() {
+            return false;
+        }
+        // A primary that has just started may have been replaced while it was down.
         let is_unconfirmed = site.is_primary() && self.surveyed_at.is_none();
-        has_begun
-            && (is_unconfirmed
-                || self.knows_promotion(site)
-                || site.ownership().is_taking_over && self.obstacle.is_none()
-                || report_setting(site).is_some()
-                || new_setting(site).is_some())
+        if is_unconfirmed || self.knows_promotion(site) {
+            return true;
+        }
+        if site.ownership().is_taking_over && self.obstacle.is_none() {
+            return true;
+        }
+        report_setting(site).is_some() || new_setting(site).is_some()
     }
 
-    /// Why this datacenter does not become the primary, although its settings say so.
+    /// Returns the reason why this datacenter does not become the primary, although its settings
+    /// say that it should.
     pub fn obstacle(&self) -> Option<&str> {
         self.obstacle.as_deref()
     }
 
+    fn has_reason_to_survey(&self, site: Site<'_>, announced: Option<(u64, &str)>) -> bool {
+        if self.knows_promotion(site) || announced > site.claim().map(rank) {
+            return true;
+        }
+        site.is_leader && keeps_own_tokens(site)
+    }
+
+    /// Checks whether this datacenter can become the primary now, and if so, chooses the
+    /// datacenters whose last changes it must fetch first.
     fn take_over(&mut self, site: Site<'_>, peers: &[Peer]) -> ArrangeStep {
-        let related = || answered(peers).filter(|(_, standing)| standing.is_related_to(site));
-        let is_promoted = is_promoted(site);
-        let lacks_tokens = site.settings.has_acl && site.has_only_some_tokens() && !is_promoted;
-        let full = related().find(|(_, standing)| lacks_tokens && standing.has_all_tokens);
-        let obstacle = full.map(|(other, _)| {
-            format!(
-                "primary_datacenter names this datacenter, but {}. Promote {other} instead, or run \
-                 `tribune operator promote -force {}`",
-                promotion::lacks_tokens(site),
-                site.name()
-            )
-        });
-        self.obstacle = obstacle.or_else(|| unsettled_rows(site));
-        if self.obstacle.is_some() {
+        self.obstacle = missing_tokens(site, peers).or_else(|| unsettled_rows(site));
+        // The time limits of a takeover start only once nothing blocks it.
+        if self.obstacle.is_some() || self.taking_over_since.is_none() {
             self.taking_over_since = Some(site.now);
         }
-        self.taking_over_since.get_or_insert(site.now);
-        // A primary that has handed over a moment ago has the last writes.
-        let lacks_source = answered(peers).all(|(name, _)| name != site.primary());
-        let patience = if is_promoted {
+
+        // A primary that handed over a moment ago has the last writes, so it is worth waiting for.
+        let is_promoted = is_promoted(site);
+        let is_primary_silent = answered(peers).all(|(name, _)| name != site.primary());
+        let wait_max = if is_promoted {
             CATCH_UP_TIME_MAX
         } else {
             REJOIN_TIME
         };
-        let waits = lacks_source && self.is_patient(site, patience);
-        if self.obstacle.is_some() || !site.is_leader || waits {
+        let waits_for_primary = is_primary_silent && self.is_takeover_younger_than(site, wait_max);
+        if self.obstacle.is_some() || !site.is_leader || waits_for_primary {
             return ArrangeStep::Idle;
         }
-        let source = answered(peers).filter(|(name, _)| *name == site.primary());
-        let others = related().filter(|(name, it)| *name != site.primary() && it.is_in_step);
-        // The others have nothing that a primary lacks, unless they name it as a difference.
-        let others = others.filter(|_| !is_promoted || lacks_source);
-        ArrangeStep::CatchUp(
-            source
-                .chain(others)
-                .map(|(name, _)| name.to_owned())
-                .collect(),
-        )
+
+        let mut sources: Vec<String> = answered(peers)
+            .filter(|(name, _)| *name == site.primary())
+            .map(|(name, _)| name.to_owned())
+            .collect();
+        // After a promotion, the old primary's changes are enough if it answers. A secondary has
+        // nothing that its primary lacks, except for the rows that it reports as conflicts.
+        if !is_promoted || is_primary_silent {
+            for (name, standing) in related_peers(site, peers) {
+                if name != site.primary() && standing.is_in_step {
+                    sources.push(name.to_owned());
+                }
+            }
+        }
+        ArrangeStep::CatchUp(sources)
     }
 
-    /// True if it has found a promotion that the state does not have yet.
+    /// Returns true if the last survey found a promotion that is not stored in the state yet.
     fn knows_promotion(&self, site: Site<'_>) -> bool {
-        self.found
+        self.found_claim
             .as_ref()
             .is_some_and(|claim| supersedes(site, claim))
     }
 
-    fn is_patient(&self, site: Site<'_>, time: Duration) -> bool {
+    fn is_takeover_younger_than(&self, site: Site<'_>, limit: Duration) -> bool {
         self.taking_over_since
-            .is_some_and(|since| site.now < since + time)
+            .is_some_and(|since| site.now < since + limit)
     }
 }
 
@@ -190,29 +214,50 @@ fn is_promoted(site: Site<'_>) -> bool {
         .is_some_and(|claim| claim.primary == site.name())
 }
 
-/// A takeover ends all conflicts. The others then name the rows in which they differ, but nobody
-/// else has a version that was replaced here. `operator promote` makes this check itself.
+/// Returns a message for the operator if this datacenter has only some of the tokens, while
+/// another datacenter has all of them and would make a better primary.
+fn missing_tokens(site: Site<'_>, peers: &[Peer]) -> Option<String> {
+    let lacks_tokens = site.settings.has_acl && site.has_only_some_tokens();
+    if !lacks_tokens || is_promoted(site) {
+        return None;
+    }
+    let (other, _) = related_peers(site, peers).find(|(_, standing)| standing.has_all_tokens)?;
+    Some(format!(
+        "primary_datacenter names this datacenter, but {}. Promote {other} instead, or run \
+         `tribune operator promote -force {}`",
+        promotion::lacks_tokens(site),
+        site.name()
+    ))
+}
+
+/// Returns a message for the operator if becoming the primary would lose a replaced row.
+///
+/// A takeover clears all conflicts. The other datacenters then report the rows in which they
+/// differ, but none of them has a version that was replaced here. An explicit promotion is exempt,
+/// because `operator promote` makes this check itself.
 fn unsettled_rows(site: Site<'_>) -> Option<String> {
     let has_replaced_rows = |scope: CopyScope| {
         let mut conflicts = site.view.copies().conflicts(&scope);
         conflicts.any(|(_, conflict)| conflict.kind == ConflictKind::Replaced)
     };
-    (!is_promoted(site) && site.owned_scopes().any(has_replaced_rows)).then(|| {
-        format!(
-            "primary_datacenter names this datacenter, but it has the only record of rows that {} \
+    if is_promoted(site) || !site.owned_scopes().any(has_replaced_rows) {
+        return None;
+    }
+    Some(format!(
+        "primary_datacenter names this datacenter, but it has the only record of rows that {} \
              has replaced. Settle them with `tribune operator copies`, or run \
              `tribune operator promote -force {}`",
-            site.primary(),
-            site.name()
-        )
-    })
+        site.primary(),
+        site.name()
+    ))
 }
 
 fn keeps_own_tokens(site: Site<'_>) -> bool {
     site.settings.has_acl && !site.is_primary() && site.has_own_tokens()
 }
 
-/// The write that tells the other servers this one's `primary_datacenter`.
+/// Returns the write that tells the other servers about this server's `primary_datacenter`, unless
+/// the state already has that value.
 fn report_setting(site: Site<'_>) -> Option<Command> {
     let obeyed = site.ownership().configured;
     let primary = &site.settings.primary;
@@ -221,14 +266,17 @@ fn report_setting(site: Site<'_>) -> Option<Command> {
         .copies()
         .configured(site.raft_id)
         .unwrap_or(&obeyed);
-    let report = || CopyCommand::Configured {
+    if reported == primary || site.view.server(site.raft_id).is_none() {
+        return None;
+    }
+    Some(command(CopyCommand::Configured {
         raft_id: site.raft_id,
         primary: primary.clone(),
-    };
-    (reported != primary && site.view.server(site.raft_id).is_some()).then(|| command(report()))
+    }))
 }
 
-/// The `primary_datacenter` of most servers, if it has not been obeyed yet.
+/// Returns the `primary_datacenter` that a majority of the servers report, if it has not taken
+/// effect yet.
 fn new_setting(site: Site<'_>) -> Option<&str> {
     let obeyed = site.ownership().configured;
     let mut counts = SortedMap::<&str, usize>::new();
@@ -244,7 +292,7 @@ fn new_setting(site: Site<'_>) -> Option<&str> {
         .map(|(name, _)| name)
 }
 
-/// The leader's write for settings that the state does not have yet.
+/// Returns the write with which the leader stores settings that are not in the state yet.
 fn obey_settings(site: Site<'_>) -> Option<Command> {
     if !site.is_leader {
         return None;
@@ -258,12 +306,17 @@ fn obey_settings(site: Site<'_>) -> Option<Command> {
         .copies()
         .streams()
         .iter()
-        .map(|(scope, it)| (scope, &it.settings));
-    (!streams.eq(&wanted.streams)).then(|| command(CopyCommand::Arrange(wanted)))
+        .map(|(scope, stream)| (scope, &stream.settings));
+    if streams.eq(&wanted.streams) {
+        return None;
+    }
+    Some(command(CopyCommand::Arrange(wanted)))
 }
 
-/// The ownership after a change of `primary_datacenter`. A file that was brought up to date after
-/// one promotion, and is read only after the next, must not undo that.
+/// Returns the ownership that results from changing `primary_datacenter` to `configured`.
+///
+/// A configuration file that was updated after one promotion, but is read only after the next
+/// promotion, must not undo that later promotion.
 pub fn ownership_after_config_change(site: Site<'_>, configured: &str) -> Ownership {
     let mut ownership = site.ownership();
     let is_late = site.claim().is_some_and(|claim| {
@@ -280,29 +333,27 @@ pub fn ownership_after_config_change(site: Site<'_>, configured: &str) -> Owners
     ownership
 }
 
-/// A former primary without a replication token must not keep changing the tokens that the new one
-/// has copied from it.
+/// Returns the write that makes a secondary with its own tokens start to copy tokens, if its
+/// primary has copied them from it. A former primary without a replication token must not keep
+/// changing the tokens that the new primary has taken over.
 fn join_own_federation(site: Site<'_>, peers: &[Peer]) -> Option<Command> {
-    let own = site.view.copies().written(&CopyScope::Access);
     let (_, primary) = answered(peers).find(|(name, _)| *name == site.primary())?;
-    let ownership = site
-        .view
-        .copies()
-        .ownership()
-        .filter(|_| keeps_own_tokens(site))?;
+    let ownership = site.view.copies().ownership()?;
+    if !keeps_own_tokens(site) {
+        return None;
+    }
+
+    let written_here = site.view.copies().written(&CopyScope::Access);
+    let seen_by_primary = primary.lineage.within(&CopyScope::Access);
+    if !seen_by_primary.is_related_to(&written_here) {
+        return None;
+    }
+
     let mut arrangement = site.arrangement(Some(ownership.clone()));
-    let source = ownership.primary.clone();
-    let lacks_tokens = site.lacks_tokens();
-    arrangement.streams.insert(
-        CopyScope::Access,
-        StreamSettings {
-            source,
-            lacks_tokens,
-        },
-    );
-    let is_copied = primary
-        .lineage
-        .within(&CopyScope::Access)
-        .is_related_to(&own);
-    is_copied.then(|| command(CopyCommand::Arrange(arrangement)))
+    let stream = StreamSettings {
+        source: ownership.primary.clone(),
+        lacks_tokens: site.lacks_tokens(),
+    };
+    arrangement.streams.insert(CopyScope::Access, stream);
+    Some(command(CopyCommand::Arrange(arrangement)))
 }

@@ -1,4 +1,4 @@
-//! Puts the rows in which a copy differs from its source into words.
+//! Describes, for operators, the rows in which a copy differs from its source.
 
 use std::fmt::Display;
 
@@ -14,13 +14,14 @@ use tribune_state::{Rights, View};
 
 use crate::logins::awaits_primary;
 
-/// A status names this many rows.
+/// A status message lists at most this many rows by name.
 const NAMES_MAX: usize = 10;
-/// A list shows this many rows, and this many characters of each.
+/// A list of differences shows at most this many rows.
 const ROWS_MAX: usize = 1000;
+/// A list of differences shows at most this many characters of each row's content.
 const CONTENT_CHARS_MAX: usize = 1000;
 
-/// What the status of a copy says about all its conflicts; none if it has none.
+/// Summarizes all conflicts of a copy for its status. Returns `None` if the copy has no conflicts.
 pub fn summary(view: &View, scope: &CopyScope, shows_names: bool) -> Option<String> {
     match (
         summary_to_settle(view, scope, shows_names),
@@ -31,29 +32,38 @@ pub fn summary(view: &View, scope: &CopyScope, shows_names: bool) -> Option<Stri
     }
 }
 
-/// Describes the revocations that the source has not made yet. They need no decision.
+/// Describes the token revocations that the source has not carried out yet. The operator does not
+/// have to settle these.
 pub fn summary_of_revocations(view: &View, scope: &CopyScope) -> Option<String> {
     let source = &view.copies().streams().get(scope)?.settings.source;
     let count = pending_revocations(view, scope).count();
+    if count == 0 {
+        return None;
+    }
     let tokens = if count == 1 {
         "revoked token"
     } else {
         "revoked tokens"
     };
-    (count > 0)
-        .then(|| format!("{source} has yet to delete {count} {tokens}, and is asked until it does"))
+    Some(format!(
+        "{source} has yet to delete {count} {tokens}, and is asked until it does"
+    ))
 }
 
 /// Describes the conflicts that an operator must settle.
 pub fn summary_to_settle(view: &View, scope: &CopyScope, shows_names: bool) -> Option<String> {
     let stream = view.copies().streams().get(scope)?;
     let count = conflicts_to_settle(view, scope).count();
+    if count == 0 {
+        return None;
+    }
+
     let names = conflicts_to_settle(view, scope).map(|(id, conflict)| {
         let (kind, name) = kind_and_name(view, id, conflict);
         format!("{kind} {name}")
     });
     let names = if shows_names {
-        format!(": {}", some_names(names))
+        format!(": {}", abbreviated_list(names))
     } else {
         String::new()
     };
@@ -63,22 +73,24 @@ pub fn summary_to_settle(view: &View, scope: &CopyScope, shows_names: bool) -> O
     } else {
         "rows differ"
     };
-    match stream.is_foreign {
-        _ if count == 0 => None,
-        true if may_be_promoted_early(view, scope) => Some(format!(
-            "{source} was promoted before this one was upgraded, or has lost its data, so only its \
-             revocations are copied. {count} {rows}{names}. See `tribune operator copies`"
-        )),
-        true => Some(format!(
-            "{source} has lost its data, or is another cluster, so only its revocations are \
-             copied. {count} {rows}{names}. Restore it from a backup, or see \
-             `tribune operator copies`"
-        )),
-        false => Some(format!(
+
+    if !stream.is_foreign {
+        return Some(format!(
             "{count} {rows} from {source}{names}. This does not hold up other changes. Settle \
              this with `tribune operator copies`"
-        )),
+        ));
     }
+    if may_be_promoted_early(view, scope) {
+        return Some(format!(
+            "{source} was promoted before this one was upgraded, or has lost its data, so only its \
+             revocations are copied. {count} {rows}{names}. See `tribune operator copies`"
+        ));
+    }
+    Some(format!(
+        "{source} has lost its data, or is another cluster, so only its revocations are \
+         copied. {count} {rows}{names}. Restore it from a backup, or see \
+         `tribune operator copies`"
+    ))
 }
 
 fn conflicts_to_settle<'a>(
@@ -101,8 +113,9 @@ fn pending_revocations<'a>(
         .filter(move |(_, conflict)| awaits_primary(copies, conflict))
 }
 
-/// True for a former primary whose rows the new one has copied only without lineage. A new cluster
-/// would have another anonymous token.
+/// Returns true if this datacenter is a former primary, and its source looks foreign only because
+/// it may have been promoted after copying the rows without lineage. A source that is really a new
+/// cluster would have a different anonymous token, which would show as a conflict.
 pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     let copies = view.copies();
     !matches!(scope, CopyScope::Keys(_))
@@ -110,20 +123,23 @@ pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
             .streams()
             .get(scope)
             .is_some_and(|stream| stream.is_foreign)
-        && copies.ownership().is_some_and(|it| it.was_primary)
+        && copies
+            .ownership()
+            .is_some_and(|ownership| ownership.was_primary)
         && !copies.has_learned(scope)
         && copies
             .conflict(&RowId::acl(AclKind::Token, ANONYMOUS_ID))
             .is_none()
 }
 
-/// True if a caller may read the rows that a status would name.
+/// Returns true if the caller may read all the rows that a status message would list by name.
 pub fn may_name<'a>(rights: &Rights, ids: impl Iterator<Item = &'a RowId>) -> bool {
     ids.take(NAMES_MAX)
-        .all(|id| need(id, Access::Read).is_none_or(|it| rights.allows(it)))
+        .all(|id| need(id, Access::Read).is_none_or(|need| rights.allows(need)))
 }
 
-pub(crate) fn some_names(names: impl Iterator<Item = impl Display>) -> String {
+/// Joins the first `NAMES_MAX` names with commas, and adds "and more" if there are others.
+pub(crate) fn abbreviated_list(names: impl Iterator<Item = impl Display>) -> String {
     let mut names: Vec<_> = names
         .take(NAMES_MAX + 1)
         .map(|name| name.to_string())
@@ -134,10 +150,10 @@ pub(crate) fn some_names(names: impl Iterator<Item = impl Display>) -> String {
     names.join(", ")
 }
 
-/// The conflicts of all copies, or those that `is_wanted` chooses.
+/// Lists the conflicts of all copies, for the rows that `is_wanted` selects.
 ///
-/// Pending revocations come last, and count only if they are shown. So a reader can subtract them
-/// from the count to get the number of rows to settle.
+/// Pending revocations come last, and are counted only if they are shown. A client can therefore
+/// subtract the ones that it sees from the count to get the number of rows to settle.
 pub fn list(view: &View, rights: &Rights, is_wanted: &dyn Fn(&RowId) -> bool) -> Differences {
     let mut all = Differences::default();
     for (scope, stream) in view.copies().streams() {
@@ -152,21 +168,17 @@ pub fn list(view: &View, rights: &Rights, is_wanted: &dyn Fn(&RowId) -> bool) ->
                 ConflictKind::Replaced if held.is_none() => ("deleted by the source", other, None),
                 ConflictKind::Replaced => ("replaced by the source", other, held.as_ref()),
             };
-            let source_name = &stream.settings.source;
-            add(
-                &mut all,
-                view,
-                rights,
-                Sides {
-                    id,
-                    state,
-                    source_name,
-                    copy,
-                    source,
-                },
-            );
+            let sides = Sides {
+                id,
+                state,
+                source_name: &stream.settings.source,
+                copy,
+                source,
+            };
+            add(&mut all, view, rights, sides);
         }
     }
+
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in pending_revocations(view, scope) {
             if is_wanted(id) && is_shown(&all, rights, id) {
@@ -184,12 +196,12 @@ pub fn list(view: &View, rights: &Rights, is_wanted: &dyn Fn(&RowId) -> bool) ->
     all
 }
 
-/// True if the list has room for a row, and the caller may read it.
+/// Returns true if the list has space for another row, and the caller may read the row `id`.
 fn is_shown(all: &Differences, rights: &Rights, id: &RowId) -> bool {
     all.rows.len() < ROWS_MAX && need(id, Access::Read).is_none_or(|need| rights.allows(need))
 }
 
-/// One row in two datacenters.
+/// The copy's and the source's version of one row, and a phrase that says how they differ.
 pub(crate) struct Sides<'a> {
     pub id: &'a RowId,
     pub state: &'a str,
@@ -198,6 +210,7 @@ pub(crate) struct Sides<'a> {
     pub source: Option<&'a CopiedRow>,
 }
 
+/// Counts a difference, and adds it to the list if it may be shown to the caller.
 pub(crate) fn add(all: &mut Differences, view: &View, rights: &Rights, sides: Sides<'_>) {
     all.count += 1;
     if is_shown(all, rights, sides.id) {
@@ -213,7 +226,7 @@ pub(crate) fn add(all: &mut Differences, view: &View, rights: &Rights, sides: Si
     }
 }
 
-/// The permission for a row; none if everybody has it.
+/// Returns the permission that is needed to access a row, or `None` if no permission is needed.
 pub(crate) fn need(id: &RowId, access: Access) -> Option<Need<'_>> {
     match id {
         RowId::Acl(..) => Some(Resource::Acl.need(access, "")),
@@ -224,18 +237,14 @@ pub(crate) fn need(id: &RowId, access: Access) -> Option<Need<'_>> {
 
 pub(crate) fn kind_and_name(view: &View, id: &RowId, conflict: &Conflict) -> (String, String) {
     let held = view.copied_row(id);
-    // The list shows the name of the copy's version, also if that was replaced.
-    let replaced = conflict
-        .other
-        .as_ref()
-        .filter(|_| conflict.kind == ConflictKind::Replaced);
-    name_of(
-        id,
-        replaced
-            .or(held.as_ref())
-            .or(conflict.other.as_ref())
-            .map(|it| &it.row),
-    )
+    let other = conflict.other.as_ref();
+    // The list shows the name from the copy's version, even if that version was replaced.
+    let shown = if conflict.kind == ConflictKind::Replaced {
+        other.or(held.as_ref())
+    } else {
+        held.as_ref().or(other)
+    };
+    name_of(id, shown.map(|shown| &shown.row))
 }
 
 fn name_of(id: &RowId, row: Option<&CopiedRow>) -> (String, String) {
@@ -249,7 +258,7 @@ fn name_of(id: &RowId, row: Option<&CopiedRow>) -> (String, String) {
     }
 }
 
-/// It never has the secret of a token.
+/// Describes the content of a row. The description never contains the secret of a token.
 fn content(tables: &AclTables, row: &CopiedRow) -> String {
     let text = match row {
         CopiedRow::Acl(row) => access_content(tables, row),
@@ -257,56 +266,58 @@ fn content(tables: &AclTables, row: &CopiedRow) -> String {
         CopiedRow::Entry(row) => row.json.expose().clone(),
         CopiedRow::Key(row) => String::from_utf8_lossy(row.value()).into_owned(),
     };
-    let cut = text.chars().nth(CONTENT_CHARS_MAX).map(|_| "...");
-    text.chars()
-        .take(CONTENT_CHARS_MAX)
-        .chain(cut.unwrap_or_default().chars())
-        .collect()
+    let mut shown: String = text.chars().take(CONTENT_CHARS_MAX).collect();
+    if shown.len() < text.len() {
+        shown.push_str("...");
+    }
+    shown
 }
 
+/// Describes an ACL row by its name, its description, and its rules or grants.
 fn access_content(tables: &AclTables, row: &AclRow) -> String {
-    let quoted = |text: &String| (!text.is_empty()).then(|| format!("{text:?}"));
-    let title: Vec<_> = [&row.name, &row.description]
-        .into_iter()
-        .filter_map(quoted)
-        .collect();
-    let with_title = |what: &str| {
-        if title.is_empty() {
-            what.to_owned()
-        } else {
-            format!("{} with {what}", title.join(" "))
-        }
-    };
     if let Details::Policy(policy) = &row.details {
-        let places = policy.datacenters.join(", ");
-        let places = if places.is_empty() {
-            places
-        } else {
-            format!(", in {places}")
-        };
-        return with_title(policy.text.trim()) + &places;
-    }
-    let grant = |grant: &Grant| match (grant, grant.template()) {
-        (Grant::Link { kind, id, .. }, _) => {
-            format!(
-                "{} {}",
-                kind.noun(),
-                tables.linked(grant).map_or(id, |linked| &linked.name)
-            )
+        let content = with_title(row, policy.text.trim());
+        let datacenters = policy.datacenters.join(", ");
+        if datacenters.is_empty() {
+            return content;
         }
-        (_, template) => template
-            .map(|(kind, name, _)| format!("{kind} {name}"))
-            .unwrap_or_default(),
-    };
+        return format!("{content}, in {datacenters}");
+    }
+
     let grants = row
         .grants()
         .iter()
-        .map(grant)
+        .map(|grant| describe_grant(tables, grant))
         .collect::<Vec<_>>()
         .join(", ");
-    with_title(if grants.is_empty() {
-        "no permissions"
+    if grants.is_empty() {
+        with_title(row, "no permissions")
     } else {
-        grants.trim_end()
-    })
+        with_title(row, grants.trim_end())
+    }
+}
+
+/// Puts the quoted name and description of a row, if it has any, in front of `permissions`.
+fn with_title(row: &AclRow, permissions: &str) -> String {
+    let title: Vec<_> = [&row.name, &row.description]
+        .into_iter()
+        .filter(|text| !text.is_empty())
+        .map(|text| format!("{text:?}"))
+        .collect();
+    if title.is_empty() {
+        permissions.to_owned()
+    } else {
+        format!("{} with {permissions}", title.join(" "))
+    }
+}
+
+fn describe_grant(tables: &AclTables, grant: &Grant) -> String {
+    if let Grant::Link { kind, id, .. } = grant {
+        let name = tables.linked(grant).map_or(id, |linked| &linked.name);
+        return format!("{} {name}", kind.noun());
+    }
+    grant
+        .template()
+        .map(|(kind, name, _)| format!("{kind} {name}"))
+        .unwrap_or_default()
 }

@@ -1,7 +1,8 @@
-//! Keeps one scope equal to its source, and knows whether it is.
+//! Keeps one scope of copied rows equal to its source, and tracks whether the copy is current.
 //!
-//! Every server runs one for each scope, so that each can answer for the status. Only the leader
-//! fetches rows. The others ask only whether there are news, unless the leader stores none.
+//! Every server runs a `Follower` for each scope, so that every server can report the status. Only
+//! the leader fetches rows. The other servers only ask whether anything has changed, unless the
+//! leader fails to store the changes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,16 +12,17 @@ use tribune_state::copies::{
     CopyDetail, CopyQuery, CopyScope, EpochIndex, PartEnd, RowChange, RowId, SourceChanges, Stream,
 };
 use tribune_state::history::{HistoryCommand, Limits};
-use tribune_state::{Caller, Command, Index, Key, Rights, kv};
+use tribune_state::{Caller, Command, Index, Rights, kv};
 
-use crate::differences::{may_name, some_names};
+use crate::differences::{abbreviated_list, may_name};
 use crate::parts::Parts;
 use crate::plan::CopyPlan;
 use crate::standing::{allows, allows_in};
 use crate::{EarlierRows, Site, Standing, logins, rolling_upgrade};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// If the leader stores nothing for this long, another server does, or reports it.
+/// If the leader stores no pending changes for this long, another server stores them instead, or
+/// reports that the leader is idle.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Why a copy does not follow its source.
@@ -48,7 +50,7 @@ pub enum CopyError {
     #[error(
         "the source datacenter lacks {count} of the rows here, or has other versions: {names}. It \
          may have lost its data. Restore it, or write the rows there, or delete them here",
-        count = .0.len(), names = some_names(.0.iter())
+        count = .0.len(), names = abbreviated_list(.0.iter())
     )]
     OwnRows(BTreeSet<RowId>),
     #[error("the source datacenter runs an earlier version again, or has lost its data")]
@@ -58,16 +60,20 @@ pub enum CopyError {
 }
 
 impl CopyError {
-    /// True if another server may succeed, because it has another token.
+    /// Returns true if the replication token is the problem. Another server may then succeed,
+    /// because it may have a different token.
     pub fn is_about_token(&self) -> bool {
         use CopyError::{Denied, HiddenSecrets, NoToken};
         matches!(self, NoToken | HiddenSecrets | Denied(_))
     }
 
-    /// The text for a caller. It names only rows that the caller may read.
+    /// Returns the error message for a caller. The message lists rows by name only if the caller
+    /// may read them.
     pub fn text(&self, rights: Option<&Rights>) -> String {
         match self {
-            CopyError::OwnRows(ids) if !rights.is_some_and(|it| may_name(it, ids.iter())) => {
+            CopyError::OwnRows(ids)
+                if !rights.is_some_and(|rights| may_name(rights, ids.iter())) =>
+            {
                 format!(
                     "the source datacenter lacks {} of the rows here: see the log",
                     ids.len()
@@ -78,52 +84,58 @@ impl CopyError {
     }
 }
 
-/// How a copy stands, as one server has seen it.
+/// The status of a copy, as one server sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyStatus {
     pub source: String,
-    /// None while the copy has all that the source has sent.
+    /// When the copy fell behind, or `None` while it has everything that the source has sent.
     pub behind_since: Option<Duration>,
     pub error: Option<CopyError>,
     /// The source's index when the copy was last current.
     pub index: Index,
-    /// In milliseconds since 1970, or 0.
+    /// When the copy was last current, in milliseconds since 1970, or 0 if it never was.
     pub last_success_ms: u64,
     pub last_error: Option<(u64, CopyError)>,
 }
 
+/// The result of the previous `FollowStep`, which the driver passes back to the follower.
 #[derive(Debug)]
 pub enum FollowInput {
-    /// The follower is new, its pause is over, or [`Follower::is_outdated`] has ended its step.
+    /// The follower is new, its pause is over, or its step was interrupted because
+    /// [`Follower::is_outdated`] returned true.
     Woken,
-    /// None if the source records no lineage.
+    /// The source's answer to `FollowStep::Ask`, or `None` if the source records no lineage.
     Changes(Option<Box<SourceChanges>>),
     Earlier(EarlierRows),
     Standing(Standing),
-    /// False if the condition of a command did not hold.
+    /// The result of `FollowStep::Store`: false if the precondition of a command did not hold.
     Stored(bool),
-    /// The deletions were sent. Only the source's next changes tell whether it has made them.
+    /// The token deletions were sent to the source. Only the source's next changes show whether it
+    /// has carried them out.
     RevocationsSent,
     Failed(CopyError),
 }
 
+/// What the driver of a `Follower` must do next.
 #[derive(Debug)]
 pub enum FollowStep {
-    /// Read from the source, with the site's token. With an index, wait for a higher one.
+    /// Send the query to the source with the replication token. If an index is given, block until
+    /// the source's index is higher.
     Ask(CopyQuery, Option<Index>),
-    /// Read all rows with the queries of earlier versions. With true, wait for a change first.
+    /// Read all rows with the queries that earlier versions of Tribune understand. If the flag is
+    /// true, wait for a change first.
     AskEarlier(bool),
     AskStanding,
-    /// Write these here, in order, until one fails.
+    /// Write the commands in this datacenter, in order, and stop at the first one that fails.
     Store(Vec<Command>),
-    /// Send these deletions to the source, all at once and with the site's token. Wait for their
-    /// outcomes for at most [`logins::REVOCATION_WAIT_MAX`].
+    /// Send these token deletions to the source, all at once and with the replication token. Wait
+    /// at most [`logins::REVOCATION_WAIT_MAX`] for their outcomes.
     Revoke(Vec<Command>),
     Pause(Duration),
 }
 
-/// While the source must delete tokens, a follower sends the deletions, reads, and pauses in turn.
-/// So a source that refuses them does not stop the copying.
+/// While revocations are pending, a follower cycles through three turns: it sends the deletions,
+/// reads changes, and pauses. Copying thus continues even if the source refuses the deletions.
 #[derive(Clone, Copy)]
 enum RevocationTurn {
     Send,
@@ -132,7 +144,7 @@ enum RevocationTurn {
 }
 
 impl RevocationTurn {
-    /// The turn that follows an input.
+    /// Returns the turn that comes after the follower has received `input`.
     fn after(input: &FollowInput) -> RevocationTurn {
         match input {
             FollowInput::RevocationsSent => RevocationTurn::Read,
@@ -142,31 +154,36 @@ impl RevocationTurn {
     }
 }
 
+/// The state machine that copies one scope from its source datacenter.
 #[derive(Debug)]
 pub struct Follower {
     scope: CopyScope,
     status: CopyStatus,
-    /// What the step under way depends on.
+    /// The state on which the current step is based. The step is outdated once that state changes.
     basis: Option<Basis>,
-    /// The stream's cursor when it asked.
-    asked_after: Option<EpochIndex>,
-    /// The source's position that the stream must reach.
-    awaited: Option<EpochIndex>,
-    /// Since when the leader has had something to store, and the revision here at that time.
+    /// The stream's cursor at the time of the last query to the source.
+    queried_cursor: Option<EpochIndex>,
+    /// The position in the source that the stream must reach for the copy to be current.
+    target_position: Option<EpochIndex>,
+    /// When this server began to wait for the leader to store changes, and the local revision at
+    /// that time.
     idle_since: Option<(Duration, Index)>,
-    /// None unless it copies without lineage.
+    /// The progress of copying without lineage, or `None` if the follower is not doing that.
     earlier: Option<EarlierRound>,
 }
 
+/// The progress of one round of copying without lineage, as needed during a rolling upgrade.
 #[derive(Debug)]
 enum EarlierRound {
-    /// The copy was equal to the last rows, and has not changed since.
+    /// The copy matched the rows that were last read from the source, and has not changed since.
     Equal,
     /// All rows must be read again.
     Due,
+    /// The leader is storing the changes that make the copy equal to these rows.
     Storing(EarlierRows),
 }
 
+/// The local state that a follower's step depends on.
 #[derive(Debug, PartialEq, Eq)]
 struct Basis {
     revision: Index,
@@ -185,19 +202,14 @@ impl Follower {
             last_success_ms: 0,
             last_error: None,
         };
-        let basis = None;
-        let asked_after = None;
-        let awaited = None;
-        let idle_since = None;
-        let earlier = None;
         Follower {
             scope,
             status,
-            basis,
-            asked_after,
-            awaited,
-            idle_since,
-            earlier,
+            basis: None,
+            queried_cursor: None,
+            target_position: None,
+            idle_since: None,
+            earlier: None,
         }
     }
 
@@ -205,13 +217,15 @@ impl Follower {
         &self.status
     }
 
-    /// True if the step under way must end once the follower is outdated. A restore can replace the
-    /// rows at any time, so no step may hold on to a status which says that they are current.
+    /// Returns true if the driver must interrupt the current step once the follower is outdated.
+    /// A restore can replace the rows at any time, so a long step must not preserve a status which
+    /// says that the rows are current.
     pub fn is_interruptible(&self) -> bool {
         self.status.behind_since.is_none()
     }
 
-    /// True if a pause or an interruptible step must end.
+    /// Returns true if the local state has changed since the last step. The driver must then end a
+    /// pause or an interruptible step.
     pub fn is_outdated(&self, site: Site<'_>) -> bool {
         self.basis.as_ref() != Some(&self.basis(site))
     }
@@ -221,6 +235,7 @@ impl Follower {
             self.earlier = Some(EarlierRound::Due);
         }
         self.basis = Some(self.basis(site));
+
         let turn = RevocationTurn::after(&input);
         let step = match input {
             FollowInput::Woken | FollowInput::RevocationsSent => self.ask(site),
@@ -232,7 +247,7 @@ impl Follower {
             FollowInput::Failed(error) => Err(error),
         };
         match step {
-            Ok(FollowStep::Ask(query, wait)) => take_turn(site, query, wait, turn),
+            Ok(FollowStep::Ask(query, wait)) => interleave_revocations(site, query, wait, turn),
             Ok(step) => step,
             Err(error) => self.fail(site, error),
         }
@@ -247,14 +262,14 @@ impl Follower {
         let view = site.view;
         let is_leader = site.is_leader;
         let token = site.token();
-        let revision = self.stream(site).map_or_else(
-            || match &self.scope {
+        let revision = match self.stream(site) {
+            Some(stream) => stream.revision,
+            None => match &self.scope {
                 CopyScope::Access | CopyScope::Policies => view.acl().index(),
                 CopyScope::Entries => view.entries().indexes.all,
                 CopyScope::Keys(prefix) => kv::list_index(view.kv(), prefix),
             },
-            |stream| stream.revision,
-        );
+        };
         Basis {
             revision,
             is_leader,
@@ -263,9 +278,14 @@ impl Follower {
         }
     }
 
+    /// Updates the status, and returns the next query for the source.
     fn ask(&mut self, site: Site<'_>) -> Result<FollowStep, CopyError> {
-        let has_borrowed = site.was_primary() && site.claim().is_some_and(|it| it.token.is_some());
-        if has_borrowed && site.token().is_anonymous() && !matches!(self.scope, CopyScope::Keys(_))
+        // A former primary copies with the token that the promotion specifies.
+        let has_borrowed_token =
+            site.was_primary() && site.claim().is_some_and(|claim| claim.token.is_some());
+        if has_borrowed_token
+            && site.token().is_anonymous()
+            && !matches!(self.scope, CopyScope::Keys(_))
         {
             return Err(CopyError::NoBorrowedToken);
         }
@@ -275,32 +295,44 @@ impl Follower {
         if !site.view.copies().has_begun() {
             return self.ask_earlier(site);
         }
-        // The leader is about to add it.
+        // If the stream is missing, the leader is about to add it.
         let Some(stream) = self.stream(site) else {
             return self.await_leader(site);
         };
-        let has_reached = |cursor: EpochIndex| {
-            self.awaited
-                .is_some_and(|it| it.epoch == cursor.epoch && it.index <= cursor.index)
-        };
-        if let Some(cursor) = stream.cursor.filter(|cursor| has_reached(*cursor)) {
+
+        if let Some(cursor) = stream.cursor
+            && self.has_reached_target(cursor)
+        {
             self.succeed(site, cursor.index);
         } else if stream.cursor.is_none() && self.earlier.is_none() {
             self.status.behind_since.get_or_insert(site.now);
         }
-        let detail = match stream.cursor {
-            _ if !site.is_leader && !self.is_leader_idle(site) => CopyDetail::Position,
-            Some(_) if !stream.is_foreign => CopyDetail::Changes,
-            _ => CopyDetail::All,
+
+        let detail = if !site.is_leader && !self.is_leader_idle(site) {
+            CopyDetail::Position
+        } else if stream.cursor.is_some() && !stream.is_foreign {
+            CopyDetail::Changes
+        } else {
+            CopyDetail::All
         };
-        self.asked_after = stream.cursor;
-        let wait = stream.cursor.filter(|_| self.status.behind_since.is_none());
+        self.queried_cursor = stream.cursor;
+        // Only a copy that is current waits for the source's next change.
+        let wait_index = if self.status.behind_since.is_none() {
+            stream.cursor.map(|cursor| cursor.index)
+        } else {
+            None
+        };
         let query = CopyQuery {
             scope: self.scope.clone(),
             after: stream.cursor,
             detail,
         };
-        Ok(FollowStep::Ask(query, wait.map(|cursor| cursor.index)))
+        Ok(FollowStep::Ask(query, wait_index))
+    }
+
+    fn has_reached_target(&self, cursor: EpochIndex) -> bool {
+        self.target_position
+            .is_some_and(|target| target.epoch == cursor.epoch && target.index <= cursor.index)
     }
 
     fn use_changes(
@@ -309,41 +341,49 @@ impl Follower {
         answer: &SourceChanges,
     ) -> Result<FollowStep, CopyError> {
         self.earlier = None;
-        let Some(stream) = self.stream(site).filter(|it| it.cursor == self.asked_after) else {
+        let Some(stream) = self.stream(site) else {
             return self.ask(site);
         };
+        // The answer is useless if the cursor has moved since the query was sent.
+        if stream.cursor != self.queried_cursor {
+            return self.ask(site);
+        }
         if matches!(self.scope, CopyScope::Keys(_))
             && answer.head.upstream.iter().any(|name| name == site.name())
         {
             return Err(CopyError::Circle(self.status.source.clone()));
         }
-        if let Some(cursor) = stream.cursor.filter(|_| !answer.has_news) {
+        if !answer.has_news
+            && let Some(cursor) = stream.cursor
+        {
             self.succeed(site, cursor.index);
             return self.ask(site);
         }
+
         self.status.behind_since.get_or_insert(site.now);
         let position = answer.head.position;
         if self
-            .awaited
-            .is_none_or(|awaited| awaited.epoch != position.epoch)
+            .target_position
+            .is_none_or(|target| target.epoch != position.epoch)
         {
-            self.awaited = Some(position);
+            self.target_position = Some(position);
         }
         if answer.is_only_position {
             self.note_wait(site);
             return Ok(FollowStep::Pause(RETRY_PAUSE));
         }
-        self.awaited = Some(position);
+
+        self.target_position = Some(position);
         let plan = CopyPlan::new(site, &self.scope, &self.status.source, answer)?;
         Ok(FollowStep::Store(commands(site, &self.scope, plan, answer)))
     }
 
     fn after_store(&mut self, site: Site<'_>, is_stored: bool) -> Result<FollowStep, CopyError> {
-        if let Some(round) = &mut self.earlier
-            && let EarlierRound::Storing(rows) = std::mem::replace(round, EarlierRound::Due)
-            && is_stored
-        {
-            return self.use_earlier(site, rows);
+        if let Some(round) = &mut self.earlier {
+            let finished_round = std::mem::replace(round, EarlierRound::Due);
+            if is_stored && let EarlierRound::Storing(rows) = finished_round {
+                return self.use_earlier(site, rows);
+            }
         }
         self.ask(site)
     }
@@ -382,6 +422,7 @@ impl Follower {
         }
     }
 
+    /// Starts to time the wait for the leader, and starts again whenever the local rows change.
     fn note_wait(&mut self, site: Site<'_>) {
         let revision = self.basis(site).revision;
         if self.idle_since.is_none_or(|(_, known)| known != revision) {
@@ -395,42 +436,51 @@ impl Follower {
         })
     }
 
-    /// After a restore, the source may have deleted the token without having its version.
+    /// Decides what to do after the source has refused the replication token. The source cannot
+    /// send the revocation of the very token that reads from it, so the follower deletes its copy
+    /// of that token itself if the source's `standing` shows that it was revoked.
     fn use_standing(&self, site: Site<'_>, standing: &Standing) -> FollowStep {
-        let Some(id) = self.own_token(site).filter(|id| standing.has_revoked(id)) else {
-            return self.drop_own_token(site, standing);
-        };
-        let mut parts = Parts::new(site, &self.scope);
-        parts.add(vec![RowChange::Delete(id)], PartEnd::Apply);
-        FollowStep::Store(parts.commands)
-    }
-
-    /// The source cannot send the revocation of the token that reads from it. So the copy of that
-    /// token goes if the source refuses it, unless the lineage shows that the source has lost it.
-    fn drop_own_token(&self, site: Site<'_>, standing: &Standing) -> FollowStep {
-        let is_unrecorded = !site.view.copies().has_learned(&self.scope) && !site.was_primary();
-        let revoked = self.own_token(site).filter(|id| {
-            let token = site.view.copied_row(id);
-            is_unrecorded || token.is_some_and(|it| standing.lineage.knows(id, it.version.created))
-        });
-        let Some(id) = revoked else {
+        let Some(id) = self.replication_token_id(site) else {
             return FollowStep::Pause(RETRY_PAUSE);
         };
+        if !self.is_revoked_at_source(site, standing, &id) {
+            return FollowStep::Pause(RETRY_PAUSE);
+        }
         let mut parts = Parts::new(site, &self.scope);
         parts.add(vec![RowChange::Delete(id)], PartEnd::Apply);
         FollowStep::Store(parts.commands)
     }
 
-    /// None for one that cannot have copied anything: the refusal says nothing new about it.
-    fn own_token(&self, site: Site<'_>) -> Option<RowId> {
+    /// Returns true if the source refuses a token because it has revoked it, and false if the
+    /// lineage shows that the source has merely lost the token.
+    fn is_revoked_at_source(&self, site: Site<'_>, standing: &Standing, id: &RowId) -> bool {
+        // After a restore, the source may have deleted the token without having seen its version.
+        if standing.has_revoked(id) {
+            return true;
+        }
+        let was_copied_without_lineage =
+            !site.view.copies().has_learned(&self.scope) && !site.was_primary();
+        if was_copied_without_lineage {
+            return true;
+        }
+        let token = site.view.copied_row(id);
+        token.is_some_and(|token| standing.lineage.knows(id, token.version.created))
+    }
+
+    /// Returns the id of the local copy of the replication token. Returns `None` for a token that
+    /// could never have copied anything, because a refusal says nothing new about such a token.
+    fn replication_token_id(&self, site: Site<'_>) -> Option<RowId> {
         let row = site.view.acl().token(&site.token().expose().into())?;
         let is_copied = self.scope == CopyScope::Access && self.stream(site).is_some();
         let may_copy = row.is_global() && allows(site, row, Resource::Acl.read(""));
-        (is_copied && may_copy).then(|| RowId::acl(AclKind::Token, &row.id))
+        if !is_copied || !may_copy {
+            return None;
+        }
+        Some(RowId::acl(AclKind::Token, &row.id))
     }
 
     fn succeed(&mut self, site: Site<'_>, index: Index) {
-        self.awaited = None;
+        self.target_position = None;
         self.idle_since = None;
         let status = &mut self.status;
         status.behind_since = None;
@@ -442,12 +492,12 @@ impl Follower {
 
     fn fail(&mut self, site: Site<'_>, error: CopyError) -> FollowStep {
         let is_denied = matches!(error, CopyError::Denied(_));
-        self.awaited = None;
+        self.target_position = None;
         self.earlier = None;
         self.status.behind_since.get_or_insert(site.now);
         self.status.last_error = Some((site.wall_ms, error.clone()));
         self.status.error = Some(error);
-        if is_denied && site.is_leader && self.own_token(site).is_some() {
+        if is_denied && site.is_leader && self.replication_token_id(site).is_some() {
             FollowStep::AskStanding
         } else {
             FollowStep::Pause(RETRY_PAUSE)
@@ -455,8 +505,9 @@ impl Follower {
     }
 }
 
-/// Returns the read, unless revocations are due and it is the turn to send them or to pause.
-fn take_turn(
+/// Returns the step that sends `query`, unless revocations are pending and it is the turn to send
+/// them or to pause.
+fn interleave_revocations(
     site: Site<'_>,
     query: CopyQuery,
     wait: Option<Index>,
@@ -476,14 +527,16 @@ fn take_turn(
     }
 }
 
-/// True if the replication token serves only until the next token is written in the source.
+/// Returns true if the replication token may not read the secrets of tokens. Copying then works
+/// only until the next token is written in the source.
 fn cannot_read_secrets(site: Site<'_>) -> bool {
     let row = site.view.acl().token(&site.token().expose().into());
     !site.lacks_tokens()
         && row.is_some_and(|row| !allows_in(site, site.primary(), row, Resource::Acl.write("")))
 }
 
-/// The history is turned off before the rows arrive, and purged after them.
+/// Returns the commands that store a plan. They turn off the history of keys before the rows
+/// arrive, and purge it after the rows, wherever the source has done the same.
 fn commands(
     site: Site<'_>,
     scope: &CopyScope,
@@ -492,23 +545,27 @@ fn commands(
 ) -> Vec<Command> {
     let seen = site.view.copies().seen(scope);
     let is_followed = plan.learned.is_some();
-    let purges = answer.purges.iter().filter(|(target, write)| {
-        is_followed && !seen.knows(&RowId::Key(target.key.clone()), *write)
-    });
-    let purges = purges.map(|(target, _)| Command::History(HistoryCommand::Purge(target.clone())));
-    let purges = Vec::from_iter(purges);
-    let off = Limits {
-        changes: 0,
-        ..Limits::default()
-    };
     let mut parts = Parts::new(site, scope);
-    let is_due = |prefix: &&Key| is_followed && !site.view.is_history_off(&prefix.0);
-    for prefix in answer.history_off.iter().filter(is_due) {
-        parts.commands.push(Command::History(HistoryCommand::Limit(
-            prefix.clone(),
-            Some(off),
-        )));
+    let mut purges = Vec::new();
+    if is_followed {
+        for (target, write) in &answer.purges {
+            if !seen.knows(&RowId::Key(target.key.clone()), *write) {
+                purges.push(Command::History(HistoryCommand::Purge(target.clone())));
+            }
+        }
+
+        let no_history = Limits {
+            changes: 0,
+            ..Limits::default()
+        };
+        for prefix in &answer.history_off {
+            if !site.view.is_history_off(&prefix.0) {
+                let turn_off = HistoryCommand::Limit(prefix.clone(), Some(no_history));
+                parts.commands.push(Command::History(turn_off));
+            }
+        }
     }
+
     let (mut changes, progress) = plan.finish(&answer.head);
     if !purges.is_empty() {
         parts.add(std::mem::take(&mut changes), PartEnd::Apply);

@@ -1,8 +1,8 @@
 //! The decisions about copies between datacenters: what a copy takes from its source and what it
 //! keeps, where a write goes, and which datacenter is the primary. See ADR 34.
 //!
-//! Tokens, policies, roles, configuration entries and keys all take the same way: a [`Follower`]
-//! asks the source, `plan` compares the answer row by row, and the state stores the result.
+//! Tokens, policies, roles, configuration entries and keys all take the same path: a [`Follower`]
+//! queries the source, `plan` compares the answer row by row, and the state stores the result.
 //! Invariant: every result is a function of its arguments. There is no clock, randomness or IO.
 
 #![forbid(unsafe_code)]

@@ -1,9 +1,9 @@
 //! Revokes the global tokens of logins in all datacenters.
 //!
-//! A secondary may remove such a token while the primary still has it: it deletes the auth method
-//! that has issued the token, or it has served a logout as the former primary. It then asks the
-//! primary to delete the token until that has happened. When the primary deletes a method, a
-//! secondary also drops the method's tokens that the primary no longer has.
+//! A secondary may remove such a token while the primary still has it: either the secondary deletes
+//! the auth method that issued the token, or it served a logout while it was the primary. The
+//! secondary then keeps asking the primary to delete the token. When the primary deletes an auth
+//! method, a secondary also drops those tokens of the method that the primary no longer has.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,9 +18,10 @@ use tribune_state::level::LEVEL_EXPIRY;
 
 use crate::Site;
 
-/// A copy asks the primary to delete this many tokens at a time.
+/// A secondary asks the primary to delete at most this many tokens at a time.
 const REVOCATIONS_MAX: usize = 256;
-/// Copying pauses while a copy waits for those deletions, so the wait is short.
+/// How long a secondary waits for the primary to delete revoked tokens. The wait is short, because
+/// copying pauses in the meantime.
 pub const REVOCATION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Why tokens still work after their auth method was deleted.
@@ -40,7 +41,7 @@ pub enum RemainingTokens {
     EarlierVersion { count: usize },
 }
 
-/// The global tokens that outlive an auth method which this datacenter has just deleted.
+/// Reports the global tokens that still work after this datacenter has deleted their auth method.
 pub fn remaining_tokens(site: Site<'_>, method: &str) -> Option<RemainingTokens> {
     let copies = site.view.copies();
     let primary = copies.guarded(&CopyScope::Access)?.settings.source.clone();
@@ -48,7 +49,7 @@ pub fn remaining_tokens(site: Site<'_>, method: &str) -> Option<RemainingTokens>
         let row = conflict.other.as_ref().map(|token| &token.row);
         matches!(row, Some(CopiedRow::Acl(row)) if row.method().eq_ignore_ascii_case(method))
     };
-    let count = awaited(copies)
+    let count = pending_revocations(copies)
         .filter(|(_, conflict)| is_of_method(conflict))
         .count();
     if count > 0 {
@@ -58,40 +59,44 @@ pub fn remaining_tokens(site: Site<'_>, method: &str) -> Option<RemainingTokens>
         return None;
     }
     let count = issued_tokens(copies, site.view.acl(), method).len();
-    (count > 0).then_some(RemainingTokens::EarlierVersion { count })
+    if count == 0 {
+        return None;
+    }
+    Some(RemainingTokens::EarlierVersion { count })
 }
 
-/// The next deletions that the primary must make.
+/// Returns the next batch of token deletions to send to the primary.
 pub(crate) fn revocations(site: Site<'_>) -> Vec<Command> {
-    let deletions = awaited(site.view.copies()).filter_map(|(id, _)| match id {
+    let deletions = pending_revocations(site.view.copies()).filter_map(|(id, _)| match id {
         RowId::Acl(kind, accessor) => Some(AclCommand::Delete(*kind, accessor.clone())),
         RowId::Entry(_) | RowId::Key(_) => None,
     });
     deletions.take(REVOCATIONS_MAX).map(Command::Acl).collect()
 }
 
-/// True for the token of a login that has ended here, so that no datacenter may accept it.
-pub(crate) fn has_ended(copies: &CopyTables, token: &VersionedRow) -> bool {
+/// Returns true if a token comes from a login that this datacenter has revoked, directly or by
+/// deleting its auth method. No datacenter may accept such a token.
+pub(crate) fn was_revoked_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     method_was_deleted_here(copies, token) || is_revoked_login(copies, token)
 }
 
-/// True if a conflict is about the token of a login that the primary must delete.
+/// Returns true if a conflict stands for a revoked login token that the primary has yet to delete.
 pub(crate) fn awaits_primary(copies: &CopyTables, conflict: &Conflict) -> bool {
     conflict.kind == ConflictKind::OnlyThere
         && conflict
             .other
             .as_ref()
-            .is_some_and(|token| has_ended(copies, token))
+            .is_some_and(|token| was_revoked_here(copies, token))
 }
 
-fn awaited(copies: &CopyTables) -> impl Iterator<Item = (&RowId, &Conflict)> {
+fn pending_revocations(copies: &CopyTables) -> impl Iterator<Item = (&RowId, &Conflict)> {
     copies
         .conflicts(&CopyScope::Access)
         .filter(|(_, conflict)| awaits_primary(copies, conflict))
 }
 
-/// The tokens here that come from an auth method which the source has just deleted. `seen` is the
-/// lineage of the copy.
+/// Returns the local tokens that were issued by an auth method which the source has just deleted.
+/// `seen` is the lineage of the copy.
 pub(crate) fn tokens_of_methods_deleted_there(
     site: Site<'_>,
     seen: &Lineage,
@@ -106,6 +111,7 @@ pub(crate) fn tokens_of_methods_deleted_there(
     if deletions.is_empty() {
         return BTreeSet::new();
     }
+
     let mut tokens = BTreeSet::new();
     for token in site.view.copied_rows(&CopyScope::Access) {
         let CopiedRow::Acl(row) = &token.row else {

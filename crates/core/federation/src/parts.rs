@@ -1,5 +1,5 @@
-//! Splits the changes of a copy into entries of the log. Rows that have changed together take
-//! effect together, up to the size of one push.
+//! Splits the changes of a copy into entries of the Raft log. Rows that changed together in the
+//! source take effect together here, as long as they are no larger than one push of keys.
 
 use tribune_api::push::{PUSH_BYTES_MAX, PUSH_KEYS_MAX};
 use tribune_state::codec::encoded_bytes;
@@ -9,17 +9,18 @@ use tribune_state::{Command, Index};
 use crate::Site;
 use crate::site::command;
 
-/// One entry has about this many bytes at most, or one longer row.
+/// The approximate size limit of one log entry. A single row that is larger gets its own entry.
 const PART_BYTES: usize = 256 << 10;
-/// A push counts only its values, but these changes also have keys and versions.
+/// The limit for changes that take effect together. It is twice the limit of a push, because a push
+/// counts only its values, while these changes also contain keys and versions.
 const GROUP_BYTES_MAX: usize = 2 * PUSH_BYTES_MAX;
 
-/// The commands of one plan. After one that fails, the others must be dropped.
+/// The commands that store one plan. If one command fails, the remaining ones must be dropped.
 pub(crate) struct Parts {
     scope: CopyScope,
     revision: Index,
-    plan: u64,
-    count: u64,
+    plan_id: u64,
+    next_number: u64,
     pub commands: Vec<Command>,
 }
 
@@ -30,12 +31,13 @@ impl Parts {
         Parts {
             scope: scope.clone(),
             revision,
-            plan: site.random,
-            count: 0,
+            plan_id: site.random,
+            next_number: 0,
             commands: Vec::new(),
         }
     }
 
+    /// Adds the commands that store `changes`. The last of these commands ends with `end`.
     pub fn add(&mut self, changes: Vec<RowChange>, end: PartEnd) {
         let mut batches = batches(changes).into_iter().peekable();
         let mut rows = 0;
@@ -50,40 +52,29 @@ impl Parts {
             if is_full {
                 rows = 0;
                 bytes = 0;
+                self.push(batch, PartEnd::Apply);
+            } else {
+                self.push(batch, PartEnd::Hold);
             }
-            self.push(
-                batch,
-                if is_full {
-                    PartEnd::Apply
-                } else {
-                    PartEnd::Hold
-                },
-            );
         }
         self.push(Vec::new(), end);
     }
 
     fn push(&mut self, changes: Vec<RowChange>, end: PartEnd) {
-        let Parts {
-            revision,
-            plan,
-            count: number,
-            ..
-        } = *self;
         let part = PlanPart {
             scope: self.scope.clone(),
-            revision,
-            plan,
-            number,
+            revision: self.revision,
+            plan: self.plan_id,
+            number: self.next_number,
             changes,
             end,
         };
         self.commands.push(command(CopyCommand::Store(part)));
-        self.count += 1;
+        self.next_number += 1;
     }
 }
 
-/// The items in order, in lists that each fit into an entry.
+/// Splits `items`, in order, into batches that each fit into one log entry.
 pub(crate) fn batches<T: serde::Serialize>(items: impl IntoIterator<Item = T>) -> Vec<Vec<T>> {
     let mut batches = Vec::<Vec<T>>::new();
     let mut bytes = 0;

@@ -1,5 +1,5 @@
-//! Turns an answer of a source into the changes of a copy. Its work grows with the answer, not with
-//! the number of rows.
+//! Turns an answer from a source into the changes that a copy must store. The work grows with the
+//! size of the answer, not with the number of rows in the copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,47 +15,51 @@ use tribune_state::copies::{
 use tribune_state::level::LEVEL_EXPIRY;
 use tribune_state::secret::HIDDEN;
 
-use crate::verdict::{AtSource, Comparison, Kinship, RowPair, Verdict, conflict};
+use crate::verdict::{Comparison, RowPair, SourceRelation, SourceState, Verdict, conflict};
 use crate::{CopyError, Site, logins, rolling_upgrade};
 
+/// The changes that a copy makes in response to one answer from its source.
 #[derive(Debug, Default)]
 pub(crate) struct CopyPlan {
     pub rows: Vec<RowChange>,
-    /// The conflicts that begin, change or end.
+    /// The conflicts to record or update. A value of `None` clears the conflict of that row.
     pub conflicts: BTreeMap<RowId, Option<Conflict>>,
-    /// True if the copy keeps a row instead of a write that it has not seen.
+    /// True if the copy keeps one of its rows instead of taking a write that it has not seen.
     pub skips_writes: bool,
-    /// What the copy has seen afterwards; none if the source is foreign.
+    /// The lineage that the copy learns by storing this plan, or `None` if the source is foreign.
     pub learned: Option<Lineage>,
 }
 
 impl CopyPlan {
+    /// Compares the source's answer with the local rows.
+    ///
     /// # Errors
-    /// If the answer lacks the secrets of tokens.
+    /// Fails if the answer hides the secrets of tokens that the copy needs.
     pub fn new(
         site: Site<'_>,
         scope: &CopyScope,
         source: &str,
         answer: &SourceChanges,
     ) -> Result<CopyPlan, CopyError> {
-        let kinship = kinship(site, scope, source, answer);
+        let relation = source_relation(site, scope, source, answer);
         let seen_by_copy = site.view.copies().seen(scope);
         let deleted_method_tokens =
             logins::tokens_of_methods_deleted_there(site, &seen_by_copy, answer);
         let pairs = pairs(site, scope, &deleted_method_tokens, answer);
         let comparison = Comparison {
-            kinship,
+            relation,
             copies: site.view.copies(),
             deleted_intentions: deleted_intentions(site, &seen_by_copy, answer),
             seen_by_copy,
             seen_by_source: &answer.head.lineage,
-            is_continued: !answer.is_complete,
+            is_incremental: !answer.is_complete,
         };
         let was_owner = site
             .view
             .copies()
             .written(scope)
             .is_related_to(&answer.head.lineage);
+
         let mut planner = Planner {
             site,
             comparison,
@@ -63,64 +67,59 @@ impl CopyPlan {
             deleted_method_tokens,
             plan: CopyPlan::default(),
         };
-        for (id, at_source) in pairs {
-            planner.compare(&id, at_source)?;
+        for (id, source_state) in pairs {
+            planner.compare(&id, source_state)?;
         }
         let mut plan = planner.plan;
         plan.rename_displaced_rows(site);
         plan.rows.order_by_key(rank);
+
+        // A copy that holds only some of the tokens must not claim to have seen them all.
         let is_partial = *scope == CopyScope::Access && site.lacks_tokens();
-        let vouched = if is_partial {
+        let learned_scope = if is_partial {
             &CopyScope::Policies
         } else {
             scope
         };
-        plan.learned = (kinship != Kinship::Foreign).then(|| answer.head.lineage.within(vouched));
+        if relation != SourceRelation::Foreign {
+            plan.learned = Some(answer.head.lineage.within(learned_scope));
+        }
         Ok(plan)
     }
 
-    /// The conflicts come first, so that a plan that is cut short has named what it has replaced.
+    /// Returns the changes in the order in which they must be stored, and the stream's progress.
+    /// New conflicts come first, so that an interrupted plan has recorded every row it replaced.
     pub fn finish(self, head: &SourceHead) -> (Vec<RowChange>, CopyProgress) {
-        let (begun, ended): (Vec<_>, Vec<_>) = self
+        let (recorded, cleared): (Vec<_>, Vec<_>) = self
             .conflicts
             .into_iter()
             .partition(|(_, conflict)| conflict.is_some());
-        let change = |(id, conflict)| RowChange::Conflict(id, conflict);
-        let changes = begun.into_iter().map(change).chain(self.rows);
+        let to_change = |(id, conflict)| RowChange::Conflict(id, conflict);
+        let changes = recorded
+            .into_iter()
+            .map(to_change)
+            .chain(self.rows)
+            .chain(cleared.into_iter().map(to_change))
+            .collect();
         let progress = CopyProgress {
             cursor: Some(head.position),
             learned: self.learned,
             upstream: head.upstream.clone(),
         };
-        (
-            changes.chain(ended.into_iter().map(change)).collect(),
-            progress,
-        )
+        (changes, progress)
     }
 
-    /// Leaves out the changes that would replace a version which the source never had. Only a
-    /// deleted token, policy or role goes all the same.
+    /// Removes the changes that would replace a version which the source never had. The deletion
+    /// of a token, policy or role stays in the plan regardless.
     pub fn spare_own_rows(&mut self, site: Site<'_>) {
-        let is_replaced = |id: &RowId| {
-            let conflict = self.conflicts.get(id).and_then(Option::as_ref);
-            conflict.is_some_and(|conflict| conflict.kind == ConflictKind::Replaced)
-        };
         let renamed = self.rows.iter().filter_map(|change| match change {
             RowChange::Merge(row, _) => Some(row.id()),
             _ => None,
         });
         let renamed = renamed.collect_set();
-        let is_displaced = |id: RowId| is_replaced(&id) || renamed.contains(&id);
-        let displaces_row = |row: &CopiedRow| {
-            let CopiedRow::Acl(row) = row else {
-                return false;
-            };
-            let rival = site.view.acl().rival(row);
-            rival.is_some_and(|rival| is_displaced(RowId::acl(rival.kind(), &rival.id)))
-        };
         let count = self.rows.len();
         self.rows.retain(|change| match change {
-            RowChange::Put(row, _) => !is_replaced(&row.id()) && !displaces_row(row),
+            RowChange::Put(row, _) => !overwrites_local_row(site, &self.conflicts, &renamed, row),
             RowChange::Merge(..) => false,
             RowChange::Delete(id @ RowId::Entry(_)) => {
                 self.conflicts.get(id).is_none_or(Option::is_none)
@@ -130,79 +129,127 @@ impl CopyPlan {
         self.skips_writes |= self.rows.len() < count;
     }
 
-    /// A row takes the name or the secret from any other. A secret then keeps working. A policy or
-    /// role that the copy keeps gets another name, so that its tokens lose no rule, and no deny.
+    /// Handles the local ACL rows whose name or secret an incoming row takes over.
+    ///
+    /// A displaced token needs no conflict, because its secret keeps working. A displaced policy or
+    /// role that the copy keeps is renamed, so that its tokens lose no rule, including deny rules.
     fn rename_displaced_rows(&mut self, site: Site<'_>) {
-        let rivals = self.rows.iter().filter_map(|change| {
-            let RowChange::Put(CopiedRow::Acl(row), _) = change else {
-                return None;
+        let mut displaced_rows = Vec::new();
+        for change in &self.rows {
+            if let RowChange::Put(CopiedRow::Acl(row), _) = change
+                && let Some(displaced) = site.view.acl().rival(row)
+            {
+                displaced_rows.push(displaced);
+            }
+        }
+
+        for displaced in displaced_rows {
+            let id = RowId::acl(displaced.kind(), &displaced.id);
+            let conflict = match self.conflicts.get(&id) {
+                Some(planned) => planned.as_ref(),
+                None => site.view.copies().conflict(&id),
             };
-            site.view
-                .acl()
-                .rival(row)
-                .map(|rival| (RowId::acl(rival.kind(), &rival.id), rival))
-        });
-        for (id, rival) in Vec::from_iter(rivals) {
-            let stored = || site.view.copies().conflict(&id);
-            let conflict = self.conflicts.get(&id).map_or_else(stored, Option::as_ref);
-            let is_kept = conflict.is_some_and(|it| it.kind != ConflictKind::Replaced);
-            let Some(held) = site.view.copied_row(&id).filter(|_| is_kept) else {
+            let is_kept = conflict.is_some_and(|conflict| conflict.kind != ConflictKind::Replaced);
+            if !is_kept {
+                continue;
+            }
+            let Some(held) = site.view.copied_row(&id) else {
                 continue;
             };
-            if rival.kind() == AclKind::Token {
+            if displaced.kind() == AclKind::Token {
                 self.conflicts.insert(id, None);
                 continue;
             }
-            let is_confirmed =
-                |it: &mut RowChange| matches!(it, RowChange::Confirm(own, _) if *own == id);
-            let version = match self.rows.extract_if(.., is_confirmed).last() {
+
+            // The rename replaces any planned confirmation of this row, and takes its version.
+            let confirms_row = |change: &mut RowChange| match change {
+                RowChange::Confirm(confirmed_id, _) => *confirmed_id == id,
+                _ => false,
+            };
+            let last_confirmation = self.rows.extract_if(.., confirms_row).last();
+            let version = match last_confirmation {
                 Some(RowChange::Confirm(_, version)) => version,
                 _ => held.version,
             };
             self.rows
-                .push(RowChange::Merge(with_kept_name(rival), version));
+                .push(RowChange::Merge(with_kept_name(displaced), version));
         }
     }
 }
 
-/// A policy or role whose name another one has.
+/// Returns true if storing `row` would replace a version that the source never had, or would take
+/// the name or the secret of a row that the plan replaces or renames.
+fn overwrites_local_row(
+    site: Site<'_>,
+    conflicts: &BTreeMap<RowId, Option<Conflict>>,
+    renamed: &BTreeSet<RowId>,
+    row: &CopiedRow,
+) -> bool {
+    let is_replaced = |id: &RowId| match conflicts.get(id) {
+        Some(Some(conflict)) => conflict.kind == ConflictKind::Replaced,
+        _ => false,
+    };
+    if is_replaced(&row.id()) {
+        return true;
+    }
+    let CopiedRow::Acl(row) = row else {
+        return false;
+    };
+    let Some(displaced) = site.view.acl().rival(row) else {
+        return false;
+    };
+    let displaced_id = RowId::acl(displaced.kind(), &displaced.id);
+    is_replaced(&displaced_id) || renamed.contains(&displaced_id)
+}
+
+/// Renames a policy or role whose name another row has taken. The new name includes the last eight
+/// characters of the row's id.
 pub(crate) fn with_kept_name(row: &AclRow) -> CopiedRow {
-    let end = row
+    let id_suffix = row
         .id
         .get(row.id.len().saturating_sub(8)..)
         .unwrap_or_default();
     CopiedRow::Acl(Arc::new(AclRow {
-        name: kept_name(&row.name, end),
+        name: kept_name(&row.name, id_suffix),
         ..row.clone()
     }))
 }
 
-/// The source's deletions of intentions, without those that the copy has seen and made too.
+/// Returns the intentions that the source has deleted, except for the deletions that the copy has
+/// already seen and applied.
 fn deleted_intentions<'a>(
     site: Site<'_>,
     seen: &Lineage,
     answer: &'a SourceChanges,
 ) -> SortedSet<&'a IntentionId> {
+    if answer.deleted_intentions.is_empty() {
+        return SortedSet::new();
+    }
     let copies = site.view.copies();
-    let rows = answer
-        .rows
-        .iter()
-        .filter(|_| !answer.deleted_intentions.is_empty());
-    let theirs = rows.map(|theirs| (theirs.row.id(), theirs)).collect_map();
-    let due = answer.deleted_intentions.iter().filter(|(id, write)| {
-        // An entry that was kept instead of another version may lack a write that its lineage has.
+    let source_rows = rows_by_id(answer);
+    let pending = answer.deleted_intentions.iter().filter(|(id, write)| {
+        // An entry that was kept instead of another version may lack a write that its lineage
+        // includes. So every deletion counts again if the source's side of a conflict has changed.
         let entry = RowId::Entry(id.entry.clone());
-        let named = copies
-            .conflict(&entry)
-            .map(|it| it.other.as_ref().map(|other| other.version));
-        let version = theirs.get(&entry).map(|theirs| theirs.version);
-        let is_other = named.is_some_and(|named| named != version);
-        is_other || !seen.knows(&entry, *write) || !copies.has_deleted(id)
+        let source_version = source_rows.get(&entry).map(|row| row.version);
+        let has_conflict_changed = copies.conflict(&entry).is_some_and(|conflict| {
+            conflict.other.as_ref().map(|other| other.version) != source_version
+        });
+        has_conflict_changed || !seen.knows(&entry, *write) || !copies.has_deleted(id)
     });
-    due.map(|(id, _)| id).collect()
+    pending.map(|(id, _)| id).collect()
 }
 
-/// Revocations come first, and a row after those that it links to.
+fn rows_by_id(answer: &SourceChanges) -> BTreeMap<RowId, &VersionedRow> {
+    answer
+        .rows
+        .iter()
+        .map(|row| (row.row.id(), row))
+        .collect_map()
+}
+
+/// Returns the sort key of a change. Token deletions come first, and each ACL row comes after the
+/// rows that it links to.
 fn rank(change: &RowChange) -> (u8, Option<AclKind>) {
     match change {
         RowChange::Delete(RowId::Acl(AclKind::Token, _)) => (0, None),
@@ -212,13 +259,24 @@ fn rank(change: &RowChange) -> (u8, Option<AclKind>) {
     }
 }
 
-fn kinship(site: Site<'_>, scope: &CopyScope, source: &str, answer: &SourceChanges) -> Kinship {
+/// Determines how the history of the source relates to the rows of this copy.
+fn source_relation(
+    site: Site<'_>,
+    scope: &CopyScope,
+    source: &str,
+    answer: &SourceChanges,
+) -> SourceRelation {
+    // The mutations in `tools/sim/planted-bugs.txt` refer to `SourceRelation` by this name.
+    use SourceRelation as Kinship;
+
     let copies = site.view.copies();
     let head = &answer.head;
     let was_primary = !matches!(scope, CopyScope::Keys(_)) && site.was_primary();
     let is_first = !copies.has_learned(scope) && !was_primary;
     let was_copied = !rolling_upgrade::origins(site.view, scope, source).is_empty();
-    if head.lineage.is_related_to(&copies.seen(scope)) || is_first && !was_copied {
+    let has_never_copied = is_first && !was_copied;
+
+    if head.lineage.is_related_to(&copies.seen(scope)) || has_never_copied {
         Kinship::Related
     } else if head.is_restored() {
         Kinship::RestoredFromElsewhere(head.position.era())
@@ -231,282 +289,318 @@ fn kinship(site: Site<'_>, scope: &CopyScope, source: &str, answer: &SourceChang
     }
 }
 
-/// True if a new cluster has been given all that the copy has, so that nothing can be lost.
+/// Returns true if the source has every row that the copy has, apart from locked keys and expired
+/// tokens. Following the source then loses nothing, even if it is a new cluster.
 fn has_all_rows(site: Site<'_>, scope: &CopyScope, answer: &SourceChanges) -> bool {
-    let theirs = answer
-        .rows
-        .iter()
-        .map(|theirs| (theirs.row.id(), theirs))
-        .collect_map();
-    let has_it = |own: &CopiedRow| {
-        let is_same = |theirs: &CopiedRow| match with_secret(site, theirs) {
-            Some(theirs) => own.has_content_of(&theirs),
-            None => own.has_content_of(theirs),
-        };
-        theirs
-            .get(&own.id())
-            .is_some_and(|theirs| is_same(&theirs.row))
-            || is_locked(own)
-            || has_expired(site, own)
-    };
-    site.view.copied_rows(scope).all(|own| has_it(&own.row))
+    let source_rows = rows_by_id(answer);
+    site.view.copied_rows(scope).all(|local| {
+        let is_in_source = source_rows
+            .get(&local.row.id())
+            .is_some_and(|source_row| has_same_content(site, &local.row, &source_row.row));
+        is_in_source || is_locked(&local.row) || has_expired(site, &local.row)
+    })
 }
 
-/// The rows that an answer is about. One with all rows is also about all rows here.
+/// Compares a local row with the source's row, in which the secret of a token may be hidden.
+fn has_same_content(site: Site<'_>, local: &CopiedRow, source_row: &CopiedRow) -> bool {
+    match with_secret(site, source_row) {
+        Some(source_row) => local.has_content_of(&source_row),
+        None => local.has_content_of(source_row),
+    }
+}
+
+/// Returns the source's state of each row that must be compared. A complete answer also covers the
+/// local rows that it does not mention: those are absent from the source.
 fn pairs<'a>(
     site: Site<'_>,
     scope: &CopyScope,
     deleted_method_tokens: &BTreeSet<RowId>,
     answer: &'a SourceChanges,
-) -> BTreeMap<RowId, AtSource<'a>> {
+) -> BTreeMap<RowId, SourceState<'a>> {
     let mut pairs = BTreeMap::new();
     if answer.is_complete {
-        let own = site.view.copied_rows(scope).map(|own| own.row.id());
-        let named = site
+        let local_ids = site.view.copied_rows(scope).map(|local| local.row.id());
+        let conflict_ids = site
             .view
             .copies()
             .conflicts(scope)
             .map(|(id, _)| id.clone());
-        pairs.extend(own.chain(named).map(|id| (id, AtSource::Absent)));
+        pairs.extend(
+            local_ids
+                .chain(conflict_ids)
+                .map(|id| (id, SourceState::Absent)),
+        );
     }
     let only_here = deleted_method_tokens
         .iter()
         .filter(|id| site.view.copies().is_only_here(id));
-    pairs.extend(only_here.map(|id| (id.clone(), AtSource::Absent)));
+    pairs.extend(only_here.map(|id| (id.clone(), SourceState::Absent)));
     pairs.extend(
         answer
             .deleted
             .iter()
-            .map(|(id, write)| (id.clone(), AtSource::Deleted(*write))),
+            .map(|(id, write)| (id.clone(), SourceState::Deleted(*write))),
     );
     pairs.extend(
         answer
             .rows
             .iter()
-            .map(|row| (row.row.id(), AtSource::Present(row))),
+            .map(|row| (row.row.id(), SourceState::Present(row))),
     );
     pairs.retain(|id, _| scope.has(id));
     pairs
 }
 
+/// Builds a `CopyPlan`, one row at a time.
 struct Planner<'a> {
     site: Site<'a>,
     comparison: Comparison<'a>,
     /// True if the source has copied from this datacenter.
     was_owner: bool,
-    /// The tokens here whose auth method the source has deleted.
+    /// The local tokens whose auth method the source has deleted.
     deleted_method_tokens: BTreeSet<RowId>,
     plan: CopyPlan,
 }
 
 impl Planner<'_> {
-    fn compare(&mut self, id: &RowId, source: AtSource<'_>) -> Result<(), CopyError> {
+    /// Adds the changes for one row to the plan. This function handles the rows that are not
+    /// copied as they are, such as revoked, local or expired tokens, and leaves the rest to
+    /// `decide`.
+    fn compare(&mut self, id: &RowId, source: SourceState<'_>) -> Result<(), CopyError> {
         let site = self.site;
         let copy = self.site.view.copied_row(id);
         if copy.is_none() && self.awaits_revocation(id, source) {
-            if let AtSource::Present(theirs) = source
-                && !has_hidden_secret(&theirs.row)
+            if let SourceState::Present(source_row) = source
+                && !has_hidden_secret(&source_row.row)
             {
-                self.name(id, false, Some(theirs));
+                self.record_conflict(id, false, Some(source_row));
             }
             return Ok(());
         }
-        let AtSource::Present(theirs) = source else {
+        let SourceState::Present(source_row) = source else {
             self.decide(id, copy.as_ref(), source);
             return Ok(());
         };
+
+        // Without token replication, a token is copied only once somebody uses it here.
         let is_unused =
             matches!(id, RowId::Acl(AclKind::Token, _)) && site.lacks_tokens() && copy.is_none();
-        // A local token keeps its accessor.
+        // A local token is never replaced by a token from the source that has the same accessor.
         let is_local = matches!(id, RowId::Acl(kind, id)
             if copy.is_none() && site.view.acl().get(*kind, id).is_some());
         // An unseen token is copied even if it looks expired: our clock may be ahead, and the
         // source does not send it again.
-        let has_expired_here =
-            copy.is_none() && has_expired(site, &theirs.row) && !self.comparison.is_new(id, theirs);
-        if is_unused || is_local || is_locked(&theirs.row) {
+        let has_expired_here = copy.is_none()
+            && has_expired(site, &source_row.row)
+            && !self.comparison.is_new(id, source_row);
+
+        if is_unused || is_local || is_locked(&source_row.row) {
             self.set_conflict(id, None);
         } else if has_expired_here {
-            self.decide(id, copy.as_ref(), AtSource::Absent);
-        } else if !has_hidden_secret(&theirs.row) {
+            self.decide(id, copy.as_ref(), SourceState::Absent);
+        } else if !has_hidden_secret(&source_row.row) {
             self.decide(id, copy.as_ref(), source);
         } else if !site.lacks_tokens() {
             return Err(CopyError::HiddenSecrets);
-        } else if let Some(row) = with_secret(site, &theirs.row) {
+        } else if let Some(row) = with_secret(site, &source_row.row) {
+            let with_secret = VersionedRow { row, ..*source_row };
+            self.decide(id, copy.as_ref(), SourceState::Present(&with_secret));
+        } else {
+            // In the source, the accessor now belongs to a different token, so the old one counts
+            // as deleted. The new token is copied when somebody uses it.
             self.decide(
                 id,
                 copy.as_ref(),
-                AtSource::Present(&VersionedRow { row, ..*theirs }),
+                SourceState::Deleted(source_row.version.created),
             );
-        } else {
-            // Another token has taken the accessor. It is copied when somebody uses it.
-            self.decide(id, copy.as_ref(), AtSource::Deleted(theirs.version.created));
         }
         Ok(())
     }
 
-    /// True for the token of a login that has ended here, until the source has deleted it.
-    /// If the source merely lacks the token, another copy may still have it.
-    fn awaits_revocation(&self, id: &RowId, source: AtSource<'_>) -> bool {
+    /// Returns true for a login token that was revoked here, until the source reports its deletion.
+    /// It is not enough that the source lacks the token, because another copy may still have it.
+    fn awaits_revocation(&self, id: &RowId, source: SourceState<'_>) -> bool {
         let copies = self.site.view.copies();
         match source {
-            AtSource::Present(theirs) => logins::has_ended(copies, theirs),
-            AtSource::Absent => copies
+            SourceState::Present(source_row) => logins::was_revoked_here(copies, source_row),
+            SourceState::Absent => copies
                 .conflict(id)
-                .is_some_and(|named| logins::awaits_primary(copies, named)),
-            AtSource::Deleted(_) => false,
+                .is_some_and(|conflict| logins::awaits_primary(copies, conflict)),
+            SourceState::Deleted(_) => false,
         }
     }
 
-    fn decide(&mut self, id: &RowId, copy: Option<&VersionedRow>, source: AtSource<'_>) {
-        let theirs = if let AtSource::Present(theirs) = source {
-            Some(theirs)
+    /// Finds the verdict for one row, and adds the changes that carry it out to the plan.
+    fn decide(&mut self, id: &RowId, copy: Option<&VersionedRow>, source: SourceState<'_>) {
+        let source_row = if let SourceState::Present(source_row) = source {
+            Some(source_row)
         } else {
             None
         };
-        let named = self.site.view.copies().conflict(id);
-        let named = named.filter(|conflict| conflict.kind != ConflictKind::Replaced);
-        let verdict = match (copy, theirs) {
+        let open_conflict = self
+            .site
+            .view
+            .copies()
+            .conflict(id)
+            .filter(|conflict| conflict.kind != ConflictKind::Replaced);
+
+        let verdict = match (copy, source_row) {
             (None, None) => Verdict::Follow,
-            (Some(copy), Some(theirs)) if copy.row.has_content_of(&theirs.row) => {
-                if copy.version != theirs.version && self.comparison.kinship != Kinship::Foreign {
+            (Some(copy), Some(source_row)) if copy.row.has_content_of(&source_row.row) => {
+                let is_foreign = self.comparison.relation == SourceRelation::Foreign;
+                if copy.version != source_row.version && !is_foreign {
                     self.plan
                         .rows
-                        .push(RowChange::Confirm(id.clone(), theirs.version));
+                        .push(RowChange::Confirm(id.clone(), source_row.version));
                 }
                 return self.set_conflict(id, None);
             }
-            // A lock belongs to its datacenter. When it ends, the key is compared again.
+            // A lock belongs to its datacenter. The key is compared again once it is unlocked.
             (Some(copy), _) if is_locked(&copy.row) => return self.set_conflict(id, None),
-            _ if self.is_dispensable(id, copy, theirs) => Verdict::Follow,
+            _ if self.is_dispensable(id, copy, source_row) => Verdict::Follow,
             _ => self.comparison.verdict(&RowPair {
                 id,
                 copy,
                 source,
-                named,
+                open_conflict,
             }),
         };
+
+        // A row that is lost gets a new conflict only if the operator has not been told about it.
+        let unreported = if open_conflict.is_some() { None } else { copy };
         match verdict {
-            Verdict::Follow | Verdict::Overrule => {
-                let other = copy.filter(|_| verdict == Verdict::Overrule).cloned();
-                self.follow(id, copy, theirs, other);
+            Verdict::Follow => self.follow(id, copy, source_row, None),
+            Verdict::Overrule => self.follow(id, copy, source_row, copy.cloned()),
+            // The source never had this token, but has deleted its auth method, so the token goes.
+            Verdict::Keep if source_row.is_none() && self.deleted_method_tokens.contains(id) => {
+                self.follow(id, copy, None, unreported.cloned());
             }
-            // The source never had this token. It is deleted, with a conflict unless one exists.
-            Verdict::Keep if theirs.is_none() && self.deleted_method_tokens.contains(id) => {
-                let unreported = if named.is_some() { None } else { copy.cloned() };
-                self.follow(id, copy, None, unreported);
-            }
-            Verdict::Keep => self.keep(id, copy, theirs),
+            Verdict::Keep => self.keep(id, copy, source_row),
             Verdict::Merge(merged) => {
                 let merged = merged.map(|entry| CopiedRow::Entry(Arc::new(entry)));
-                let is = |side: Option<&VersionedRow>| match (&merged, side) {
-                    (Some(merged), Some(side)) => merged.has_content_of(&side.row),
-                    (merged, side) => merged.is_none() && side.is_none(),
-                };
-                if is(theirs) {
-                    self.follow(id, copy, theirs, copy.filter(|_| named.is_none()).cloned());
-                } else if is(copy) {
-                    self.keep(id, copy, theirs);
+                if equals_side(merged.as_ref(), source_row) {
+                    self.follow(id, copy, source_row, unreported.cloned());
+                } else if equals_side(merged.as_ref(), copy) {
+                    self.keep(id, copy, source_row);
                 } else {
-                    self.name(id, merged.is_some(), theirs);
-                    self.plan.rows.push(match merged.zip(copy.or(theirs)) {
-                        Some((row, old)) => RowChange::Merge(row, self.branch_off(old, theirs)),
-                        None => RowChange::Delete(id.clone()),
-                    });
+                    self.record_conflict(id, merged.is_some(), source_row);
+                    let change = match (merged, copy.or(source_row)) {
+                        (Some(row), Some(base)) => {
+                            RowChange::Merge(row, self.branch_off(base, source_row))
+                        }
+                        _ => RowChange::Delete(id.clone()),
+                    };
+                    self.plan.rows.push(change);
                 }
             }
         }
     }
 
-    /// True for the differences that nobody needs to hear of.
+    /// Returns true for a harmless difference, where the copy follows its source without comparing
+    /// versions and without reporting a conflict.
     fn is_dispensable(
         &self,
         id: &RowId,
         copy: Option<&VersionedRow>,
-        theirs: Option<&VersionedRow>,
+        source_row: Option<&VersionedRow>,
     ) -> bool {
         let site = self.site;
-        let is_foreign = self.comparison.kinship == Kinship::Foreign;
-        let has_secret = |row: &AclRow, secret: &str| {
-            row.token()
-                .is_some_and(|token| token.secret.expose() == secret)
+        let is_foreign = self.comparison.relation == SourceRelation::Foreign;
+
+        let Some(copy) = copy else {
+            // The source has just accepted the replication token, so that token is valid, whatever
+            // happened to it before.
+            let Some(CopiedRow::Acl(row)) = source_row.map(|source_row| &source_row.row) else {
+                return false;
+            };
+            return !is_foreign && has_secret(row, site.token().expose());
         };
-        let is_own = |copy: &VersionedRow| {
-            let written = site.view.copies().written(&CopyScope::Access);
-            !self.was_owner && written.knows(id, copy.version.changed)
-        };
-        match (copy.map(|it| (it, &it.row)), theirs.map(|it| &it.row)) {
-            // A cluster that counts its running time leaves expired tokens to `RemoveExpired`.
-            (Some((_, row)), None) if has_expired(site, row) => {
-                site.view.system().level < LEVEL_EXPIRY
-            }
-            // Only the primary's `initial_management` is a token. One that has outlasted the first
-            // copy belongs to a former primary, even if the source has lost it.
-            (Some((copy, CopiedRow::Acl(row))), None) => {
-                let is_first =
-                    !site.was_primary() && !site.view.copies().has_learned(&CopyScope::Access);
-                is_first
-                    && has_secret(row, site.settings.initial_management.expose())
-                    && is_own(copy)
-            }
-            // The source has just accepted this token, whatever has happened to it before.
-            (None, Some(CopiedRow::Acl(row))) => {
-                !is_foreign && has_secret(row, site.token().expose())
-            }
-            // Each cluster starts with an anonymous token.
-            (Some((copy, CopiedRow::Acl(row))), Some(_)) => {
-                row.id == ANONYMOUS_ID && row.grants().is_empty() && is_own(copy) && !is_foreign
-            }
-            _ => false,
+
+        if source_row.is_none() && has_expired(site, &copy.row) {
+            // From `LEVEL_EXPIRY` on, expired tokens are left to the `RemoveExpired` command.
+            return site.view.system().level < LEVEL_EXPIRY;
         }
+        let CopiedRow::Acl(row) = &copy.row else {
+            return false;
+        };
+
+        if source_row.is_none() {
+            // Only the primary's `initial_management` token is valid, so a secondary drops its own
+            // in the first copy. If such a token has outlasted the first copy, it belongs to a
+            // former primary, even if the source has lost it.
+            let is_first_copy =
+                !site.was_primary() && !site.view.copies().has_learned(&CopyScope::Access);
+            return is_first_copy
+                && has_secret(row, site.settings.initial_management.expose())
+                && self.is_local_write(id, copy);
+        }
+
+        // Every cluster starts with its own anonymous token. The source's token may replace one
+        // that grants nothing.
+        row.id == ANONYMOUS_ID
+            && row.grants().is_empty()
+            && self.is_local_write(id, copy)
+            && !is_foreign
     }
 
+    /// Returns true if this datacenter wrote an ACL row itself, and the source has never copied
+    /// from this datacenter.
+    fn is_local_write(&self, id: &RowId, copy: &VersionedRow) -> bool {
+        let written = self.site.view.copies().written(&CopyScope::Access);
+        !self.was_owner && written.knows(id, copy.version.changed)
+    }
+
+    /// Makes the copy equal to the source. If `replaced` is given, it is recorded as a conflict.
     fn follow(
         &mut self,
         id: &RowId,
         copy: Option<&VersionedRow>,
-        theirs: Option<&VersionedRow>,
+        source_row: Option<&VersionedRow>,
         replaced: Option<VersionedRow>,
     ) {
-        self.plan.rows.extend(match theirs {
-            Some(theirs) => Some(RowChange::Put(theirs.row.clone(), theirs.version)),
-            None => copy.map(|_| RowChange::Delete(id.clone())),
-        });
-        let conflict = |row| Conflict {
+        if let Some(source_row) = source_row {
+            self.plan
+                .rows
+                .push(RowChange::Put(source_row.row.clone(), source_row.version));
+        } else if copy.is_some() {
+            self.plan.rows.push(RowChange::Delete(id.clone()));
+        }
+        let conflict = replaced.map(|row| Conflict {
             kind: ConflictKind::Replaced,
             other: Some(row),
-        };
-        self.set_conflict(id, replaced.map(conflict));
+        });
+        self.set_conflict(id, conflict);
     }
 
-    fn keep(&mut self, id: &RowId, copy: Option<&VersionedRow>, theirs: Option<&VersionedRow>) {
-        self.name(id, copy.is_some(), theirs);
+    fn keep(&mut self, id: &RowId, copy: Option<&VersionedRow>, source_row: Option<&VersionedRow>) {
+        self.record_conflict(id, copy.is_some(), source_row);
         let Some(copy) = copy else { return };
-        let version = self.branch_off(copy, theirs);
+        let version = self.branch_off(copy, source_row);
         if version != copy.version {
             self.plan.rows.push(RowChange::Confirm(id.clone(), version));
         }
     }
 
-    /// The version of a row that stays instead of the source's. The copy learns the lineage with
-    /// the source's write, and must not pass for one that has replaced it.
-    fn branch_off(&self, kept: &VersionedRow, theirs: Option<&VersionedRow>) -> RowVersion {
+    /// Returns the version for a row that the copy keeps instead of the source's row. The copy
+    /// learns a lineage that includes the source's write, so the kept row moves to a new branch.
+    /// Otherwise other datacenters would take it for a successor of that write.
+    fn branch_off(&self, kept: &VersionedRow, source_row: Option<&VersionedRow>) -> RowVersion {
         let branch = kept.version.branch;
         let Comparison {
-            kinship,
+            relation,
             seen_by_copy,
             seen_by_source,
             ..
         } = &self.comparison;
-        let skips_write = match theirs {
-            Some(theirs) if theirs.version.branch == branch => {
-                self.comparison.is_new(&kept.row.id(), theirs)
+        let skips_write = match source_row {
+            Some(source_row) if source_row.version.branch == branch => {
+                self.comparison.is_new(&kept.row.id(), source_row)
             }
             // The source lacks the row, or has it on another branch. So its lineage may include
             // writes of this row that neither side holds. A row that has already branched off must
             // do so again only if the copy learns more: a third datacenter may have changed it.
             _ => {
-                let learns_writes = *kinship != Kinship::Foreign
+                let learns_writes = *relation != SourceRelation::Foreign
                     && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();
                 branch == 0 || learns_writes
             }
@@ -522,12 +616,15 @@ impl Planner<'_> {
         }
     }
 
-    fn name(&mut self, id: &RowId, has_copy: bool, theirs: Option<&VersionedRow>) {
-        self.plan.skips_writes |= theirs.is_some_and(|it| self.comparison.is_new(id, it));
-        self.set_conflict(id, Some(conflict(has_copy, theirs)));
+    fn record_conflict(&mut self, id: &RowId, has_copy: bool, source_row: Option<&VersionedRow>) {
+        if source_row.is_some_and(|source_row| self.comparison.is_new(id, source_row)) {
+            self.plan.skips_writes = true;
+        }
+        self.set_conflict(id, Some(conflict(has_copy, source_row)));
     }
 
-    /// A replaced row stays named until an operator has seen it.
+    /// Plans to set or clear the conflict of a row. A `Replaced` conflict is never cleared here,
+    /// because it must remain until an operator has seen it.
     fn set_conflict(&mut self, id: &RowId, new: Option<Conflict>) {
         let old = self.site.view.copies().conflict(id);
         let stays = new.is_none() && old.is_some_and(|old| old.kind == ConflictKind::Replaced);
@@ -535,6 +632,20 @@ impl Planner<'_> {
             self.plan.conflicts.insert(id.clone(), new);
         }
     }
+}
+
+/// Returns true if a merged row has the same content as one side's row, or if neither row exists.
+fn equals_side(merged: Option<&CopiedRow>, side: Option<&VersionedRow>) -> bool {
+    match (merged, side) {
+        (Some(merged), Some(side)) => merged.has_content_of(&side.row),
+        (None, None) => true,
+        _ => false,
+    }
+}
+
+fn has_secret(row: &AclRow, secret: &str) -> bool {
+    row.token()
+        .is_some_and(|token| token.secret.expose() == secret)
 }
 
 pub(crate) fn is_locked(row: &CopiedRow) -> bool {
@@ -549,13 +660,16 @@ pub(crate) fn has_hidden_secret(row: &CopiedRow) -> bool {
     let CopiedRow::Acl(row) = row else {
         return false;
     };
-    row.token()
-        .is_some_and(|token| token.secret.expose() == HIDDEN)
+    has_secret(row, HIDDEN)
 }
 
-/// A token whose secret is hidden, with the secret of its copy. None if the copy is another token.
+/// Fills in the hidden secret of a source's token from the local copy of that token. Returns `None`
+/// if the secret is not hidden, or if there is no local copy of the same token.
 pub(crate) fn with_secret(site: Site<'_>, row: &CopiedRow) -> Option<CopiedRow> {
-    let CopiedRow::Acl(row) = Some(row).filter(|row| has_hidden_secret(row))? else {
+    if !has_hidden_secret(row) {
+        return None;
+    }
+    let CopiedRow::Acl(row) = row else {
         return None;
     };
     let held = site.view.acl().get(AclKind::Token, &row.id)?;

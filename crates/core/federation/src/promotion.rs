@@ -1,12 +1,14 @@
-//! `operator promote`: what stands in its way, and the writes that move the primary.
+//! The decisions behind `operator promote`: the obstacles to a promotion, and the writes that move
+//! the primary.
 //!
-//! If the primary answers, it gives its rows up first, and the new one takes over once it has the
-//! last change. So there is never more than one owner, and no write is lost. After a loss, the new
-//! one takes over at once, and the old one names what it alone has when it returns.
+//! If the old primary answers, it gives up its rows first, and the new primary takes over once it
+//! has the last change. There is thus never more than one owner, and no write is lost. If the old
+//! primary is lost, the new one takes over at once. When the old one returns, it reports the rows
+//! that only it has as conflicts.
 
 use tribune_api::operator::copies::Promotion;
 use tribune_state::copies::{
-    Claim, CopyDetail, CopyProgress, CopyQuery, CopyScope, EpochIndex, Ownership, PartEnd,
+    Claim, CopyDetail, CopyProgress, CopyQuery, CopyScope, EpochIndex, Lineage, Ownership, PartEnd,
     RowChange, SourceChanges,
 };
 use tribune_state::{Command, Rights};
@@ -14,11 +16,12 @@ use tribune_state::{Command, Rights};
 use crate::differences::{self, Sides};
 use crate::parts::Parts;
 use crate::plan::CopyPlan;
-use crate::standing::{answered, new_claim, supersedes};
+use crate::standing::{answered, new_claim, related_peers, supersedes};
 use crate::{CopyError, Peer, Silence, Site, rolling_upgrade};
 
-/// What the peers' standings say about promoting a site. [`compare`] adds what their rows say.
-/// `copy_error` is why the site does not copy from the primary, if it does not.
+/// Reports the obstacles to promoting this datacenter, based on what its peers say about
+/// themselves. [`compare`] adds the obstacles that their rows reveal. `copy_error` is the error
+/// that keeps this datacenter from copying from the primary, if there is one.
 pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> Promotion {
     let name = site.name();
     let previous = site.primary();
@@ -28,6 +31,7 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
         ..Promotion::default()
     };
     report.missing.datacenter = name.to_owned();
+
     for peer in peers {
         match peer.standing {
             Ok(_) => {}
@@ -41,7 +45,7 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
     if site.is_primary() {
         return report;
     }
-    let copies = site.view.copies();
+
     if site.settings.has_acl && site.has_only_some_tokens() {
         report.obstacles.push(lacks_tokens(site));
     }
@@ -51,39 +55,32 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
     ] {
         let mut others = answered(peers).filter(|(_, standing)| standing.primary == previous);
         let user = others.find(|(_, standing)| standing.scopes.contains(&scope));
-        if let Some((user, _)) = user.filter(|_| site.owned_scopes().all(|own| own != scope)) {
+        if let Some((user, _)) = user
+            && !site.owned_scopes().any(|owned| owned == scope)
+        {
             report.obstacles.push(format!(
                 "{user} uses {rows}, but {setting} is off in {name}"
             ));
         }
     }
-    if site.owned_scopes().any(|scope| !copies.has_learned(&scope)) {
-        let has_copied = |scope| !rolling_upgrade::origins(site.view, &scope, previous).is_empty();
-        let is_of_upgrade = site
-            .owned_scopes()
-            .filter(|it| !copies.has_learned(it))
-            .all(has_copied)
-            && !is_planned(site, peers);
-        report.obstacles.push(if is_of_upgrade {
-            format!(
-                "{name} has copied from {previous} only with a version before 0.5, so it cannot \
-                 tell what it lacks. Upgrade {previous} first, or use -force if it is lost"
-            )
-        } else {
-            format!("{name} has not finished its first copy from {previous}")
-        });
+
+    let is_planned = is_planned(site, peers);
+    if let Some(obstacle) = unfinished_first_copy(site, is_planned) {
+        report.obstacles.push(obstacle);
     }
     for scope in site.owned_scopes() {
-        let summary = differences::summary(site.view, &scope, true);
-        report.obstacles.extend(summary.map(|summary| {
-            if is_planned(site, peers) {
-                summary
-            } else {
-                format!("{summary}. If {previous} is lost, use -force, which keeps these rows")
-            }
-        }));
+        let Some(summary) = differences::summary(site.view, &scope, true) else {
+            continue;
+        };
+        let obstacle = if is_planned {
+            summary
+        } else {
+            format!("{summary}. If {previous} is lost, use -force, which keeps these rows")
+        };
+        report.obstacles.push(obstacle);
     }
-    if let Some(error) = copy_error.filter(|_| is_planned(site, peers)) {
+
+    if is_planned && let Some(error) = copy_error {
         report
             .obstacles
             .push(format!("{name} cannot copy from {previous}: {error}"));
@@ -94,7 +91,7 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
             ));
         }
     }
-    if report.obstacles.is_empty() && is_planned(site, peers) && is_comparing(site) {
+    if report.obstacles.is_empty() && is_planned && is_comparing(site) {
         report.obstacles.push(format!(
             "{name} is comparing its rows with {previous}: try again"
         ));
@@ -102,14 +99,40 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
     report
 }
 
-/// True while the site does not know in which rows it differs from its primary.
+/// Returns an obstacle if this datacenter has never copied some of the primary's rows together
+/// with their lineage.
+fn unfinished_first_copy(site: Site<'_>, is_planned: bool) -> Option<String> {
+    let name = site.name();
+    let previous = site.primary();
+    let copies = site.view.copies();
+    if site.owned_scopes().all(|scope| copies.has_learned(&scope)) {
+        return None;
+    }
+
+    let was_copied_without_lineage = site
+        .owned_scopes()
+        .filter(|scope| !copies.has_learned(scope))
+        .all(|scope| !rolling_upgrade::origins(site.view, &scope, previous).is_empty());
+    if was_copied_without_lineage && !is_planned {
+        return Some(format!(
+            "{name} has copied from {previous} only with a version before 0.5, so it cannot \
+             tell what it lacks. Upgrade {previous} first, or use -force if it is lost"
+        ));
+    }
+    Some(format!(
+        "{name} has not finished its first copy from {previous}"
+    ))
+}
+
+/// Returns true while this datacenter does not yet know which of its rows differ from its primary.
 pub fn is_comparing(site: Site<'_>) -> bool {
     let mut streams = site
         .owned_scopes()
-        .filter_map(|it| site.view.copies().streams().get(&it));
+        .filter_map(|scope| site.view.copies().streams().get(&scope));
     streams.any(|stream| stream.cursor.is_none())
 }
 
+/// Returns the message which explains why this datacenter has only some of the tokens.
 pub(crate) fn lacks_tokens(site: Site<'_>) -> String {
     let when = if site.lacks_tokens() {
         "is off"
@@ -122,30 +145,31 @@ pub(crate) fn lacks_tokens(site: Site<'_>) -> String {
     )
 }
 
-/// True if the checks were made for another primary than the site's present one.
+/// Returns true if the primary has changed since the checks in `report` were made.
 pub fn is_outdated(site: Site<'_>, report: &Promotion) -> bool {
     site.primary() != report.previous
 }
 
-/// True if the primary answers, and can hand over.
+/// Returns true if the promotion is a planned move: the primary answers, and can hand over.
 pub fn is_planned(site: Site<'_>, peers: &[Peer]) -> bool {
-    answered(peers).any(|(name, it)| name == site.primary() && it.primary == name)
+    answered(peers).any(|(name, standing)| name == site.primary() && standing.primary == name)
 }
 
-/// The peers whose rows may be newer than the site's. A primary that hands over has the newest.
+/// Returns the peers that may have newer rows than this datacenter. In a planned move there are
+/// none to check, because the primary that hands over has the newest rows.
 pub fn rivals(site: Site<'_>, peers: &[Peer]) -> Vec<String> {
-    let related = answered(peers).filter(|(_, standing)| standing.is_related_to(site));
-    let is_needed = !site.is_primary() && !is_planned(site, peers);
-    related
-        .filter(|_| is_needed)
+    if site.is_primary() || is_planned(site, peers) {
+        return Vec::new();
+    }
+    related_peers(site, peers)
         .map(|(name, _)| name.to_owned())
         .collect()
 }
 
-/// The read that fetches what a peer has and the site lacks.
+/// Returns the query that fetches the rows which a peer has and this datacenter lacks.
 pub fn query(site: Site<'_>, scope: &CopyScope, peer: &str) -> CopyQuery {
     let stream = site.view.copies().streams().get(scope);
-    let stream = stream.filter(|it| it.settings.source == peer && !it.is_foreign);
+    let stream = stream.filter(|stream| stream.settings.source == peer && !stream.is_foreign);
     let after = stream.and_then(|stream| stream.cursor);
     let detail = if after.is_some() {
         CopyDetail::Changes
@@ -159,10 +183,10 @@ pub fn query(site: Site<'_>, scope: &CopyScope, peer: &str) -> CopyQuery {
     }
 }
 
-/// Adds the changes that a peer has copied and the site has not.
+/// Adds to `report` the changes that a peer has copied and this datacenter has not.
 ///
 /// # Errors
-/// If the answer lacks the secrets of tokens.
+/// Fails if the answer hides the secrets of tokens.
 pub fn compare(
     site: Site<'_>,
     rights: &Rights,
@@ -174,7 +198,8 @@ pub fn compare(
     let changes = CopyPlan::new(site, scope, peer, answer)?.rows;
     for change in &changes {
         let (id, state, source) = match change {
-            // The peer's own rows never belonged to the primary.
+            // Rows that a secondary wrote itself never belonged to the primary, so they are
+            // skipped.
             RowChange::Put(row, version)
                 if !answer.head.is_own(version.changed) || peer == site.primary() =>
             {
@@ -193,6 +218,7 @@ pub fn compare(
         };
         differences::add(&mut report.missing, site.view, rights, sides);
     }
+
     let obstacle = format!("{} lags behind {peer}: promote {peer} instead", site.name());
     if report.missing.count > before && !report.obstacles.contains(&obstacle) {
         report.obstacles.push(obstacle);
@@ -200,40 +226,42 @@ pub fn compare(
     Ok(())
 }
 
-/// The writes that bring the site up to a peer's answer to [`query`].
+/// Returns the writes that store the changes from a peer's answer to [`query`].
 ///
 /// # Errors
-/// If the answer lacks the secrets of tokens.
+/// Fails if the answer hides the secrets of tokens.
 pub fn catch_up(
     site: Site<'_>,
     (peer, query): (&str, &CopyQuery),
     answer: &SourceChanges,
 ) -> Result<Vec<Command>, CopyError> {
-    let stream = site.view.copies().streams().get(&query.scope);
-    let wanted = answer.head.position;
-    let has_it = |cursor: EpochIndex| {
-        // The stream may have passed an election of the peer since the query. A cursor that has not
-        // moved proves nothing, because it may be in an epoch that a rollback has lost.
-        let has_moved_within_era = Some(cursor) != query.after && cursor.era() == wanted.era();
-        (cursor.epoch == wanted.epoch || has_moved_within_era) && cursor.index >= wanted.index
-    };
-    if !answer.has_news || stream.is_none_or(|stream| stream.cursor.is_some_and(has_it)) {
+    if !answer.has_news {
         return Ok(Vec::new());
     }
+    let Some(stream) = site.view.copies().streams().get(&query.scope) else {
+        return Ok(Vec::new());
+    };
+    if stream
+        .cursor
+        .is_some_and(|cursor| has_reached(cursor, query, answer.head.position))
+    {
+        return Ok(Vec::new());
+    }
+
     let mut plan = CopyPlan::new(site, &query.scope, peer, answer)?;
     if plan.learned.is_none() {
         return Ok(Vec::new());
     }
-    // A primary has no conflicts, so the peer names these differences once it follows.
+    // A primary has no conflicts, so this datacenter keeps its own rows. The peer reports the
+    // differences once it follows the new primary.
     plan.spare_own_rows(site);
-    // The peer must keep a row that is not taken here, so the site does not claim to know it.
-    let learned = plan.learned.map(|it| {
-        if plan.skips_writes {
-            Default::default()
-        } else {
-            it
-        }
-    });
+    // The peer must keep any row that is skipped here. So if there is one, this datacenter must
+    // not claim to have seen the peer's writes.
+    let learned = if plan.skips_writes {
+        Some(Lineage::default())
+    } else {
+        plan.learned
+    };
     let progress = CopyProgress {
         cursor: None,
         learned,
@@ -244,16 +272,34 @@ pub fn catch_up(
     Ok(parts.commands)
 }
 
-/// The claim that promotes a site; none if it is the primary, and all who have answered follow.
-pub fn claim(site: Site<'_>, peers: &[Peer]) -> Option<Claim> {
-    let mut related = answered(peers).filter(|(_, standing)| standing.is_related_to(site));
-    let is_followed = site.is_primary() && related.all(|(_, it)| it.primary == site.name());
-    (!is_followed).then(|| new_claim(site, peers))
+/// Returns true if a stream's cursor has reached `target`, the position of the answer to `query`.
+fn has_reached(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> bool {
+    // The stream may have passed an election of the peer since the query. A cursor that has not
+    // moved proves nothing, because it may be in an epoch that a rollback has lost.
+    let has_moved_within_era = Some(cursor) != query.after && cursor.era() == target.era();
+    let is_comparable = cursor.epoch == target.epoch || has_moved_within_era;
+    is_comparable && cursor.index >= target.index
 }
 
-/// The write with which a datacenter follows a promotion; none if it knows a later one. The
-/// promoted one first collects the last changes, unless it owns the rows already.
+/// Returns the claim that promotes this datacenter. Returns `None` if it is already the primary,
+/// and all related peers that have answered follow it.
+pub fn claim(site: Site<'_>, peers: &[Peer]) -> Option<Claim> {
+    let is_followed = site.is_primary()
+        && related_peers(site, peers).all(|(_, standing)| standing.primary == site.name());
+    if is_followed {
+        return None;
+    }
+    Some(new_claim(site, peers))
+}
+
+/// Returns the write with which this datacenter follows a promotion, or `None` if the claim does
+/// not supersede what it knows. The promoted datacenter itself first collects the last changes,
+/// unless it already owns the rows.
 pub fn follow(site: Site<'_>, claim: &Claim) -> Option<Command> {
+    if !supersedes(site, claim) {
+        return None;
+    }
+
     let is_taking_over = claim.primary == site.name() && !site.is_primary();
     let primary = if is_taking_over {
         site.primary().to_owned()
@@ -267,14 +313,15 @@ pub fn follow(site: Site<'_>, claim: &Claim) -> Option<Command> {
         ..site.ownership()
     };
     ownership.was_primary |= site.is_primary();
-    // Its settings were made after this promotion.
+    // If `primary_datacenter` already names the promoted datacenter, the setting was made after
+    // this promotion.
     if site.claim().is_none() && claim.primary == ownership.configured {
         ownership.configured_in = claim.term;
     }
-    supersedes(site, claim).then(|| site.arrange(ownership))
+    Some(site.arrange(ownership))
 }
 
-/// The write that makes a site the primary at once.
+/// Returns the write that makes this datacenter the primary immediately.
 pub fn take_over(site: Site<'_>, claim: Option<Claim>) -> Command {
     let primary = site.name().to_owned();
     let earlier = site.ownership();

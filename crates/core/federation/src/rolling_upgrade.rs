@@ -22,42 +22,38 @@ use crate::{CopyError, Site};
 #[derive(Clone, Debug, Default)]
 pub struct EarlierRows {
     pub rows: Vec<CopiedRow>,
-    /// What identifies its cluster: when its anonymous token was made, the ids of its roots, or its
-    /// own id. Empty if that is unknown.
+    /// The values that identify the source's cluster: the creation time of its anonymous token, the
+    /// ids of its CA roots, or its cluster id, depending on the scope. Empty if they are unknown.
     pub origins: Vec<String>,
-    /// True for keys of a cluster that was restored, which may have a new id.
+    /// True if the rows are keys from a cluster that was restored, and so may have a new id.
     pub is_restored: bool,
     pub index: Index,
 }
 
-/// True if an earlier version has copied these rows from a cluster with one of these marks.
+/// Returns true if the rows of a scope were copied without lineage from a cluster that one of the
+/// values in `origins` identifies.
 pub(crate) fn is_origin(view: &View, scope: &CopyScope, source: &str, origins: &[String]) -> bool {
     self::origins(view, scope, source)
         .iter()
-        .any(|mark| origins.contains(mark))
+        .any(|origin| origins.contains(origin))
 }
 
-/// The marks of the cluster from which an earlier version has copied these rows.
+/// Returns the values that identify the cluster from which the rows of a scope were copied without
+/// lineage. The list is empty if no such copy was made.
 pub(crate) fn origins(view: &View, scope: &CopyScope, source: &str) -> Vec<String> {
     match scope {
-        CopyScope::Access | CopyScope::Policies => {
-            let origin = view.acl().origin().filter(|_| view.has_acl_copies());
-            origin
-                .map(|created_ms| created_ms.to_string())
-                .into_iter()
-                .collect::<Vec<_>>()
-        }
+        CopyScope::Access | CopyScope::Policies => match view.acl().origin() {
+            Some(created_ms) if view.has_acl_copies() => vec![created_ms.to_string()],
+            _ => Vec::new(),
+        },
         CopyScope::Entries => {
             let roots = view.mesh_ca().primary.iter().flat_map(|trust| &trust.roots);
             roots.map(|root| root.id.clone()).collect()
         }
-        CopyScope::Keys(prefix) => {
-            let record = view.kv().get(&origin_key(source, prefix));
-            record
-                .map(|row| String::from_utf8_lossy(row.value()).into_owned())
-                .into_iter()
-                .collect::<Vec<_>>()
-        }
+        CopyScope::Keys(prefix) => match view.kv().get(&origin_key(source, prefix)) {
+            Some(record) => vec![String::from_utf8_lossy(record.value()).into_owned()],
+            None => Vec::new(),
+        },
     }
 }
 
@@ -65,17 +61,18 @@ fn origin_key(source: &str, prefix: &Key) -> Key {
     Key::from(format!("{KEY_ORIGINS}{source}/{prefix}origin").as_str())
 }
 
-/// A row here that differs, and what it must become.
+/// A row that differs from the source: `old` is the local row, and `new` is what it must become.
 struct Change {
     id: RowId,
     old: Option<CopiedRow>,
     new: Option<CopiedRow>,
 }
 
-/// The next commands that make the copy equal to the source; none if it is.
+/// Returns the next commands that make the copy equal to the source, or none if it is equal.
 ///
 /// # Errors
-/// If they would replace rows that did not come from this source, or the secrets are missing.
+/// Fails if the commands would replace rows that did not come from this source, or if the answer
+/// hides the secrets of tokens.
 pub fn plan(
     site: Site<'_>,
     scope: &CopyScope,
@@ -86,48 +83,57 @@ pub fn plan(
     let is_known = is_origin(site.view, scope, source, &answer.origins);
     let is_restored = answer.is_restored && !origins(site.view, scope, source).is_empty();
     if !is_known && !is_restored {
-        let own = changes.iter().filter(|change| is_own(change));
-        let own = own.map(|change| change.id.clone()).collect_set();
-        if !own.is_empty() {
-            return Err(CopyError::OwnRows(own));
+        let lost_rows = changes
+            .iter()
+            .filter(|change| loses_local_row(change))
+            .map(|change| change.id.clone())
+            .collect_set();
+        if !lost_rows.is_empty() {
+            return Err(CopyError::OwnRows(lost_rows));
         }
     }
+
     Ok(match scope {
         CopyScope::Access | CopyScope::Policies => access_commands(site, changes),
         CopyScope::Entries => entry_commands(site, changes),
         CopyScope::Keys(prefix) => {
-            let key = origin_key(source, prefix);
-            let index = site
-                .view
-                .kv()
-                .get(&key)
-                .map_or(Index(0), |row| row.modify_index);
-            let record = answer.origins.first().filter(|_| !is_known).map(|origin| {
-                let set = KvSet {
-                    key,
-                    value: origin.clone().into(),
-                    flags: 0,
-                };
-                Command::Kv(KvCommand::Cas(set, index))
-            });
-            record
-                .into_iter()
-                .chain(key_commands(site, prefix, changes))
-                .collect()
+            let mut commands = Vec::new();
+            if !is_known && let Some(origin) = answer.origins.first() {
+                commands.push(record_origin(site, source, prefix, origin));
+            }
+            commands.extend(key_commands(site, prefix, changes));
+            commands
         }
     })
 }
 
+/// Returns the write that records from which cluster the keys under `prefix` are copied.
+fn record_origin(site: Site<'_>, source: &str, prefix: &Key, origin: &str) -> Command {
+    let key = origin_key(source, prefix);
+    let index = site
+        .view
+        .kv()
+        .get(&key)
+        .map_or(Index(0), |row| row.modify_index);
+    let set = KvSet {
+        key,
+        value: origin.to_owned().into(),
+        flags: 0,
+    };
+    Command::Kv(KvCommand::Cas(set, index))
+}
+
+/// Compares all local rows of a scope with the source's rows, and returns those that differ.
 fn changes(
     site: Site<'_>,
     scope: &CopyScope,
     answer: &EarlierRows,
 ) -> Result<Vec<Change>, CopyError> {
-    let own = site
+    let mut pairs = site
         .view
         .copied_rows(scope)
-        .map(|own| (own.row.id(), (Some(own.row), None)));
-    let mut pairs = own.collect_map();
+        .map(|local| (local.row.id(), (Some(local.row), None)))
+        .collect_map();
     for row in answer.rows.iter().filter(|row| !has_expired(site, row)) {
         let id = row.id();
         let is_hidden = has_hidden_secret(row);
@@ -141,30 +147,42 @@ fn changes(
         if is_hidden && !site.lacks_tokens() {
             return Err(CopyError::HiddenSecrets);
         }
-        pairs.entry(id).or_default().1 = if is_hidden {
+        let (_, new) = pairs.entry(id).or_default();
+        *new = if is_hidden {
             with_secret(site, row)
         } else {
             Some(row.clone())
         };
     }
+
     let changes = pairs
         .into_iter()
         .map(|(id, (old, new))| Change { id, old, new });
-    let differs = |Change { old, new, .. }: &Change| match (old, new) {
-        _ if old.iter().chain(new).any(is_locked) => false,
-        (Some(old), Some(new)) => !old.has_content_of(new),
-        // A leader of an earlier version keeps it, so it goes with the first copy with lineage.
-        (Some(CopiedRow::Acl(old)), None) => {
-            let initial = site.settings.initial_management.expose();
-            old.token().is_none_or(|it| it.secret.expose() != initial)
-        }
-        (old, new) => old.is_some() || new.is_some(),
-    };
-    Ok(changes.filter(differs).collect())
+    Ok(changes.filter(|change| must_apply(site, change)).collect())
 }
 
-/// True if a change loses a row of this datacenter. Both sides have the built-in rows.
-fn is_own(change: &Change) -> bool {
+fn must_apply(site: Site<'_>, change: &Change) -> bool {
+    let old = change.old.as_ref();
+    let new = change.new.as_ref();
+    if old.is_some_and(is_locked) || new.is_some_and(is_locked) {
+        return false;
+    }
+    match (old, new) {
+        (Some(old), Some(new)) => !old.has_content_of(new),
+        // A leader that runs an earlier version keeps the local `initial_management` token. So that
+        // token is not deleted here, but in the first copy with lineage.
+        (Some(CopiedRow::Acl(old)), None) => {
+            let initial = site.settings.initial_management.expose();
+            old.token()
+                .is_none_or(|token| token.secret.expose() != initial)
+        }
+        (old, new) => old.is_some() || new.is_some(),
+    }
+}
+
+/// Returns true if a change would lose a row of this datacenter. Replacing an ACL row does not
+/// count, because both sides have the built-in ACL rows.
+fn loses_local_row(change: &Change) -> bool {
     match &change.old {
         Some(CopiedRow::Acl(_)) => change.new.is_none(),
         old => old.is_some(),
@@ -181,8 +199,9 @@ fn access_commands(site: Site<'_>, changes: Vec<Change>) -> Vec<Command> {
             (RowId::Acl(kind, id), _) => Some(CopyChange::Delete(kind, id)),
             _ => None,
         });
-    let mut changes = Vec::from_iter(changes);
-    // The origin comes first, and a row after those that it links to.
+    let mut changes: Vec<_> = changes.collect();
+    // The anonymous token comes first, because it identifies the source. Every other row comes
+    // after the rows that it links to, and deletions come last.
     changes.order_by_key(|change| match change {
         CopyChange::Put(row) => (false, row.id != ANONYMOUS_ID, Some(row.kind())),
         CopyChange::Delete(..) => (true, true, None),
@@ -197,32 +216,29 @@ fn access_commands(site: Site<'_>, changes: Vec<Change>) -> Vec<Command> {
         .collect()
 }
 
-/// Each command needs the index that the one before has left, so only the first is planned.
+/// Returns the command for the first batch of changed configuration entries. Later batches cannot
+/// be planned yet, because each command needs the index that the previous one leaves.
 fn entry_commands(site: Site<'_>, changes: Vec<Change>) -> Vec<Command> {
-    let changes = batches(changes.into_iter().map(|change| (change.id, change.new)));
-    let command = |batch: Vec<(RowId, Option<CopiedRow>)>| {
-        let checked_at = site.view.entries().indexes.all;
-        let mut command = EntryCommand {
-            checked_at,
-            ..EntryCommand::default()
-        };
-        for change in batch {
-            match change {
-                (_, Some(CopiedRow::Entry(row))) => command.put.push(Arc::unwrap_or_clone(row)),
-                (RowId::Entry(key), _) => command.delete.push(key),
-                _ => {}
-            }
-        }
-        Command::Entries(Box::new(command))
+    let batches = batches(changes.into_iter().map(|change| (change.id, change.new)));
+    let Some(first_batch) = batches.into_iter().next() else {
+        return Vec::new();
     };
-    changes.into_iter().take(1).map(command).collect()
+
+    let mut command = EntryCommand {
+        checked_at: site.view.entries().indexes.all,
+        ..EntryCommand::default()
+    };
+    for change in first_batch {
+        match change {
+            (_, Some(CopiedRow::Entry(row))) => command.put.push(Arc::unwrap_or_clone(row)),
+            (RowId::Entry(key), _) => command.delete.push(key),
+            _ => {}
+        }
+    }
+    vec![Command::Entries(Box::new(command))]
 }
 
 fn key_commands(site: Site<'_>, prefix: &Key, changes: Vec<Change>) -> Vec<Command> {
-    let key_row = |row: Option<CopiedRow>| match row {
-        Some(CopiedRow::Key(row)) => Some(row),
-        _ => None::<Arc<KvRow>>,
-    };
     let edits = changes.into_iter().filter_map(|change| {
         let old = key_row(change.old);
         let new = key_row(change.new);
@@ -233,6 +249,7 @@ fn key_commands(site: Site<'_>, prefix: &Key, changes: Vec<Change>) -> Vec<Comma
             expected,
         })
     });
+
     let mut pushes = Vec::<Vec<Edit>>::new();
     let mut bytes = 0;
     for edit in edits {
@@ -252,4 +269,11 @@ fn key_commands(site: Site<'_>, prefix: &Key, changes: Vec<Change>) -> Vec<Comma
         .flat_map(commands)
         .map(Command::Push)
         .collect()
+}
+
+fn key_row(row: Option<CopiedRow>) -> Option<Arc<KvRow>> {
+    match row {
+        Some(CopiedRow::Key(row)) => Some(row),
+        _ => None,
+    }
 }

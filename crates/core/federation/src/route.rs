@@ -1,4 +1,5 @@
-//! Decides where a write goes. One that concerns copied rows goes to their owner, or fails.
+//! Decides where a write goes. A write to copied rows is sent to the datacenter that owns them, or
+//! is refused.
 
 use tribune_mesh_rules::write::{self, EntryWrite};
 use tribune_state::acl::{AclCommand, Details};
@@ -9,28 +10,32 @@ use tribune_state::{Caller, Command, Origin, Outcome, Refusal, Rights, View};
 use crate::Site;
 use crate::site::command;
 
-/// A write is sent to this many datacenters at most, each named by the one before.
+/// A write is forwarded to at most this many datacenters, each of which may redirect it to the
+/// next.
 const HOPS_MAX: usize = 3;
 
+/// Where a write is carried out.
 #[derive(Debug, PartialEq)]
 pub enum Route {
     Here,
     Refuse(Outcome),
     Primary,
-    /// It deletes a row that the primary never had. Other copies may have it too, so the primary
-    /// hears of it if it can.
+    /// The write deletes a row that the primary never had. Other secondaries may have the row too,
+    /// so the primary is told about the deletion if it is reachable.
     PrimaryAndHere,
 }
 
-/// `is_own` is true for the rows that their source never had. The tokens that a server of a
-/// secondary makes, for logins and new nodes, become local ones.
+/// Decides where `command` goes. `is_own` returns true for a row that its source never had.
+///
+/// If a server of a secondary creates a token, for a login or a new node, this function changes
+/// the command so that the token is local.
 pub fn route(
     site: Site<'_>,
     command: &mut Command,
     caller: &Caller,
     is_own: &dyn Fn(&RowId) -> bool,
 ) -> Route {
-    let refuse = |why: String| Route::Refuse(Outcome::Refused(Refusal::Invalid(why)));
+    let refuse = |message: String| Route::Refuse(Outcome::Refused(Refusal::Invalid(message)));
     let Command::Acl(command) = command else {
         let refusal = site
             .settings
@@ -47,8 +52,8 @@ pub fn route(
             "cannot bootstrap here: {} has become the primary datacenter, and owns the tokens",
             site.primary()
         )),
-        // Operators expect the tokens from the primary. They never bootstrap, so the first
-        // anonymous caller could.
+        // Operators expect a secondary to get its tokens from the primary, so they never bootstrap
+        // it. If bootstrapping were allowed, the first anonymous caller could do it.
         AclCommand::Bootstrap { .. } => refuse(format!(
             "cannot bootstrap while primary_datacenter is {:?}: bootstrap that datacenter, and set \
              acl.tokens.replication here",
@@ -70,17 +75,17 @@ pub fn route(
     }
 }
 
-/// True if a write goes on to the datacenter that the last refusal has named. `hops` counts those
-/// that it was sent to.
-pub fn may_send_on(from: &str, hops: usize, named: &str) -> bool {
-    hops < HOPS_MAX && named != from
+/// Returns true if the datacenter `from` may forward a write to `target`, which the last refusal
+/// gave as the owner. `hops` is the number of datacenters that the write has been sent to.
+pub fn may_send_on(from: &str, hops: usize, target: &str) -> bool {
+    hops < HOPS_MAX && target != from
 }
 
-/// The outcome of a write that this datacenter applied before it gave the rows up. The new primary
-/// must not apply it again.
+/// Returns the outcome of a write that this datacenter applied before it stopped being the primary.
+/// The new primary must not apply that write again.
 pub fn earlier_outcome(view: &View, origin: &Origin) -> Option<Outcome> {
     view.result_of(origin)
-        .filter(|it| !matches!(it, Outcome::Refused(Refusal::NotOwner(_))))
+        .filter(|outcome| !matches!(outcome, Outcome::Refused(Refusal::NotOwner(_))))
 }
 
 /// Where a write of configuration entries goes.
@@ -88,64 +93,66 @@ pub fn earlier_outcome(view: &View, origin: &Origin) -> Option<Outcome> {
 pub enum EntryRoute {
     Here,
     Primary,
-    /// It deletes from an entry that the primary never had. The primary hears of it if it can.
+    /// The write deletes from an entry that the primary never had. The primary is told about the
+    /// deletion if it is reachable.
     PrimaryAndHere,
-    /// It deletes from an entry of which this datacenter keeps its own version. The primary must
-    /// answer first, even if it has nothing to delete.
+    /// The write deletes from an entry of which this datacenter keeps its own version. The primary
+    /// must answer first, even if it has nothing to delete.
     PrimaryThenHere,
 }
 
-/// `is_own` is true for the entries that the primary never had.
+/// Decides where a write of configuration entries goes. `is_own` returns true for an entry that
+/// the primary never had.
 pub fn entry_route(
     site: Site<'_>,
     write: &EntryWrite,
     is_own: &dyn Fn(&RowId) -> bool,
 ) -> EntryRoute {
-    let deleted = || {
-        let write = Some(write).filter(|write| write.only_deletes())?;
-        let command = write::plan(site.view.entries(), &Rights::All, site.name(), write).ok()??;
-        command
-            .put
-            .iter()
-            .map(|row| row.key())
-            .chain(command.delete)
-            .next()
-            .map(RowId::Entry)
-    };
-    let differs = |id: &RowId| {
-        site.view
-            .copies()
-            .conflict(id)
-            .is_some_and(|it| it.kind == ConflictKind::Differs)
-    };
     if site.is_primary() {
         return EntryRoute::Here;
     }
-    match deleted() {
-        Some(id) if is_own(&id) => EntryRoute::PrimaryAndHere,
-        Some(id) if differs(&id) => EntryRoute::PrimaryThenHere,
+    let Some(id) = entry_deleted_from(site, write) else {
+        return EntryRoute::Primary;
+    };
+    if is_own(&id) {
+        return EntryRoute::PrimaryAndHere;
+    }
+    match site.view.copies().conflict(&id) {
+        Some(conflict) if conflict.kind == ConflictKind::Differs => EntryRoute::PrimaryThenHere,
         _ => EntryRoute::Primary,
     }
 }
 
-/// For a write that changes nothing in the primary: the record of what it deletes. A copy may have
-/// that, if a restore has removed it here.
+/// For a write that only deletes, returns the local entry that it would shrink or remove.
+fn entry_deleted_from(site: Site<'_>, write: &EntryWrite) -> Option<RowId> {
+    if !write.only_deletes() {
+        return None;
+    }
+    let command = write::plan(site.view.entries(), &Rights::All, site.name(), write).ok()??;
+    let key = match command.put.first() {
+        Some(row) => row.key(),
+        None => command.delete.into_iter().next()?,
+    };
+    Some(RowId::Entry(key))
+}
+
+/// Returns a command that records a deletion which changes nothing in the primary. A secondary may
+/// still have the entry or intention, if the primary has lost it in a restore.
 pub fn absent_deletion(write: &EntryWrite, planned: &EntryCommand) -> Option<Command> {
+    if !planned.put.is_empty() || !planned.delete.is_empty() {
+        return None;
+    }
     match write {
-        _ if !planned.put.is_empty() || !planned.delete.is_empty() => None,
         EntryWrite::Delete {
             kind,
             name,
             cas: None,
         } => {
-            let delete = vec![EntryKey::new(kind, name)];
-            Some(Command::Entries(
-                EntryCommand {
-                    delete,
-                    ..planned.clone()
-                }
-                .into(),
-            ))
+            let deletion = EntryCommand {
+                delete: vec![EntryKey::new(kind, name)],
+                ..planned.clone()
+            };
+            Some(Command::Entries(Box::new(deletion)))
         }
         write => Some(command(CopyCommand::DeleteIntention(
             write.deleted_intention()?,

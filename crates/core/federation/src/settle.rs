@@ -1,5 +1,6 @@
-//! Ends conflicts as an operator has decided: the copy takes the source's rows, or the source the
-//! copy's.
+//! Resolves conflicts as an operator has decided: either the copy takes the source's rows, or the
+//! source takes the copy's rows.
+//!
 //! Invariant: the copy never takes back a token whose revocation is pending.
 
 use std::collections::BTreeSet;
@@ -23,9 +24,10 @@ use crate::parts::{Parts, batches};
 use crate::plan::with_kept_name;
 use crate::site::command;
 
-/// As a name, it names each row.
+/// The name that selects every conflicting row in a settlement.
 const ALL_ROWS: &str = "*";
 
+/// Why a settlement is refused.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum SettleError {
     #[error("no difference has the name {0:?}: see `tribune operator copies`")]
@@ -71,11 +73,13 @@ pub enum SettleError {
     Denied(#[from] Denial),
 }
 
-/// The rows that a settlement names. For the source's side, it skips pending revocations.
+/// Returns the rows that a settlement selects. If the source's side is kept, pending revocations
+/// are skipped.
 ///
 /// # Errors
-/// If a name matches no conflict, or the caller may not write one of the rows, or a deleted row
-/// would return without being named. Also if a skipped revocation is named, or is all there is.
+/// Fails if a name matches no conflict, if the caller may not write one of the rows, or if a
+/// deleted row would return without being named. Also fails if a skipped revocation was named
+/// explicitly, or if nothing but skipped revocations was selected.
 pub fn choose(
     site: Site<'_>,
     rights: &Rights,
@@ -86,21 +90,25 @@ pub fn choose(
     let names = &settlement.names;
     let mut chosen = BTreeSet::new();
     let mut unknown: SortedSet<&String> = names.iter().collect();
-    let is_for_all = unknown.remove(&ALL_ROWS.to_owned()) || names.is_empty();
+    let has_wildcard = unknown.remove(&ALL_ROWS.to_owned());
+    let is_for_all = has_wildcard || names.is_empty();
     let takes_unnamed = settlement.keep == Side::Copy && names.is_empty();
     let mut skipped = None;
+
     for (scope, stream) in copies.streams() {
         let is_unrelated = takes_unnamed && may_be_promoted_early(site.view, scope);
         for (id, conflict) in copies.conflicts(scope) {
-            let own = [
-                label(site, id, conflict),
-                kind_and_name(site.view, id, conflict).1,
-            ];
-            let is_named = own.iter().any(|own| names.contains(own));
+            // The operator may refer to a row as `kind/name`, or by its name alone.
+            let row_label = label(site, id, conflict);
+            let (_, row_name) = kind_and_name(site.view, id, conflict);
+            let is_named = names.contains(&row_label) || names.contains(&row_name);
             if !is_for_all && !is_named {
                 continue;
             }
-            need(id, Access::Write).map_or(Ok(()), |need| rights.require(need))?;
+            if let Some(need) = need(id, Access::Write) {
+                rights.require(need)?;
+            }
+
             if settlement.keep == Side::Source && awaits_primary(copies, conflict) {
                 let refusal = SettleError::Revoked(label(site, id, conflict));
                 if is_named {
@@ -117,10 +125,11 @@ pub fn choose(
             if is_unrelated {
                 return Err(SettleError::Unrelated(stream.settings.source.clone()));
             }
-            unknown.retain(|name| !own.contains(name));
+            unknown.retain(|name| **name != row_label && **name != row_name);
             chosen.insert(id.clone());
         }
     }
+
     if let Some(name) = unknown.first() {
         return Err(SettleError::Unknown((*name).clone()));
     }
@@ -130,126 +139,135 @@ pub fn choose(
     }
 }
 
-/// Checks that the source gets the policies and roles of the chosen rows too: they may deny.
+/// Checks that the source also gets the policies and roles that the chosen rows link to. Those may
+/// contain deny rules, so a token could have more permissions without them.
 ///
 /// # Errors
-/// If one of them differs, and is not chosen.
+/// Fails if a linked policy or role differs from the source, and is not chosen.
 pub fn check_links(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), SettleError> {
-    let copies = site.view.copies();
     for (id, conflict) in conflicts(site, &CopyScope::Access, chosen) {
-        let Some(CopiedRow::Acl(row)) = kept(site, id, conflict).map(|it| it.row) else {
+        let Some(CopiedRow::Acl(row)) = kept(site, id, conflict).map(|kept| kept.row) else {
             continue;
         };
-        let mut missing = BTreeSet::new();
-        let mut next = row.grants().to_vec();
-        while let Some(grant) = next.pop() {
-            let Grant::Link {
-                kind, id: linked, ..
-            } = &grant
-            else {
-                continue;
-            };
-            let linked = RowId::acl(*kind, linked);
-            let other = copies
-                .conflict(&linked)
-                .filter(|it| it.kind != ConflictKind::Replaced);
-            if let Some(other) = other.filter(|_| !chosen.contains(&linked))
-                && missing.insert(label(site, &linked, other))
-            {
-                next.extend(
-                    site.view
-                        .acl()
-                        .linked(&grant)
-                        .into_iter()
-                        .flat_map(|it| it.grants())
-                        .cloned(),
-                );
-            }
-        }
+        let missing = unchosen_links(site, row.grants(), chosen);
         if !missing.is_empty() {
+            let missing: Vec<_> = missing.into_iter().collect();
             return Err(SettleError::Linked(
                 label(site, id, conflict),
-                Vec::from_iter(missing).join(" "),
+                missing.join(" "),
             ));
         }
     }
     Ok(())
 }
 
-/// Checks that another copy has not seen more of the writes that the source has lost.
+/// Returns the labels of the policies and roles that differ from the source but are not chosen,
+/// among those that `grants` link to directly or through another such row.
+fn unchosen_links(site: Site<'_>, grants: &[Grant], chosen: &BTreeSet<RowId>) -> BTreeSet<String> {
+    let mut labels = BTreeSet::new();
+    let mut pending = grants.to_vec();
+    while let Some(grant) = pending.pop() {
+        let Grant::Link { kind, id, .. } = &grant else {
+            continue;
+        };
+        let linked_id = RowId::acl(*kind, id);
+        let Some(conflict) = site.view.copies().conflict(&linked_id) else {
+            continue;
+        };
+        if conflict.kind == ConflictKind::Replaced || chosen.contains(&linked_id) {
+            continue;
+        }
+        let is_new = labels.insert(label(site, &linked_id, conflict));
+        if is_new && let Some(linked) = site.view.acl().linked(&grant) {
+            pending.extend_from_slice(linked.grants());
+        }
+    }
+    labels
+}
+
+/// Checks that a peer has not seen more of the source's lost writes than this datacenter has.
 ///
 /// # Errors
-/// If it has: one of those may have replaced a chosen row.
+/// Fails if the peer has seen more, because one of those writes may have replaced a chosen row.
 pub fn check_peer(
     site: Site<'_>,
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
     (peer, head): (&str, &SourceHead),
 ) -> Result<(), SettleError> {
     let copies = site.view.copies();
-    let seen = site.view.copies().seen(scope);
-    let present = copies
+    let seen = copies.seen(scope);
+    if !head.lineage.is_related_to(&seen) {
+        return Ok(());
+    }
+    let current_epoch = copies
         .streams()
         .get(scope)
-        .and_then(|it| it.cursor)
-        .map(|it| it.epoch);
-    let has_written = |era| {
-        let mut rows = conflicts(site, scope, chosen).filter_map(|(id, it)| kept(site, id, it));
-        rows.any(|row| row.version.changed.era() == era)
-    };
-    // The peer's own writes count only if it was the owner of a chosen row.
-    let is_lost = |epoch| {
+        .and_then(|stream| stream.cursor)
+        .map(|cursor| cursor.epoch);
+
+    for epoch in head.lineage.epochs_beyond(&seen) {
+        // Writes in the source's current epoch are not lost: this copy has yet to receive them.
+        if Some(epoch) == current_epoch {
+            continue;
+        }
+        // The peer's own writes count only if the peer was the owner of a chosen row.
         let era = Era::of(epoch);
-        Some(epoch) != present && (!head.has_era(era) || has_written(era))
-    };
-    if head.lineage.is_related_to(&seen) && head.lineage.epochs_beyond(&seen).any(is_lost) {
-        Err(SettleError::Behind(peer.to_owned()))
-    } else {
-        Ok(())
+        if !head.has_era(era) || has_row_from_era(site, scope, chosen, era) {
+            return Err(SettleError::Behind(peer.to_owned()));
+        }
     }
+    Ok(())
 }
 
-/// Checks that the source has never seen the chosen versions. A copy that was promoted may have.
+/// Returns true if the copy's version of any chosen row was written in `era`.
+fn has_row_from_era(site: Site<'_>, scope: &CopyScope, chosen: &BTreeSet<RowId>, era: Era) -> bool {
+    conflicts(site, scope, chosen)
+        .filter_map(|(id, conflict)| kept(site, id, conflict))
+        .any(|row| row.version.changed.era() == era)
+}
+
+/// Checks that the source has never seen the chosen versions. A source that used to be a copy
+/// itself, and was then promoted, may have seen them.
 ///
 /// # Errors
-/// If it has: it has replaced such a row since, or an operator has.
+/// Fails if the source has seen one, because the source or an operator has since replaced that row.
 pub fn check_source(
     site: Site<'_>,
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
     (source, head): (&str, &SourceHead),
 ) -> Result<(), SettleError> {
-    let is_superseded = |(id, conflict): &(&RowId, &Conflict)| {
+    for (id, conflict) in conflicts(site, scope, chosen) {
         let Some(write) = kept(site, id, conflict).map(|row| row.version.changed) else {
-            return false;
+            continue;
         };
-        // A restore adds to a token that is in use, and leaves its version.
+        // A restore can add permissions to a token without changing its version. The two sides
+        // then differ, although neither has replaced the other.
         let is_same = conflict.kind != ConflictKind::Replaced
             && conflict
                 .other
                 .as_ref()
                 .is_some_and(|other| other.version.changed == write);
-        !is_same && !head.is_own(write) && head.lineage.knows(id, write)
-    };
-    conflicts(site, scope, chosen)
-        .find(is_superseded)
-        .map_or(Ok(()), |(id, conflict)| {
-            Err(SettleError::Superseded(
+        if !is_same && !head.is_own(write) && head.lineage.knows(id, write) {
+            return Err(SettleError::Superseded(
                 source.to_owned(),
                 label(site, id, conflict),
-            ))
-        })
+            ));
+        }
+    }
+    Ok(())
 }
 
-/// Checks that the copy drops no policy or role of a row that it goes on to keep.
+/// Checks that the copy does not drop a policy or role while it keeps a row that links to it.
 ///
 /// # Errors
-/// If it would.
+/// Fails if a chosen row exists only here, and a conflicting row that is not chosen links to it.
 pub fn check_users(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), SettleError> {
     let copies = site.view.copies();
     for (id, conflict) in copies
         .conflicts(&CopyScope::Access)
         .filter(|(id, _)| !chosen.contains(id))
     {
-        let Some(CopiedRow::Acl(row)) = kept(site, id, conflict).map(|it| it.row) else {
+        let Some(CopiedRow::Acl(row)) = kept(site, id, conflict).map(|kept| kept.row) else {
             continue;
         };
         for grant in row.grants() {
@@ -260,10 +278,10 @@ pub fn check_users(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), Settl
                 continue;
             };
             let linked = RowId::acl(*kind, linked);
-            let dropped = copies
-                .conflict(&linked)
-                .filter(|_| chosen.contains(&linked));
-            if let Some(dropped) = dropped.filter(|it| it.kind == ConflictKind::OnlyHere) {
+            if chosen.contains(&linked)
+                && let Some(dropped) = copies.conflict(&linked)
+                && dropped.kind == ConflictKind::OnlyHere
+            {
                 let user = label(site, id, conflict);
                 return Err(SettleError::InUse(label(site, &linked, dropped), user));
             }
@@ -272,7 +290,7 @@ pub fn check_users(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), Settl
     Ok(())
 }
 
-/// The copy's version of a row; none if it has deleted the row.
+/// Returns the copy's version of a conflicting row, or `None` if the copy has deleted the row.
 fn kept(site: Site<'_>, id: &RowId, conflict: &Conflict) -> Option<VersionedRow> {
     match conflict.kind {
         ConflictKind::Replaced => conflict.other.clone(),
@@ -285,81 +303,88 @@ fn label(site: Site<'_>, id: &RowId, conflict: &Conflict) -> String {
     format!("{kind}/{name}")
 }
 
-/// The writes for the source of a scope, with the operator's token, if the copy's rows are kept.
+/// Returns the writes that make the source of a scope adopt the copy's version of the chosen rows.
+/// The caller sends them with the operator's token.
 pub fn for_source(site: Site<'_>, scope: &CopyScope, chosen: &BTreeSet<RowId>) -> Vec<Command> {
     let mut rows: Vec<_> = conflicts(site, scope, chosen)
         .map(|(id, conflict)| {
-            (
-                id.clone(),
-                kept(site, id, conflict).map(|it| with_free_name(site, &it.row, chosen)),
-            )
+            let row = kept(site, id, conflict).map(|kept| with_free_name(site, &kept.row, chosen));
+            (id.clone(), row)
         })
         .collect();
-    // A name must be free before it is taken, and the operator's own token must last to the end.
+    // Deletions come first, because a name must be free before another row takes it. Tokens are
+    // deleted last, because the operator's own token must work until the end.
     rows.order_by_key(|(id, row)| match (id, row) {
         (RowId::Acl(AclKind::Token, _), None) => 2,
         (_, None) => 0,
         (_, Some(_)) => 1,
     });
-    let adopt = |batch: Vec<(RowId, Option<CopiedRow>)>| {
-        let delete = batch
-            .iter()
-            .filter(|(_, row)| row.is_none())
-            .map(|(id, _)| id.clone());
-        let delete = delete.collect();
-        let put = batch.into_iter().filter_map(|(_, row)| row);
-        command(CopyCommand::Adopt {
-            put: put.collect(),
-            delete,
-        })
-    };
-    batches(rows).into_iter().map(adopt).collect()
+    batches(rows).into_iter().map(adopt_command).collect()
 }
 
-/// A policy or role that has lost its name returns under another, so that its tokens work again.
+/// Returns the command that stores the given rows in the source, and deletes those that are `None`.
+fn adopt_command(batch: Vec<(RowId, Option<CopiedRow>)>) -> Command {
+    let mut put = Vec::new();
+    let mut delete = Vec::new();
+    for (id, row) in batch {
+        match row {
+            Some(row) => put.push(row),
+            None => delete.push(id),
+        }
+    }
+    command(CopyCommand::Adopt { put, delete })
+}
+
+/// Renames a policy or role if another row has taken its name, so that it can be stored again and
+/// its tokens work. Any other row is returned unchanged.
 fn with_free_name(site: Site<'_>, row: &CopiedRow, chosen: &BTreeSet<RowId>) -> CopiedRow {
     let CopiedRow::Acl(lost) = row else {
         return row.clone();
     };
-    let rival = site
-        .view
-        .acl()
-        .rival(lost)
-        .filter(|_| lost.token().is_none());
-    if rival.is_none_or(|rival| chosen.contains(&RowId::acl(rival.kind(), &rival.id))) {
+    if lost.token().is_some() {
+        return row.clone();
+    }
+    let name_holder = site.view.acl().rival(lost);
+    if name_holder.is_none_or(|holder| chosen.contains(&RowId::acl(holder.kind(), &holder.id))) {
         return row.clone();
     }
     with_kept_name(lost)
 }
 
-/// Checks the entries as the source will have them once it has taken the chosen rows.
+/// Validates the configuration entries as the source will have them after adopting the chosen rows.
 ///
 /// # Errors
-/// If an ordinary write of one of them would be refused.
+/// Fails if the source would refuse an ordinary write of one of the chosen entries.
 pub fn check_entries(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), SettleError> {
     let mut entries = site.view.entries().clone();
     let mut adopted = Vec::new();
     for (id, conflict) in site.view.copies().conflicts(&CopyScope::Entries) {
         let RowId::Entry(key) = id else { continue };
-        let is_other_kept = chosen.contains(id) == (conflict.kind == ConflictKind::Replaced);
+        // The source ends up with the copy's version of a chosen row, and with its own version of
+        // any other row. `conflict.other` is the copy's version only in a `Replaced` conflict.
+        let is_chosen = chosen.contains(id);
+        let is_other_kept = is_chosen == (conflict.kind == ConflictKind::Replaced);
         if is_other_kept {
             entries.remove(key);
-            if let Some(CopiedRow::Entry(row)) = conflict.other.as_ref().map(|it| &it.row) {
+            if let Some(CopiedRow::Entry(row)) = conflict.other.as_ref().map(|other| &other.row) {
                 entries.put(EntryRow::clone(row));
             }
         }
-        adopted.extend(chosen.contains(id).then_some((id, key)));
+        if is_chosen {
+            adopted.push((id, key));
+        }
     }
-    adopted.into_iter().try_for_each(|(id, key)| {
-        let checked = check_graph(&entries, site.primary(), &key.kind, &key.name);
-        checked
-            .map(drop)
-            .map_err(|why| SettleError::Invalid(id.clone(), why.to_string()))
-    })
+
+    for (id, key) in adopted {
+        check_graph(&entries, site.primary(), &key.kind, &key.name)
+            .map_err(|error| SettleError::Invalid(id.clone(), error.to_string()))?;
+    }
+    Ok(())
 }
 
-/// The writes for the copy. If its own rows are kept, they come after those for the source, and
-/// most conflicts end when the source's changes arrive.
+/// Returns the writes that settle the chosen rows in the copy. If the copy's rows are kept, these
+/// writes come after those for the source, and most conflicts are only cleared when the source's
+/// changes arrive.
 pub fn for_copy(
     site: Site<'_>,
     scope: &CopyScope,

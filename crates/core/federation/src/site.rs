@@ -1,5 +1,5 @@
-//! One server's settings, and what follows from them and the state: who the primary is, and what
-//! this datacenter copies.
+//! One server's settings, and the facts that follow from them and from the replicated state: which
+//! datacenter is the primary, and what this datacenter copies.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,19 +15,20 @@ use tribune_state::{Caller, Command, Key, View};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     pub datacenter: String,
-    /// `primary_datacenter`. A promotion overrides it.
+    /// The value of `primary_datacenter`. A promotion overrides this setting.
     pub primary: String,
     pub has_acl: bool,
     pub has_mesh: bool,
-    /// `acl.enable_token_replication`.
+    /// The value of `acl.enable_token_replication`.
     pub has_all_tokens: bool,
     pub replication_token: Caller,
     pub initial_management: Caller,
-    /// `kv_replication`, without the prefixes that this datacenter owns.
+    /// The source datacenter of each key prefix in `kv_replication`, without the prefixes that this
+    /// datacenter owns.
     pub key_sources: BTreeMap<Key, String>,
 }
 
-/// A server at one moment.
+/// Everything that one server knows at one moment: its settings, its state, its role and the time.
 #[derive(Clone, Copy, Debug)]
 pub struct Site<'a> {
     pub settings: &'a Settings,
@@ -50,13 +51,14 @@ impl<'a> Site<'a> {
         self.view
             .copies()
             .ownership()
-            .map_or(&self.settings.primary, |it| &it.primary)
+            .map_or(&self.settings.primary, |ownership| &ownership.primary)
     }
 
     pub fn is_primary(self) -> bool {
         self.primary() == self.name()
     }
 
+    /// Returns the last promotion that this datacenter has heard of.
     pub fn claim(self) -> Option<&'a Claim> {
         self.view.copies().ownership()?.claim.as_ref()
     }
@@ -65,25 +67,24 @@ impl<'a> Site<'a> {
         self.view
             .copies()
             .ownership()
-            .is_some_and(|it| it.was_primary)
+            .is_some_and(|ownership| ownership.was_primary)
     }
 
-    /// The token that copies. A former primary has none configured, and uses the one that the
-    /// promotion names.
+    /// Returns the replication token. A former primary usually has none configured, and then uses
+    /// the token that the promotion specifies. Without either, the result is the anonymous caller.
     pub fn token(self) -> Caller {
-        let named = || {
-            let row = self
-                .view
-                .acl()
-                .get(AclKind::Token, self.claim()?.token.as_ref()?)?;
-            Some(Caller::Token(row.token()?.secret.clone()))
-        };
-        self.settings
-            .replication_token
-            .or(&named().unwrap_or_default())
+        let fallback = self.token_from_claim().unwrap_or_default();
+        self.settings.replication_token.or(&fallback)
     }
 
-    /// True if it keeps only the tokens that were used here.
+    fn token_from_claim(self) -> Option<Caller> {
+        let accessor = self.claim()?.token.as_ref()?;
+        let row = self.view.acl().get(AclKind::Token, accessor)?;
+        Some(Caller::Token(row.token()?.secret.clone()))
+    }
+
+    /// Returns true if token replication is off, so that this datacenter stores only the global
+    /// tokens that were used here.
     pub fn lacks_tokens(self) -> bool {
         let stream = self.view.copies().streams().get(&CopyScope::Access);
         stream.map_or(!self.settings.has_all_tokens, |stream| {
@@ -91,13 +92,17 @@ impl<'a> Site<'a> {
         })
     }
 
-    /// The same, or it has not copied the others since its setting changed.
+    /// Returns true if token replication is off, or if it was turned on and this datacenter has not
+    /// yet copied the remaining tokens.
     pub(crate) fn has_only_some_tokens(self) -> bool {
-        self.lacks_tokens() || !self.was_primary() && self.view.copies().has_skipped_tokens()
+        if self.lacks_tokens() {
+            return true;
+        }
+        !self.was_primary() && self.view.copies().has_skipped_tokens()
     }
 
-    /// What to tell an operator whose `primary_datacenter` names this datacenter in vain. It counts
-    /// as an edit from before the last promotion.
+    /// Returns a message for the operator if `primary_datacenter` names this datacenter but has no
+    /// effect, because the setting counts as an edit from before the last promotion.
     pub fn ignored_setting(self) -> Option<String> {
         let ownership = self.view.copies().ownership()?;
         let name = self.name();
@@ -105,15 +110,17 @@ impl<'a> Site<'a> {
             && ownership.configured_in == self.claim()?.term
             && !ownership.is_taking_over
             && !self.is_primary();
-        is_ignored.then(|| {
-            format!(
-                "primary_datacenter names {name}, but a later promotion has replaced it. To make \
-                 it the primary again, run `tribune operator promote {name}`"
-            )
-        })
+        if !is_ignored {
+            return None;
+        }
+        Some(format!(
+            "primary_datacenter names {name}, but a later promotion has replaced it. To make \
+             it the primary again, run `tribune operator promote {name}`"
+        ))
     }
 
-    /// True for a secondary that was never set up to copy tokens. It keeps and changes its own.
+    /// Returns true for a secondary that was never set up to copy tokens. Such a datacenter stores
+    /// and changes its own tokens.
     pub fn has_own_tokens(self) -> bool {
         self.token().is_anonymous()
             && !self.view.has_acl_copies()
@@ -125,27 +132,34 @@ impl<'a> Site<'a> {
                 .contains_key(&CopyScope::Access)
     }
 
-    /// The source of each scope that this server follows.
+    /// Returns the source datacenter of each scope that this server copies. A stream that is stored
+    /// in the state overrides the settings.
     pub fn sources(self) -> BTreeMap<CopyScope, String> {
-        let owned = self.owned_scopes().filter(|_| !self.is_primary());
-        let owned = owned.map(|scope| (scope, self.primary().to_owned()));
-        let keys = self.settings.key_sources.iter();
-        let keys = keys.map(|(prefix, source)| (CopyScope::Keys(prefix.clone()), source.clone()));
-        let streams = self.view.copies().streams().iter();
-        let streams =
-            streams.map(|(scope, stream)| (scope.clone(), stream.settings.source.clone()));
-        owned.chain(keys).chain(streams).collect_map()
+        let mut sources = BTreeMap::new();
+        if !self.is_primary() {
+            for scope in self.owned_scopes() {
+                sources.insert(scope, self.primary().to_owned());
+            }
+        }
+        for (prefix, source) in &self.settings.key_sources {
+            sources.insert(CopyScope::Keys(prefix.clone()), source.clone());
+        }
+        for (scope, stream) in self.view.copies().streams() {
+            sources.insert(scope.clone(), stream.settings.source.clone());
+        }
+        sources
     }
 
-    /// What the primary owns.
+    /// Returns the scopes that the primary owns: ACL rows if ACLs are enabled, and configuration
+    /// entries if the mesh is enabled.
     pub fn owned_scopes(self) -> impl Iterator<Item = CopyScope> + use<> {
         let access = self.settings.has_acl.then_some(CopyScope::Access);
-        access
-            .into_iter()
-            .chain(self.settings.has_mesh.then_some(CopyScope::Entries))
+        let entries = self.settings.has_mesh.then_some(CopyScope::Entries);
+        access.into_iter().chain(entries)
     }
 
-    /// The ownership in the state, or that of a datacenter that has never followed another.
+    /// Returns the stored ownership. If none is stored, returns the ownership of a datacenter that
+    /// has never followed another one.
     pub fn ownership(self) -> Ownership {
         self.view
             .copies()
@@ -161,14 +175,15 @@ impl<'a> Site<'a> {
             })
     }
 
-    /// This ownership, with the streams that it and the settings call for.
+    /// Combines `ownership` with the streams that it and the settings require.
     pub(crate) fn arrangement(self, ownership: Option<Ownership>) -> Arrangement {
         let stream = |source: &String, lacks_tokens| StreamSettings {
             source: source.clone(),
             lacks_tokens,
         };
         let keys = self.settings.key_sources.iter();
-        let keys = keys.map(|(prefix, it)| (CopyScope::Keys(prefix.clone()), stream(it, false)));
+        let keys =
+            keys.map(|(prefix, source)| (CopyScope::Keys(prefix.clone()), stream(source, false)));
         let mut streams = keys.collect_map();
         if let Some(Ownership {
             primary,
@@ -193,7 +208,7 @@ impl<'a> Site<'a> {
         }
     }
 
-    /// The command that stores this ownership and its streams.
+    /// Returns the command that stores `ownership` and the streams that it requires.
     pub fn arrange(self, ownership: Ownership) -> Command {
         command(CopyCommand::Arrange(self.arrangement(Some(ownership))))
     }

@@ -1,5 +1,7 @@
-//! A request may show a token before its copy has arrived, and a datacenter without token
-//! replication gets tokens in no other way. So a secondary asks the primary about an unknown one.
+//! Decides what a secondary does when a request presents a token that it does not know.
+//!
+//! The secondary asks the primary, because the copy of the token may not have arrived yet. A
+//! datacenter without token replication gets global tokens in no other way.
 
 use tribune_state::acl::{AclCommand, AclKind, AclRow, CopyChange, Grant};
 use tribune_state::copies::{CopyCommand, CopyScope, RowId, SourceChanges};
@@ -8,25 +10,27 @@ use tribune_state::{Caller, Command};
 use crate::Site;
 use crate::site::command;
 
+/// The next step in looking up an unknown token.
 #[derive(Debug)]
 pub enum Lookup {
-    /// The token is here, or will not come.
+    /// The lookup is over: the token has either arrived, or will never be copied.
     Done,
-    /// It comes with the stream, or needs a policy that does.
+    /// The replication stream will deliver the token, or a policy that the token needs.
     Wait,
     Store(Command),
-    /// The stream has passed the answer, so the token may be deleted by now.
+    /// The replication stream is already past the primary's answer, so the token may have been
+    /// deleted since.
     AskAgain,
 }
 
-/// True if a request must wait for a lookup.
+/// Returns true if a request must wait until its token has been looked up in the primary.
 pub fn is_needed(site: Site<'_>, caller: &Caller) -> bool {
     matches!(caller, Caller::Token(secret) if site.view.acl().token(secret).is_none())
         && !site.is_primary()
         && !site.has_own_tokens()
 }
 
-/// The next step, with the primary's answer about the caller's token.
+/// Decides the next step, given the primary's answer about the caller's token.
 pub fn step(site: Site<'_>, answer: &SourceChanges) -> Lookup {
     let copies = site.view.copies();
     let Some(token) = answer.rows.first() else {
@@ -52,12 +56,16 @@ pub fn step(site: Site<'_>, answer: &SourceChanges) -> Lookup {
         return Lookup::Wait;
     };
     let changed = token.version.changed;
-    match changed.epoch == cursor.epoch && changed.index > cursor.index {
-        true => Lookup::Wait,
-        false if !stream.settings.lacks_tokens || is_local_here(site, &id) => Lookup::Done,
-        false if cursor.index > position.index => Lookup::AskAgain,
-        false => Lookup::Store(command(CopyCommand::Token(token.clone(), position))),
+    if changed.epoch == cursor.epoch && changed.index > cursor.index {
+        return Lookup::Wait;
     }
+    if !stream.settings.lacks_tokens || is_local_here(site, &id) {
+        return Lookup::Done;
+    }
+    if cursor.index > position.index {
+        return Lookup::AskAgain;
+    }
+    Lookup::Store(command(CopyCommand::Token(token.clone(), position)))
 }
 
 fn is_local_here(site: Site<'_>, id: &RowId) -> bool {
@@ -67,11 +75,12 @@ fn is_local_here(site: Site<'_>, id: &RowId) -> bool {
     site.view.acl().get(*kind, id).is_some()
 }
 
-/// The same with a token from a primary that records no lineage. A policy that is missing here may
-/// be the one that denies something.
+/// Decides the next step for a token from a primary that records no lineage. The token is not
+/// stored until all its policies and roles are here, because a missing one may deny something.
 pub fn earlier_step(site: Site<'_>, token: &AclRow) -> Lookup {
     let tables = site.view.acl();
-    let is_missing = |it: &Grant| matches!(it, Grant::Link { .. }) && tables.linked(it).is_none();
+    let is_missing =
+        |grant: &Grant| matches!(grant, Grant::Link { .. }) && tables.linked(grant).is_none();
     let is_free = tables.get(AclKind::Token, &token.id).is_none();
     if !token.is_global() || !is_free || !site.view.has_acl_copies() {
         Lookup::Done

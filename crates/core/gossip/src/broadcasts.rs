@@ -1,10 +1,10 @@
-//! The queue of messages for all nodes. Nobody acknowledges them, so no node knows when everyone
-//! has one. Instead, each node that learns something repeats it a limited number of times and then
-//! drops it. Together they very likely reach the whole pool.
+//! The queue of messages that must reach all nodes. Broadcasts are not acknowledged, so no node
+//! knows when everyone has received one. Instead, each node that learns something retransmits it a
+//! limited number of times and then drops it, which very likely reaches the whole pool.
 //!
-//! The least sent ones go first, and of those the longest that fits. A newer message about the life
-//! of a node replaces the older one.
-//! Invariant: a packet has each of them at most once.
+//! Within a topic, the messages that were sent least often go first, and among those the longest
+//! one that fits. A newer message about a node's liveness replaces the older one.
+//! Invariant: a packet contains each broadcast at most once.
 
 use std::cmp::Reverse;
 use std::ops::Bound;
@@ -17,7 +17,7 @@ use crate::wire::packet::PART_BYTES;
 #[derive(Debug, Default)]
 pub(crate) struct Broadcasts {
     queue: SortedMap<Position, Broadcast>,
-    /// The messages about the life of nodes, by the names of these.
+    /// The queue position of each liveness message, by the name of the node that it is about.
     subjects: SortedMap<NodeName, Position>,
     last_id: u64,
 }
@@ -28,7 +28,7 @@ struct Broadcast {
     subject: Option<NodeName>,
 }
 
-/// What precedes what.
+/// The sort key of a queued message. The order of the fields determines the order of sending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
     topic: Topic,
@@ -37,17 +37,18 @@ struct Position {
     id: Reverse<u64>,
 }
 
-/// What a message is about. The first topic here is sent first.
+/// What a message is about. Topics are sent in the order in which they are declared here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Topic {
-    /// Whether a node lives. There is at most one for each node.
+    /// A node is alive, suspected or dead. The queue holds at most one such message per node.
     Liveness,
-    /// Joining and leaving.
+    /// A member announces that it is joining or leaving the pool.
     Intent,
-    /// Events, and queries of other agents.
-    PassedOn,
-    /// That a node lives, from the whole state of another one. Most nodes know it already, so it is
-    /// sent less often. There is at most one for each node, here or in [`Topic::Liveness`].
+    /// A user event or a serf query.
+    EventOrQuery,
+    /// A node is alive according to the reply in a push/pull exchange. Most nodes already know
+    /// that, so the message is retransmitted less often. The queue holds at most one message per
+    /// node in this topic and [`Topic::Liveness`] together.
     OldLiveness,
 }
 
@@ -55,12 +56,12 @@ impl Topic {
     pub const LAST: Topic = Topic::OldLiveness;
 }
 
-/// Identifies a broadcast.
+/// Identifies a broadcast, so that its sender can check whether it is still in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BroadcastId(u64);
 
 impl Broadcasts {
-    /// Queues a message about the life of a node in place of the older one.
+    /// Queues a message about the liveness of a node, replacing any older message about that node.
     pub fn push_liveness(
         &mut self,
         topic: Topic,
@@ -71,14 +72,15 @@ impl Broadcasts {
         self.push(topic, message, Some(subject))
     }
 
-    /// Drops the message about the life of a node.
+    /// Drops the queued liveness message about a node, if there is one.
     pub fn forget(&mut self, subject: &str) {
         if let Some(position) = self.subjects.get(subject).copied() {
             self.remove(&position);
         }
     }
 
-    /// Queues another message. If there are too many, drops one that was sent most.
+    /// Queues a message that is not about liveness. If too many such messages are queued, the one
+    /// with the lowest priority is dropped first.
     pub fn push_other(&mut self, topic: Topic, message: Vec<u8>) -> BroadcastId {
         if self.queue.len() - self.subjects.len() >= OTHERS_MAX {
             let last = self
@@ -93,66 +95,66 @@ impl Broadcasts {
 
     fn push(&mut self, topic: Topic, message: Vec<u8>, subject: Option<NodeName>) -> BroadcastId {
         self.last_id += 1;
-        let bytes = Reverse(message.len());
-        let id = Reverse(self.last_id);
-        self.insert(
-            Position {
-                topic,
-                sent: 0,
-                bytes,
-                id,
-            },
-            Broadcast { message, subject },
-        );
+        let position = Position {
+            topic,
+            sent: 0,
+            bytes: Reverse(message.len()),
+            id: Reverse(self.last_id),
+        };
+        self.insert(position, Broadcast { message, subject });
         BroadcastId(self.last_id)
     }
 
-    /// Takes the next messages for `free` bytes, each with its length. A message is forgotten when
-    /// it was sent as often as `sends_max` says for its topic. Topics after `last` are left out.
+    /// Returns the next messages that fit into `free` bytes, counting a length prefix for each.
+    /// Topics after `last` are skipped. A message leaves the queue once it has been sent as many
+    /// times as `sends_max` returns for its topic.
     pub fn take(
         &mut self,
         mut free: usize,
         last: Topic,
         sends_max: impl Fn(Topic) -> u32,
     ) -> Vec<Vec<u8>> {
-        let mut taken = Vec::new();
+        let mut selected = Vec::new();
         let mut from: Bound<Position> = Bound::Unbounded;
         while let Some((position, _)) = self.queue.iter_from(from.as_ref()).next()
             && position.topic <= last
         {
             let position = *position;
-            let fits = free.saturating_sub(PART_BYTES);
-            if position.bytes.0 <= fits {
+            let bytes_max = free.saturating_sub(PART_BYTES);
+            if position.bytes.0 <= bytes_max {
                 free -= position.bytes.0 + PART_BYTES;
-                taken.push(position);
+                selected.push(position);
                 from = Bound::Excluded(position);
             } else {
-                // Skip all that are too long and were sent as often.
+                // Skip the messages with the same topic and send count that are also too long.
                 let first = Position {
-                    bytes: Reverse(fits),
+                    bytes: Reverse(bytes_max),
                     id: Reverse(u64::MAX),
                     ..position
                 };
                 from = Bound::Included(first);
             }
         }
-        let taken = taken.iter();
-        taken
-            .filter_map(|at| self.count_send(at, sends_max(at.topic)))
-            .collect()
+
+        let mut messages = Vec::new();
+        for position in &selected {
+            if let Some(message) = self.count_send(position, sends_max(position.topic)) {
+                messages.push(message);
+            }
+        }
+        messages
     }
 
+    /// Returns a queued message, and requeues it unless it has now been sent `sends_max` times.
     fn count_send(&mut self, position: &Position, sends_max: u32) -> Option<Vec<u8>> {
         let broadcast = self.remove(position)?;
         let message = broadcast.message.clone();
         if position.sent + 1 < sends_max {
-            self.insert(
-                Position {
-                    sent: position.sent + 1,
-                    ..*position
-                },
-                broadcast,
-            );
+            let next_position = Position {
+                sent: position.sent + 1,
+                ..*position
+            };
+            self.insert(next_position, broadcast);
         }
         Some(message)
     }
@@ -181,7 +183,8 @@ impl Broadcasts {
     }
 }
 
-/// The most messages that are not about the life of nodes; of those there is one for each node.
+/// The maximum number of queued intents, events and queries. Liveness messages need no such limit,
+/// because there is at most one per node.
 const OTHERS_MAX: usize = 4096;
 
 #[cfg(test)]
@@ -202,7 +205,7 @@ mod tests {
     #[test]
     fn the_least_sent_and_longest_that_fit_go_first() {
         let mut broadcasts = Broadcasts::default();
-        broadcasts.push_other(Topic::PassedOn, message("e", 5));
+        broadcasts.push_other(Topic::EventOrQuery, message("e", 5));
         broadcasts.push_liveness(Topic::Liveness, "a".into(), message("a", 10));
         broadcasts.push_liveness(Topic::Liveness, "b".into(), message("b", 30));
         broadcasts.push_liveness(Topic::Liveness, "c".into(), message("c", 20));

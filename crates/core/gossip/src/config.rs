@@ -14,7 +14,7 @@ use crate::wire::envelope::LABEL_BYTES_MAX;
 pub struct PoolConfig {
     /// The name of this node, unique in the pool.
     pub name: String,
-    /// Where other members reach this node, by UDP and TCP.
+    /// The address at which other members reach this node, over both UDP and TCP.
     pub address: SocketAddr,
     pub tags: Tags,
     /// Packets with another label are dropped, so that pools do not mix by accident. Usually this
@@ -29,19 +29,19 @@ pub struct PoolConfig {
 /// Only nodes with addresses in these networks may be in the pool or send messages to this node.
 #[derive(Clone, Debug, Default)]
 pub struct AllowedNetworks {
-    /// Any address is allowed if there are none.
+    /// The allowed networks. If the list is empty, every address is allowed.
     pub networks: Vec<IpNet>,
-    /// The name of the setting that lists them, for messages.
+    /// The name of the configuration key that lists the networks, for use in error messages.
     pub setting: &'static str,
 }
 
-/// What the tags of two pools must satisfy before a node of one may join the other. A node without
-/// the tag satisfies a rule.
+/// Rules that the tags of the nodes must satisfy when two pools are joined. A node that lacks a tag
+/// always satisfies the rule for that tag.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TagRules {
-    /// All nodes have the same value, such as the name of the datacenter.
+    /// A tag that must have the same value on all nodes, such as the name of the datacenter.
     pub same: Option<&'static str>,
-    /// No two nodes have the same value, such as the id of a node.
+    /// A tag that must have a different value on every node, such as the node id.
     pub unique: Option<&'static str>,
 }
 
@@ -56,46 +56,48 @@ pub enum ConfigError {
     Address(SocketAddr),
 }
 
-/// Times and counts of the protocol. The defaults match memberlist's and serf's on a LAN, except
-/// where a field says otherwise. They need not be the same on all members.
+/// The timeouts and counts of the gossip protocol. The defaults match those of memberlist and serf
+/// for a LAN, except where a field says otherwise. Members of one pool may use different values.
 #[derive(Clone, Debug)]
 pub struct Timing {
-    /// Each interval probes one other node. Default: 500 ms, of 1 s in memberlist. Together with
-    /// `suspicion_mult` it decides how soon a failure is noticed: within 3 s in a small pool.
+    /// How often this node probes another node. Together with `suspicion_mult`, this decides how
+    /// soon a failure is detected: within 3 s in a small pool. Default: 500 ms (memberlist: 1 s).
     pub probe_interval: Duration,
-    /// After this time without an answer, other nodes probe it too. Default: 200 ms, of 500 ms, to
-    /// leave them time before the interval ends.
+    /// How long a probe waits for an ack before it asks other nodes to probe the target too.
+    /// Default: 200 ms (memberlist: 500 ms), which leaves them time before the interval ends.
     pub probe_timeout: Duration,
     pub indirect_probes: usize,
-    /// News is sent to `gossip_nodes` others in each interval.
+    /// How often queued broadcasts are sent, each time to `gossip_nodes` other nodes.
     pub gossip_interval: Duration,
     pub gossip_nodes: usize,
-    /// For at least so long a failed node still gets news, so that it learns of its failure if it
-    /// returns.
+    /// The minimum time for which a failed node still receives gossip, so that it learns that it
+    /// was declared dead if it comes back.
     pub gossip_to_the_dead: Duration,
-    /// How often the whole state is exchanged with one other node. Longer above 32 nodes.
+    /// How often this node exchanges its whole state with one other node. The interval grows in
+    /// pools of more than 32 nodes.
     pub push_pull_interval: Duration,
-    /// A suspected node has this many probe intervals to answer, times the logarithm of the size of
-    /// the pool to base 32, not 10. Default: 3, of 4. Another node must confirm the suspicion, or
-    /// the node has `suspicion_max_mult` times as long.
+    /// The number of probe intervals that a suspected node has to answer, which is multiplied by
+    /// the base-32 logarithm of the pool size. Until other nodes confirm the suspicion, the time is
+    /// `suspicion_max_mult` times as long. Default: 3 (memberlist: 4, with a base-10 logarithm).
     pub suspicion_mult: u32,
     pub suspicion_max_mult: u32,
-    /// News is sent this many times, times the logarithm to base 10 of the size of the pool.
+    /// A broadcast is sent this many times, multiplied by the base-10 logarithm of the pool size.
     pub retransmit_mult: u32,
-    /// A node that seems to be overloaded itself probes at most this many times slower.
+    /// The largest factor by which a node slows its probes when it appears to be overloaded itself.
     pub awareness_max: u32,
-    /// The limit of a TCP connection to another node.
+    /// The time limit for one TCP exchange with another node.
     pub stream_timeout: Duration,
-    /// How often a failed node is tried again. Default: 10 s, of 30 s, to notice sooner that a
-    /// network works again.
+    /// How often this node tries to reconnect to a failed member. Default: 10 s (serf: 30 s), so
+    /// that the end of a network outage is noticed sooner.
     pub reconnect_interval: Duration,
-    /// A failed member is listed for so long. Default: 72 h, as in Consul.
+    /// How long a failed member stays in the member list. Default: 72 h, as in Consul.
     pub reconnect_timeout: Duration,
-    /// A member that has left is listed for so long.
+    /// How long a member that has left stays in the member list.
     pub tombstone_timeout: Duration,
-    /// A leaving node waits at most this long for each of its two messages to be sent.
+    /// The longest time that a leaving node waits for each of its two leave messages to be sent.
     pub leave_timeout: Duration,
-    /// Then it answers for this long, so that nobody takes it for failed.
+    /// How long a node keeps answering probes after it has sent its leave messages, so that nodes
+    /// which have not received them yet do not consider it failed.
     pub leave_propagate_delay: Duration,
 }
 
@@ -137,7 +139,7 @@ impl PoolConfig {
 /// Checks the name of a node and the label of its pool.
 ///
 /// # Errors
-/// If one is too long, or the name is empty.
+/// Fails if the name or the label is too long, or if the name is empty.
 pub fn check_names(name: &str, label: &str) -> Result<(), ConfigError> {
     if !is_name(name) {
         return Err(ConfigError::Name(name.to_owned()));
@@ -149,17 +151,18 @@ pub fn check_names(name: &str, label: &str) -> Result<(), ConfigError> {
     }
 }
 
-/// Whether other nodes can send to an address.
+/// Returns true if other nodes can send to `address`: it has a specific IP address and a port.
 pub(crate) fn is_reachable(address: SocketAddr) -> bool {
     !address.ip().is_unspecified() && address.port() != 0
 }
 
-/// Whether a node can have this name. Like serf, this allows all characters.
+/// Returns true if `name` is a valid node name. As in serf, all characters are allowed.
 pub(crate) fn is_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len())
 }
 
-/// The label of pools that have only agents of Tribune.
+/// The label of pools that consist only of Tribune agents.
 pub const DEFAULT_LABEL: &str = "tribune";
-/// The longest host name. With the tags and the address it fits into one packet.
+/// The maximum length of a node name, which is that of a host name. A name of this length still
+/// fits into one packet together with the node's tags and address.
 const NAME_BYTES_MAX: usize = 255;

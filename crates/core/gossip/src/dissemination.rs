@@ -1,6 +1,7 @@
-//! Sends packets. News should spread quickly without much traffic, and the packets of probes are
-//! mostly empty. So news fills the free room of every packet, and also goes by itself to a few
-//! nodes in each interval. The number of repeats grows with the logarithm of the pool's size.
+//! Sends packets, and spreads the queued broadcasts with them. Broadcasts should spread quickly
+//! without much traffic, and probe packets are mostly empty. So broadcasts fill the free space in
+//! every packet, and are also sent on their own to a few nodes in each gossip interval. The number
+//! of retransmissions grows with the logarithm of the pool's size.
 
 use std::net::SocketAddr;
 
@@ -15,12 +16,12 @@ use crate::wire::packet;
 use crate::wire::packet::{COMPOUND_BYTES, PART_BYTES};
 use crate::wire::stream::State as NodeState;
 
-/// Sends messages, and news in the room that they leave.
+/// Sends `messages` in one packet, and fills the remaining space with queued broadcasts.
 pub(crate) fn send(state: &mut State, to: SocketAddr, messages: &[Message<'_>]) {
     let mut parts: Vec<_> = messages.iter().map(Message::encode).collect();
     let used: usize = parts.iter().map(|part| part.len() + PART_BYTES).sum();
-    let free = room(state).saturating_sub(used);
-    parts.extend(take_news(state, free, Topic::LAST));
+    let free = packet_capacity(state).saturating_sub(used);
+    parts.extend(take_broadcasts(state, free, Topic::LAST));
     send_packet(state, to, parts);
 }
 
@@ -33,16 +34,17 @@ pub(crate) fn send_to_all(state: &mut State, parts: Vec<Vec<u8>>) {
     }
 }
 
-/// Sends only news, in several packets if there is much. Topics after `last` are left out.
-fn send_news(state: &mut State, to: SocketAddr, last: Topic) {
-    let room = room(state);
+/// Sends queued broadcasts on their own, in several packets if necessary. Topics after `last` are
+/// skipped.
+fn send_broadcasts(state: &mut State, to: SocketAddr, last: Topic) {
+    let capacity = packet_capacity(state);
     let mut parts = Vec::new();
-    let mut free = room;
-    for part in take_news(state, PACKETS_MAX * room, last) {
+    let mut free = capacity;
+    for part in take_broadcasts(state, PACKETS_MAX * capacity, last) {
         let bytes = part.len() + PART_BYTES;
         if bytes > free {
             send_packet(state, to, std::mem::take(&mut parts));
-            free = room;
+            free = capacity;
         }
         free = free.saturating_sub(bytes);
         parts.push(part);
@@ -58,12 +60,13 @@ fn send_packet(state: &mut State, to: SocketAddr, parts: Vec<Vec<u8>>) {
     state.effects.push(Effect::SendPacket { to, bytes });
 }
 
-/// Queues news about the life of a node.
+/// Queues an alive, suspect or dead message for broadcast. Returns `None` for any other message.
 pub(crate) fn spread(state: &mut State, message: &Message<'_>) -> Option<BroadcastId> {
     spread_as(state, Topic::Liveness, message)
 }
 
-/// The same, or with [`Topic::OldLiveness`].
+/// Queues an alive, suspect or dead message under `topic`, which is either [`Topic::Liveness`] or
+/// [`Topic::OldLiveness`]. Returns `None` for any other message.
 pub(crate) fn spread_as(
     state: &mut State,
     topic: Topic,
@@ -74,21 +77,22 @@ pub(crate) fn spread_as(
         Message::Suspect(accusation) | Message::Dead(accusation) => accusation.node,
         _ => return None,
     };
-    Some(
-        state
-            .broadcasts
-            .push_liveness(topic, NodeName::from(subject), message.encode()),
-    )
+    let id = state
+        .broadcasts
+        .push_liveness(topic, NodeName::from(subject), message.encode());
+    Some(id)
 }
 
-/// Queues a message of serf. One that fits into no packet is dropped.
+/// Queues a serf message for broadcast. A message that is too long for a packet is dropped.
 pub(crate) fn spread_user(state: &mut State, topic: Topic, bytes: &[u8]) -> Option<BroadcastId> {
     let message = Message::User(bytes).encode();
-    let fits = message.len() + PART_BYTES <= room(state);
-    fits.then(|| state.broadcasts.push_other(topic, message))
+    if message.len() + PART_BYTES > packet_capacity(state) {
+        return None;
+    }
+    Some(state.broadcasts.push_other(topic, message))
 }
 
-/// Starts the timer for the next gossip if there is news. After a quiet time it goes out at once.
+/// Starts the gossip timer if broadcasts are waiting. After a quiet period it fires immediately.
 pub(crate) fn schedule(state: &mut State) {
     let has_work = !state.broadcasts.is_empty() && state.nodes.len() > 0;
     if has_work && !state.timers.is_set(&Timer::Gossip) {
@@ -98,49 +102,51 @@ pub(crate) fn schedule(state: &mut State) {
     }
 }
 
+/// Runs one round of gossip: sends the queued broadcasts to the next few nodes.
 pub(crate) fn on_due(state: &mut State) {
     state.gossip_after = state.now + state.timing.gossip_interval;
-    // Also a node that has failed, until it is forgotten.
+    // Failed nodes also receive gossip until they are forgotten, in case they are still running.
     let is_wanted = |node: &Node| node.state != NodeState::Left;
     for (name, address) in state
         .nodes
         .next_for_gossip(state.timing.gossip_nodes, is_wanted)
     {
-        // A node that another has removed gets only what it must contradict if it still runs. An
-        // event has few repeats, and each one sent to a stopped node is wasted.
+        // A member that another node has removed receives only the messages that it must refute if
+        // it is still running. An event has few retransmissions, and each one that goes to a
+        // stopped node is wasted.
         let last = if state.members.has_left(&name) {
             Topic::Intent
         } else {
             Topic::LAST
         };
-        send_news(state, address, last);
+        send_broadcasts(state, address, last);
     }
 }
 
-fn take_news(state: &mut State, free: usize, last: Topic) -> Vec<Vec<u8>> {
-    // The digits of the number of nodes: its logarithm to base 10, rounded up.
+fn take_broadcasts(state: &mut State, free: usize, last: Topic) -> Vec<Vec<u8>> {
     let others = u32::try_from(state.nodes.len()).unwrap_or(u32::MAX);
+    // The number of decimal digits in the pool size stands in for its base-10 logarithm.
     let digits = (others + 1).ilog10() + 1;
     let mult = state.timing.retransmit_mult;
-    // In a small pool, once to each node.
+    // In a small pool, a broadcast is sent often enough to go to every node once.
     let sends_max = (mult * digits).max(others.min(2 * mult));
-    let sends_max = |topic| {
+    state.broadcasts.take(free, last, |topic| {
         if topic == Topic::OldLiveness {
             mult
         } else {
             sends_max
         }
-    };
-    state.broadcasts.take(free, last, sends_max)
+    })
 }
 
-/// The bytes for the messages of a packet and their lengths.
-fn room(state: &State) -> usize {
+/// Returns the number of bytes that a packet has for messages and their length prefixes.
+fn packet_capacity(state: &State) -> usize {
     PACKET_BYTES - COMPOUND_BYTES - state.envelope.packet_overhead_bytes()
 }
 
-/// Fits into an Ethernet frame with the headers of IP and UDP, also through most tunnels.
+/// The maximum size of a packet. It fits into an Ethernet frame together with the IP and UDP
+/// headers, even through most tunnels.
 const PACKET_BYTES: usize = 1400;
-/// The most packets with news for a node in one interval: 22 KiB. When a thousand nodes start
-/// within ten seconds, fewer would delay the news by minutes.
+/// The maximum number of gossip packets for one node in one interval, which amounts to 22 KiB. When
+/// a thousand nodes start within ten seconds, a lower limit would delay broadcasts by minutes.
 const PACKETS_MAX: usize = 16;

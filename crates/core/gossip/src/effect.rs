@@ -7,7 +7,8 @@ use crate::member::{Member, MemberEvent, NodeName};
 use crate::wire::WireError;
 use crate::wire::query::{Asker, KeyAnswer, KeyRequest};
 
-/// What the caller has to do, in this order.
+/// An action that the caller of `Pool::step` must carry out, or a fact for it to report. Effects
+/// must be handled in the order in which they are returned.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Effect {
     SendPacket {
@@ -22,53 +23,54 @@ pub enum Effect {
         request: Vec<u8>,
         time_max: Duration,
     },
-    /// Answers the connection of `Input::Request` and closes it; none only closes it.
+    /// Answers on the connection of the current `Input::Request`, and closes it. `None` closes the
+    /// connection without an answer.
     Answer(Option<Vec<u8>>),
     Member(MemberEvent, Member),
     Joined(JoinId, JoinResult),
-    /// This node has the state of another one for the first time. Before, it knew only the members
-    /// that a few packets had named.
+    /// This node has received the full state of another node for the first time. Until now, it knew
+    /// only the members that a few packets happened to mention.
     KnowsPool,
-    /// An event of another member.
+    /// Another member has sent a user event.
     Event(UserEvent),
-    /// The time of this node's own event.
+    /// This node has sent its user event, with the given Lamport time.
     EventSent(u64),
-    /// A member, perhaps this one, wants to list or change the keys of this one.
+    /// A member, which may be this node itself, asks to list or change this node's gossip keys.
     KeyRequest(Asker, KeyRequest),
-    /// The answer of a member to `Input::AskKeys`. It may come twice.
+    /// A member's answer to `Input::AskKeys`. The same answer may arrive more than once.
     KeyAnswer {
         id: u32,
         from: NodeName,
         answer: KeyAnswer,
     },
-    /// Another living node has this node's name, so that the pool ignores this one. None: the pool
-    /// knows this one.
+    /// The address of another live node that has this node's name, which makes the pool ignore this
+    /// node. `None` means that the name belongs to this node again.
     NameHolder(Option<SocketAddr>),
-    /// The other nodes know that this one has left. The pool can be dropped.
+    /// This node has finished leaving, so the caller can drop the `Pool`.
     Left,
     Notice(Notice),
 }
 
-/// What an operator may want to know.
+/// An occurrence that an operator may want to know about. The caller logs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// Two nodes answer to one name, which may be that of this one. Until the node at `address` has
-    /// failed or left, the one at `other` is ignored.
+    /// Two nodes use the same name, which may be this node's name. The node at `other` is ignored
+    /// until the node at `address` has failed or left.
     NameConflict {
         name: NodeName,
         address: SocketAddr,
         other: SocketAddr,
     },
-    /// Another node says that this one does not answer. This one contradicts.
+    /// Another node suspects this node or has declared it dead, and this node has refuted that.
     Accused { by: NodeName },
-    /// This process did not run for so long.
+    /// This process was paused for the given time, for example on an overloaded machine.
     Paused(Duration),
-    /// A node's address is not in the networks of a setting, so it is ignored.
+    /// A node is ignored because its address is outside the networks that `setting` allows.
     NotAllowed {
         address: IpAddr,
         setting: &'static str,
     },
-    /// A packet or a request is not of this pool, or damaged.
+    /// A packet or a TCP request was refused, because it belongs to another pool or is damaged.
     Refused { from: SocketAddr, error: WireError },
 }
 
@@ -83,17 +85,18 @@ pub struct JoinId(pub u64);
 /// The result of an attempt to join.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JoinResult {
-    /// The other nodes that answered. With one, this node is in the pool.
+    /// The other nodes that answered. The join has succeeded if there is at least one.
     pub reached: Vec<NodeName>,
-    /// The addresses that did not answer, each with the reason. An address of this node itself is
-    /// neither reached nor here.
+    /// The addresses that could not be joined, each with the reason. An address that leads back to
+    /// this node appears neither here nor in `reached`.
     pub failures: Vec<(String, String)>,
 }
 
 /// An event that a program sent to all members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserEvent {
-    /// A later event has a larger time on every member that knows the earlier one.
+    /// The event's Lamport time. A member that has seen this event gives its own events later
+    /// times.
     pub time: u64,
     pub name: String,
     pub payload: Vec<u8>,

@@ -1,9 +1,10 @@
-//! The exchanges by TCP. Gossip carries only recent news, so a node that is new or was cut off
-//! would never learn the rest. Two nodes therefore send each other their whole state and merge it:
-//! at a join, and regularly with a random partner. Probes use TCP too, in case UDP is blocked.
+//! The exchanges over TCP. Gossip carries only recent changes, so a node that is new or was cut off
+//! would never learn the rest. In a push/pull exchange, two nodes therefore send each other their
+//! whole state and merge it. That happens at a join, and regularly with a random partner. Probes
+//! use TCP too, in case UDP is blocked.
 //!
-//! A partner's claim that a node has failed counts only as a suspicion, so that the node can
-//! object.
+//! A partner's claim that a node has failed counts only as a suspicion, so that the node can refute
+//! it.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use tribune_sorted::SortedMap;
 use crate::broadcasts::Topic;
 use crate::effect::{Effect, ExchangeId, JoinId, JoinResult, Notice};
 use crate::member::NodeName;
-use crate::nodes::below;
+use crate::nodes::random_below;
 use crate::state::{Conflict, Join, Purpose, State};
 use crate::tags::Tags;
 use crate::timers::Timer;
@@ -23,32 +24,38 @@ use crate::wire::serf::SerfState;
 use crate::wire::stream::{NodeState, PushPull, State as Liveness, StreamMessage};
 use crate::{liveness, members, messages, probes};
 
-/// Contacts nodes to join their pool. All are tried, up to [`JOIN_ADDRESSES_MAX`], since some may
-/// be in another part of it.
+/// Contacts nodes in order to join their pool. Every address is tried, up to
+/// [`JOIN_ADDRESSES_MAX`], because the nodes may be in different partitions of the pool.
 pub(crate) fn join(state: &mut State, id: JoinId, mut addresses: Vec<SocketAddr>) {
     addresses.retain(|address| *address != state.local.address);
     addresses.truncate(JOIN_ADDRESSES_MAX);
-    let not_in = format!("is not in {}", state.allowed_networks.setting);
-    let refused = addresses.extract_if(.., |address| !state.allows(address.ip()));
-    let failures = refused
-        .map(|address| (address.to_string(), format!("it {not_in} of this agent")))
-        .collect();
-    let result = JoinResult {
-        reached: Vec::new(),
-        failures,
-    };
+
+    let mut allowed = Vec::new();
+    let mut result = JoinResult::default();
+    for address in addresses {
+        if state.allows(address.ip()) {
+            allowed.push(address);
+        } else {
+            let reason = format!(
+                "it is not in {} of this agent",
+                state.allowed_networks.setting
+            );
+            result.failures.push((address.to_string(), reason));
+        }
+    }
+
     let join = Join {
-        waiting: addresses.len(),
+        waiting: allowed.len(),
         result,
     };
     state.exchanges.joins.insert(id, join);
-    for address in addresses {
+    for address in allowed {
         push_pull(state, address, true, Purpose::Join(id, address));
     }
     finish_join(state, id);
 }
 
-/// Compares the state with one random node.
+/// Starts the periodic push/pull exchange with one random live node.
 pub(crate) fn on_push_pull_due(state: &mut State) {
     state.start_timer(Timer::PushPull, push_pull_interval(state));
     let partner = state
@@ -60,31 +67,28 @@ pub(crate) fn on_push_pull_due(state: &mut State) {
     }
 }
 
-/// True if this node has no state of another one, and does not ask for one.
+/// Returns true if this node has never received another node's state, and has no exchange in
+/// progress other than checks for name conflicts.
 pub(crate) fn needs_pool(state: &State) -> bool {
     !state.exchanges.has_joined && state.exchanges.open.len() == open_conflicts(state).count()
 }
 
-/// Compares the state with a node that has failed, in case it is back.
+/// Starts a push/pull exchange with a node that was out of contact, in case it is back.
 pub(crate) fn reconnect(state: &mut State, address: SocketAddr) {
     push_pull(state, address, false, Purpose::Compare);
 }
 
 pub(crate) fn ping(state: &mut State, to: SocketAddr, ping: &Ping<'_>) {
-    open(
-        state,
-        to,
-        StreamMessage::Ping(*ping).encode(),
-        Purpose::Probe,
-    );
+    let message = StreamMessage::Ping(*ping).encode();
+    open(state, to, message, Purpose::Probe);
 }
 
-/// Reports a conflict if both addresses answer to the name. Usually only one does, because the
-/// node has restarted with a new address.
+/// Pings the two addresses that claim one name, and reports a conflict if both answer. Usually only
+/// one of them does, because the node has simply restarted with a new address.
 pub(crate) fn check_conflict(state: &mut State, conflict: Conflict) {
     let is_new = open_conflicts(state).all(|open| *open != conflict);
-    let has_room = open_conflicts(state).count() < CONFLICT_CHECKS_MAX;
-    if is_new && has_room && state.allows(conflict.other.ip()) {
+    let is_below_limit = open_conflicts(state).count() < CONFLICT_CHECKS_MAX;
+    if is_new && is_below_limit && state.allows(conflict.other.ip()) {
         ping_namesake(state, conflict.other, conflict);
     }
 }
@@ -107,6 +111,8 @@ fn ping_namesake(state: &mut State, to: SocketAddr, conflict: Conflict) {
     open(state, to, message, Purpose::CheckConflict(conflict, to));
 }
 
+/// Continues a conflict check after `from` has answered. The new address is pinged first, and then
+/// the known address, unless that is this node's own.
 fn on_namesake_answer(state: &mut State, from: SocketAddr, conflict: Conflict) {
     if from == conflict.address || conflict.name == state.local.name {
         let Conflict {
@@ -135,7 +141,7 @@ fn open(state: &mut State, to: SocketAddr, message: Vec<u8>, purpose: Purpose) {
     let nonce = state.nonce();
     let request = state.envelope.seal_stream(message, nonce, true);
     let time_max = match purpose {
-        // Later than the end of the probe, an answer is of no use.
+        // An ack that arrives after the end of the probe is useless.
         Purpose::Probe => state.timing.probe_interval * (state.local.awareness + 1),
         _ => state.timing.stream_timeout,
     };
@@ -148,81 +154,111 @@ fn open(state: &mut State, to: SocketAddr, message: Vec<u8>, purpose: Purpose) {
     });
 }
 
-/// An exchange has an answer, or failed for a reason.
+/// Handles the end of an exchange that this node opened: either the reply, or why there is none.
 pub(crate) fn on_reply(state: &mut State, id: ExchangeId, reply: Result<&[u8], String>) {
     let Some(purpose) = state.exchanges.open.remove(&id) else {
         return;
     };
-    let mut partner = None;
-    let result = reply.and_then(|bytes| {
-        let message = state.envelope.open_stream(bytes, false);
-        let message = message.map_err(|error| error.to_string())?;
-        match StreamMessage::decode(&message).map_err(|error| error.to_string())? {
-            StreamMessage::Error(text) => return Err(format!("the node refuses: {text}")),
-            StreamMessage::Ack(sequence) => probes::on_stream_ack(state, sequence),
-            StreamMessage::PushPull(reply) => {
-                partner = partner_of(state, &reply);
-                if matches!(purpose, Purpose::Join(..)) {
-                    check_tags(state, &reply).map_err(|error| error.to_string())?;
-                }
-                pass_own_name(state, &reply);
-                merge(state, &reply, Topic::OldLiveness).map_err(|error| error.to_string())?;
-                if partner.is_some() {
-                    note_pool(state);
-                }
-            }
-            StreamMessage::Ping(_) | StreamMessage::User(_) => {}
-        }
-        Ok(())
-    });
-    let (id, address) = match purpose {
-        Purpose::Join(id, address) => (id, address),
+    let result = reply.and_then(|bytes| read_reply(state, &purpose, bytes));
+    match purpose {
+        Purpose::Join(id, address) => on_join_reply(state, id, address, result),
         Purpose::CheckConflict(conflict, from) if result.is_ok() => {
-            return on_namesake_answer(state, from, conflict);
+            on_namesake_answer(state, from, conflict);
         }
-        _ => return,
-    };
-    if result.is_ok() && partner.is_some() {
+        _ => {}
+    }
+}
+
+/// Decodes and applies a reply. Returns the sender's name if the reply is another node's state.
+fn read_reply(
+    state: &mut State,
+    purpose: &Purpose,
+    bytes: &[u8],
+) -> Result<Option<NodeName>, String> {
+    let message = state
+        .envelope
+        .open_stream(bytes, false)
+        .map_err(|error| error.to_string())?;
+    match StreamMessage::decode(&message).map_err(|error| error.to_string())? {
+        StreamMessage::Error(text) => Err(format!("the node refuses: {text}")),
+        StreamMessage::Ack(sequence) => {
+            probes::on_stream_ack(state, sequence);
+            Ok(None)
+        }
+        StreamMessage::PushPull(reply) => {
+            let partner = partner_of(state, &reply);
+            if matches!(purpose, Purpose::Join(..)) {
+                check_tags(state, &reply).map_err(|error| error.to_string())?;
+            }
+            reclaim_own_name(state, &reply);
+            merge(state, &reply, Topic::OldLiveness).map_err(|error| error.to_string())?;
+            if partner.is_some() {
+                mark_joined(state);
+            }
+            Ok(partner)
+        }
+        StreamMessage::Ping(_) | StreamMessage::User(_) => Ok(None),
+    }
+}
+
+/// Records the result for one address of a join.
+fn on_join_reply(
+    state: &mut State,
+    id: JoinId,
+    address: SocketAddr,
+    result: Result<Option<NodeName>, String>,
+) {
+    if matches!(result, Ok(Some(_))) {
         members::spread_join_intent(state);
         state.start_timer(Timer::PushPull, COMPARE_AFTER_JOIN);
     }
     if let Some(join) = state.exchanges.joins.get_mut(&id) {
         join.waiting -= 1;
         match result {
-            Ok(()) => join.result.reached.extend(partner),
+            Ok(Some(partner)) => join.result.reached.push(partner),
+            Ok(None) => {}
             Err(reason) => join.result.failures.push((address.to_string(), reason)),
         }
     }
     finish_join(state, id);
 }
 
+/// Reports the result of a join once every address has answered or failed.
 fn finish_join(state: &mut State, id: JoinId) {
     let joins = &mut state.exchanges.joins;
-    if joins.get(&id).is_some_and(|join| join.waiting == 0)
-        && let Some(join) = joins.remove(&id)
-    {
+    if joins.get(&id).is_none_or(|join| join.waiting > 0) {
+        return;
+    }
+    if let Some(join) = joins.remove(&id) {
         state.effects.push(Effect::Joined(id, join.result));
     }
 }
 
-/// Tells a node that its address is not allowed.
+/// Returns the reply that tells a node that its address is not allowed.
 pub(crate) fn refuse_address(state: &mut State, address: IpAddr) -> Vec<u8> {
     let reason = StreamMessage::Error(&not_allowed(state, address)).encode();
     let nonce = state.nonce();
     state.envelope.seal_stream(reason, nonce, false)
 }
 
-/// Answers a request of another node. None closes the connection.
+/// Returns the reply to another node's TCP request, or `None` to close the connection without one.
 pub(crate) fn on_request(state: &mut State, from: SocketAddr, request: &[u8]) -> Option<Vec<u8>> {
-    let reply = answer(state, request).unwrap_or_else(|error| {
-        state.notice(Notice::Refused { from, error });
-        // A node of another pool learns nothing.
-        let needs_reason = matches!(
-            error,
-            WireError::NoKey | WireError::NotEncrypted | WireError::OtherKey
-        );
-        needs_reason.then(|| StreamMessage::Error(&error.to_string()).encode())
-    })?;
+    let reply = match answer(state, request) {
+        Ok(reply) => reply?,
+        Err(error) => {
+            state.notice(Notice::Refused { from, error });
+            // Only a key mismatch is explained to the sender. A node of another pool learns
+            // nothing.
+            let is_key_mismatch = matches!(
+                error,
+                WireError::NoKey | WireError::NotEncrypted | WireError::OtherKey
+            );
+            if !is_key_mismatch {
+                return None;
+            }
+            StreamMessage::Error(&error.to_string()).encode()
+        }
+    };
     let nonce = state.nonce();
     Some(state.envelope.seal_stream(reply, nonce, false))
 }
@@ -243,26 +279,28 @@ fn answer(state: &mut State, request: &[u8]) -> Result<Option<Vec<u8>>, WireErro
             }
             let reply = describe(state, request.is_join);
             merge(state, &request, Topic::Liveness)?;
-            // A newcomer that knows only itself says nothing about the pool. Its first packet makes
-            // this node ask for what it has learned by then.
+            // A new node that knows only itself says nothing about the pool. When its first packet
+            // arrives, this node asks it for what it has learned by then.
             if request.nodes.len() > 1 && partner_of(state, &request).is_some() {
-                note_pool(state);
+                mark_joined(state);
             }
             Ok(Some(reply))
         }
         StreamMessage::Ping(ping) => {
-            let is_for_self = probes::is_for_self(state, &ping);
-            Ok(is_for_self.then(|| StreamMessage::Ack(ping.sequence).encode()))
+            if !probes::is_for_self(state, &ping) {
+                return Ok(None);
+            }
+            Ok(Some(StreamMessage::Ack(ping.sequence).encode()))
         }
         StreamMessage::User(bytes) => messages::on_message(state, bytes).map(|()| None),
         StreamMessage::Ack(_) | StreamMessage::Error(_) => Ok(None),
     }
 }
 
-/// All that this node knows, encoded. Of a pool that does not fit into a message, a part: each time
-/// another one.
+/// Encodes this node's state as a push/pull message. If the pool is too large for one message, the
+/// message contains a different subset of the nodes each time.
 fn describe(state: &State, is_join: bool) -> Vec<u8> {
-    let own_state = if state.local.stage.is_over() {
+    let own_state = if state.local.stage.has_left() {
         Liveness::Left
     } else {
         Liveness::Alive
@@ -271,21 +309,21 @@ fn describe(state: &State, is_join: bool) -> Vec<u8> {
         node: state.local.describe(),
         state: own_state,
     };
-    let others = state.nodes.in_order();
-    let others = others.map(|(_, node)| NodeState {
+    let others = state.nodes.in_order().map(|(_, node)| NodeState {
         node: node.describe(),
         state: node.state,
     });
+
+    let mut nodes = Vec::new();
     let mut free = NODES_BYTES_MAX;
-    let fits = |node: &NodeState<'_>| {
-        free = free.saturating_sub(NODE_BYTES + node.node.node.len() + node.node.meta.len());
-        free > 0
-    };
-    let nodes = [own_node]
-        .into_iter()
-        .chain(others)
-        .take_while(fits)
-        .collect();
+    for entry in std::iter::once(own_node).chain(others) {
+        free = free.saturating_sub(NODE_BYTES + entry.node.node.len() + entry.node.meta.len());
+        if free == 0 {
+            break;
+        }
+        nodes.push(entry);
+    }
+
     let user_state = state.members.describe().encode();
     StreamMessage::PushPull(PushPull {
         is_join,
@@ -295,12 +333,16 @@ fn describe(state: &State, is_join: bool) -> Vec<u8> {
     .encode()
 }
 
-/// The address of a node that is not allowed here, if the other node knows no one else: it may
-/// reach this one from an address other than its own, and must not learn of the pool.
+/// Returns the first address in a push/pull message if none of its nodes has an allowed address.
+/// The sender may have connected from an address other than the one that it advertises, and it must
+/// not learn about the pool.
 fn forbidden_address(state: &mut State, other: &PushPull<'_>) -> Option<IpAddr> {
-    let address = |node: &NodeState<'_>| node.node.address.ip();
-    let has_allowed = other.nodes.iter().any(|node| state.allows(address(node)));
-    other.nodes.first().map(address).filter(|_| !has_allowed)
+    for entry in &other.nodes {
+        if state.allows(entry.node.address.ip()) {
+            return None;
+        }
+    }
+    other.nodes.first().map(|entry| entry.node.address.ip())
 }
 
 fn not_allowed(state: &State, address: IpAddr) -> String {
@@ -332,69 +374,97 @@ enum JoinConflict {
     },
 }
 
-/// Checks the rules for names and tags between the new nodes of another pool and this pool's nodes.
-/// A pool whose nodes already break them stays as it is.
+/// Checks that the nodes which a join would add do not clash with this pool's nodes in their names
+/// or tags. Nodes that are already known are not checked, even if they break the rules.
 fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), JoinConflict> {
     let is_known = |name: &str| name == &*state.local.name || state.nodes.get(name).is_some();
-    let new = other
+    let new_nodes: Vec<(&str, Tags)> = other
         .nodes
         .iter()
-        .filter(|node| is_present(node.state) && !is_known(node.node.node));
-    let new: Vec<(&str, Tags)> = new
-        .map(|node| (node.node.node, Tags::from_meta(node.node.meta)))
+        .filter(|entry| is_present(entry.state) && !is_known(entry.node.node))
+        .map(|entry| (entry.node.node, Tags::from_meta(entry.node.meta)))
         .collect();
-    if new.is_empty() {
+    if new_nodes.is_empty() {
         return Ok(());
     }
-    if let Some(tag) = state.tag_rules.same
-        && let Some(own_value) = state.local.tags.get(tag)
-    {
-        let value = |tags: &Tags| {
-            tags.get(tag)
-                .filter(|value| *value != own_value)
-                .map(str::to_owned)
-        };
-        if let Some((name, value)) = new
-            .iter()
-            .find_map(|(name, tags)| Some((name, value(tags)?)))
+
+    if let Some(tag) = state.tag_rules.same {
+        check_shared_tag(state, tag, &new_nodes)?;
+    }
+
+    let mut known_nodes: Vec<(&NodeName, &Tags)> = state
+        .nodes
+        .in_order()
+        .filter(|(_, node)| !node.is_gone())
+        .map(|(name, node)| (name, &node.description.tags))
+        .collect();
+    known_nodes.push((&state.local.name, &state.local.tags));
+    check_unique_names(&known_nodes, &new_nodes)?;
+    if let Some(tag) = state.tag_rules.unique {
+        check_unique_tag(tag, &known_nodes, &new_nodes)?;
+    }
+    Ok(())
+}
+
+/// Checks that no new node has a different value for `tag` than this node.
+fn check_shared_tag(
+    state: &State,
+    tag: &'static str,
+    new_nodes: &[(&str, Tags)],
+) -> Result<(), JoinConflict> {
+    let Some(own_value) = state.local.tags.get(tag) else {
+        return Ok(());
+    };
+    for (name, tags) in new_nodes {
+        if let Some(value) = tags.get(tag)
+            && value != own_value
         {
             return Err(JoinConflict::OtherValue {
                 name: (*name).to_owned(),
                 tag,
-                value,
+                value: value.to_owned(),
                 own_name: state.local.name.to_string(),
                 own_value: own_value.to_owned(),
             });
         }
     }
-    let others = state.nodes.in_order().filter(|(_, node)| !node.is_gone());
-    let others = others.map(|(name, node)| (name, &node.description.tags));
-    let known: Vec<(&NodeName, &Tags)> = others
-        .chain([(&state.local.name, &state.local.tags)])
-        .collect();
-    // Everything above the pool ignores the case of names.
-    let names: SortedMap<String, &NodeName> = known
+    Ok(())
+}
+
+/// Checks that no new node has the name of a known node in a different case. Gossip tells such
+/// names apart, but the rest of Tribune does not.
+fn check_unique_names(
+    known_nodes: &[(&NodeName, &Tags)],
+    new_nodes: &[(&str, Tags)],
+) -> Result<(), JoinConflict> {
+    let known_names: SortedMap<String, &NodeName> = known_nodes
         .iter()
         .map(|(name, _)| (name.to_lowercase(), *name))
         .collect();
-    if let Some((name, known)) = new
-        .iter()
-        .find_map(|(name, _)| Some((name, names.get(&name.to_lowercase())?)))
-    {
-        return Err(JoinConflict::SameName {
-            name: (*name).to_owned(),
-            known: known.to_string(),
-        });
+    for (name, _) in new_nodes {
+        if let Some(known) = known_names.get(&name.to_lowercase()) {
+            return Err(JoinConflict::SameName {
+                name: (*name).to_owned(),
+                known: known.to_string(),
+            });
+        }
     }
-    if let Some(tag) = state.tag_rules.unique {
-        let known: SortedMap<&str, &NodeName> = known
-            .iter()
-            .filter_map(|(name, tags)| Some((tags.get(tag)?, *name)))
-            .collect();
-        let holder = |tags: &Tags| known.get(tags.get(tag)?);
-        if let Some((name, holder)) = new
-            .iter()
-            .find_map(|(name, tags)| Some((name, holder(tags)?)))
+    Ok(())
+}
+
+/// Checks that no new node has the same value for `tag` as a known node.
+fn check_unique_tag(
+    tag: &'static str,
+    known_nodes: &[(&NodeName, &Tags)],
+    new_nodes: &[(&str, Tags)],
+) -> Result<(), JoinConflict> {
+    let holders: SortedMap<&str, &NodeName> = known_nodes
+        .iter()
+        .filter_map(|(name, tags)| Some((tags.get(tag)?, *name)))
+        .collect();
+    for (name, tags) in new_nodes {
+        if let Some(value) = tags.get(tag)
+            && let Some(holder) = holders.get(value)
         {
             return Err(JoinConflict::SameValue {
                 name: (*name).to_owned(),
@@ -406,10 +476,10 @@ fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), JoinConflict> {
     Ok(())
 }
 
-/// If the pool knows this node's name at an earlier address, continues its incarnations, so that
-/// the pool prefers the new address once the earlier one has failed. That may be another node,
-/// which is alive.
-fn pass_own_name(state: &mut State, reply: &PushPull<'_>) {
+/// Handles a reply that lists this node's name at a different address. This node then announces a
+/// higher incarnation than that entry has, so that the pool switches to the new address once the
+/// old one has failed. If the entry is still alive, it is reported as the holder of the name.
+fn reclaim_own_name(state: &mut State, reply: &PushPull<'_>) {
     let namesake = reply
         .nodes
         .iter()
@@ -427,25 +497,26 @@ fn pass_own_name(state: &mut State, reply: &PushPull<'_>) {
     }
 }
 
-/// The node that sent its state; none if that is this node: a name or an address of this machine
-/// may lead back to it.
+/// Returns the name of the node that sent a push/pull message. Returns `None` if the sender is this
+/// node itself, which happens when a host name or an address leads back to this machine.
 fn partner_of(state: &State, sent: &PushPull<'_>) -> Option<NodeName> {
-    let own_description = state.local.describe();
-    let is_own = |known: &NodeState<'_>| {
-        (known.node.node, known.node.address) == (own_description.node, own_description.address)
-    };
-    let first = sent
+    let local = state.local.describe();
+    let lists_only_this_node = sent
         .nodes
-        .first()
-        .filter(|_| !sent.nodes.iter().all(is_own));
-    // Each node of Tribune begins with itself.
-    first.map(|known| known.node.node.into())
+        .iter()
+        .all(|entry| entry.node.node == local.node && entry.node.address == local.address);
+    if lists_only_this_node {
+        return None;
+    }
+    // Tribune lists the sender first in a push/pull message.
+    sent.nodes.first().map(|entry| entry.node.node.into())
 }
 
-/// Takes over what another node knows. `topic` tells whether the rest of the pool knows it.
+/// Merges another node's state into this node's state. Any live nodes that are new to this node are
+/// broadcast under `topic`, which reflects whether the rest of the pool already knows them.
 fn merge(state: &mut State, other: &PushPull<'_>, topic: Topic) -> Result<(), WireError> {
     let user_state = match other.user_state {
-        // A node of memberlist alone.
+        // A node that runs memberlist without serf sends no user state.
         [] => SerfState::default(),
         bytes => SerfState::decode(bytes)?,
     };
@@ -463,7 +534,7 @@ fn merge(state: &mut State, other: &PushPull<'_>, topic: Topic) -> Result<(), Wi
         match liveness {
             Liveness::Alive => liveness::on_alive(state, node, topic),
             Liveness::Left => liveness::on_dead(state, &accusation(node.node)),
-            // It may be alive for this node: it gets the chance to contradict.
+            // The node may still be reachable from here, so it gets a chance to refute the claim.
             Liveness::Suspect | Liveness::Dead => {
                 liveness::on_suspect(state, &accusation(&own_name));
             }
@@ -472,35 +543,40 @@ fn merge(state: &mut State, other: &PushPull<'_>, topic: Topic) -> Result<(), Wi
     members::merge(state, &user_state)
 }
 
-/// This node has the state of another one.
-fn note_pool(state: &mut State) {
-    if !std::mem::replace(&mut state.exchanges.has_joined, true) {
+/// Records that this node has received another node's state, and reports that the first time.
+fn mark_joined(state: &mut State) {
+    if !state.exchanges.has_joined {
+        state.exchanges.has_joined = true;
         state.effects.push(Effect::KnowsPool);
     }
 }
 
-/// In a large pool each exchange is larger, so there are fewer: the interval grows with each
-/// doubling above 32 nodes.
+/// Returns the time between two push/pull exchanges. Exchanges are larger in a large pool, so the
+/// interval grows with each doubling of the pool above 32 nodes.
 pub(crate) fn push_pull_interval(state: &State) -> Duration {
     let doublings = (state.nodes.len() + 1).next_power_of_two().ilog2();
     state.timing.push_pull_interval * (doublings.saturating_sub(5) + 1)
 }
 
-/// The first exchange comes after a random part of the interval.
+/// Returns the delay before the first push/pull exchange, which is a random part of the interval.
 pub(crate) fn first_push_pull(state: &mut State) -> Duration {
     let millis = state.timing.push_pull_interval.as_millis();
     let millis = usize::try_from(millis).unwrap_or(usize::MAX);
-    let after = below(&mut state.rng, millis);
+    let after = random_below(&mut state.rng, millis);
     Duration::from_millis(u64::try_from(after).unwrap_or(u64::MAX))
 }
 
-/// When many nodes join at once, one may miss the news of another. It soon asks a second node.
+/// The delay between a join and the next push/pull exchange. It is short, because when many nodes
+/// join at once, one of them may miss the broadcast about another.
 const COMPARE_AFTER_JOIN: Duration = Duration::from_secs(2);
-/// One that answers is enough. Each needs memory for the whole state.
+/// The maximum number of addresses that one join contacts. A single answer is enough, and each
+/// exchange needs memory for the whole state.
 const JOIN_ADDRESSES_MAX: usize = 64;
-/// Together with the state of serf, at most 5 MiB, it fits into a message of 20 MiB.
+/// The maximum size of the node list in a push/pull message. Together with the serf state, which
+/// takes at most 5 MiB, it stays below the message limit of 20 MiB.
 const NODES_BYTES_MAX: usize = 14 << 20;
-/// The bytes of an encoded node besides its name and its tags.
+/// The size of an encoded node, not counting its name and its tags.
 const NODE_BYTES: usize = 90;
-/// Each check holds a connection, and the checks only lead to a warning.
+/// The maximum number of name conflicts that are checked at once. Each check holds a connection
+/// open, and its only result is a warning.
 const CONFLICT_CHECKS_MAX: usize = 4;

@@ -1,8 +1,8 @@
-//! Carries requests about keys to all members, and their answers back. The caller of the pool
-//! carries a request out, since it must save the keys before it answers.
+//! Delivers requests about gossip keys to all members, and their answers back to the sender. The
+//! caller of the pool carries out each request, because it must save the keys before it answers.
 //!
-//! Invariant: a member that sends or accepts plain text never reveals a key, and never encrypts a
-//! request that a stranger may have sent.
+//! Invariant: a member that sends or accepts unencrypted messages never reveals a key, and never
+//! encrypts a request that an outsider may have sent.
 
 use std::net::SocketAddr;
 
@@ -17,10 +17,12 @@ use crate::state::State;
 use crate::wire::message::Message;
 use crate::wire::query::{Asker, KeyAnswer, KeyRequest, QueryMessage, QueryResponse, relayed};
 
-/// The most members that send an answer on. Source: Consul 2.1 documentation, `keyring`.
+/// The maximum number of members that relay a copy of an answer to the sender of a request.
+/// Source: Consul 2.1 documentation, `keyring`.
 pub const RELAY_FACTOR_MAX: u8 = 5;
 
-/// Sends a request to this member, and to all others if encryption is enforced both ways.
+/// Sends a key request to this member itself. The request also goes to all other members if both
+/// incoming and outgoing messages must be encrypted.
 pub(crate) fn ask(state: &mut State, id: u32, request: KeyRequest, relay_factor: u8) {
     let time = state.members.queries.clock.now();
     let asker = Asker {
@@ -31,31 +33,34 @@ pub(crate) fn ask(state: &mut State, id: u32, request: KeyRequest, relay_factor:
     };
     if state.envelope.keyring.is_strict() {
         let bytes = request.encode(&asker, &state.local.name);
-        // This marks our own query as seen.
-        state.members.queries.is_new(time, &bytes);
-        dissemination::spread_user(state, Topic::PassedOn, &bytes);
+        // Record the query as seen, so that it is ignored when gossip brings it back.
+        state.members.queries.insert(time, &bytes);
+        dissemination::spread_user(state, Topic::EventOrQuery, &bytes);
     }
     state.effects.push(Effect::KeyRequest(asker, request));
 }
 
-/// Handles a query that is new to this member. False if it must not be passed on.
+/// Handles a query that this member has not seen before. Returns false if the query must not be
+/// forwarded to other members.
 pub(crate) fn on_query(state: &mut State, query: &QueryMessage<'_>) -> bool {
     let Some(request) = KeyRequest::of(query) else {
         return true;
     };
-    let is_passed_on = may_pass_on(&state.envelope.keyring, request.action);
+    let may_forward = may_pass_on(&state.envelope.keyring, request.action);
     state.effects.push(Effect::KeyRequest(query.asker, request));
-    is_passed_on
+    may_forward
 }
 
 fn may_pass_on(keyring: &Keyring, action: KeyAction) -> bool {
     if keyring.keys.is_empty() {
-        // This member has no key to lend, and a request for the list contains none.
+        // Forwarding a list request is harmless: the request contains no key, and a member without
+        // keys cannot make it look authentic by encrypting it.
         return action == KeyAction::List;
     }
     keyring.is_strict()
 }
 
+/// Sends the answer to a key request to its sender, both directly and through random relays.
 pub(crate) fn answer(state: &mut State, asker: Asker, answer: KeyAnswer) {
     let from = state.local.name.clone();
     if asker.address == Some(state.local.address) {
@@ -65,19 +70,21 @@ pub(crate) fn answer(state: &mut State, asker: Asker, answer: KeyAnswer) {
             answer,
         });
     }
-    let Some(to) = asker.address.filter(|to| state.allows(to.ip())) else {
+    let Some(to) = asker.address else {
         return;
     };
+    if !state.allows(to.ip()) {
+        return;
+    }
     let bytes = answer.encode(&asker, &from);
     dissemination::send(state, to, &[Message::User(&bytes)]);
+
     let living = state.nodes.iter().filter(|(_, node)| !node.is_gone());
     let mut relays: Vec<SocketAddr> = living.map(|(_, node)| node.description.address).collect();
     relays.retain(|relay| *relay != to);
     relays.order_by_cached_key(|_| state.rng.next_u32());
-    for relay in relays
-        .into_iter()
-        .take(asker.relay_factor.min(RELAY_FACTOR_MAX).into())
-    {
+    relays.truncate(asker.relay_factor.min(RELAY_FACTOR_MAX).into());
+    for relay in relays {
         dissemination::send(state, relay, &[Message::User(&relayed(to, &bytes))]);
     }
 }

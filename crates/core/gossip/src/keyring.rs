@@ -6,20 +6,20 @@
 
 use crate::wire::envelope::GossipKey;
 
-/// The most keys. Their list must fit into the answer to a query.
+/// The maximum number of keys in a keyring. The list of keys must fit into the answer to a query.
 pub const KEYS_MAX: usize = 12;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keyring {
-    /// The primary key comes first. Without any, nothing is encrypted.
+    /// The installed keys, with the primary key first. If there are none, nothing is encrypted.
     pub keys: Vec<GossipKey>,
-    /// False to accept messages that are not encrypted.
+    /// If false, this member also accepts unencrypted messages.
     pub verifies_incoming: bool,
-    /// False to send messages without encryption.
+    /// If false, this member sends its messages unencrypted.
     pub verifies_outgoing: bool,
 }
 
-/// What an operator wants of the keys of all members.
+/// An operation that an operator runs on the keyrings of all members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyAction {
     List,
@@ -48,37 +48,51 @@ pub enum KeyError {
 }
 
 impl Keyring {
-    /// The key for the messages of this member.
+    /// Returns the key that encrypts this member's messages, or `None` if they are unencrypted.
     pub fn outgoing(&self) -> Option<&GossipKey> {
-        self.keys.first().filter(|_| self.verifies_outgoing)
+        if !self.verifies_outgoing {
+            return None;
+        }
+        self.keys.first()
     }
 
     pub fn accepts_plain_text(&self) -> bool {
         self.keys.is_empty() || !self.verifies_incoming
     }
 
-    /// True if all messages in both directions are encrypted. Only then may keys travel in them.
+    /// Returns true if all messages in both directions are encrypted. Only then may a message
+    /// contain a key.
     pub fn is_strict(&self) -> bool {
         !self.accepts_plain_text() && self.verifies_outgoing
     }
 
-    /// The keys after an action.
+    /// Returns the keys that the keyring would contain after `action`, without changing it.
     ///
     /// # Errors
-    /// If the action is not possible.
+    /// Fails if encryption is not fully enabled, or if the action is not possible with this key.
     pub fn keys_after(&self, action: KeyAction, key: &[u8]) -> Result<Vec<GossipKey>, KeyError> {
+        if self.keys.is_empty() {
+            return Err(match action {
+                KeyAction::List => KeyError::Empty,
+                _ => KeyError::NothingToModify,
+            });
+        }
+        if !self.is_strict() {
+            return Err(KeyError::PartlyEncrypted);
+        }
+
         let mut keys = self.keys.clone();
-        match (action, keys.iter().position(|known| known.bytes() == key)) {
-            (KeyAction::List, _) if keys.is_empty() => return Err(KeyError::Empty),
-            _ if keys.is_empty() => return Err(KeyError::NothingToModify),
-            _ if !self.is_strict() => return Err(KeyError::PartlyEncrypted),
+        let position = keys.iter().position(|known| known.bytes() == key);
+        match (action, position) {
             (KeyAction::List, _) | (KeyAction::Install, Some(_)) | (KeyAction::Remove, None) => {}
             (KeyAction::Install, None) if keys.len() >= KEYS_MAX => return Err(KeyError::Full),
             (KeyAction::Install, None) => keys.push(GossipKey::new(key).ok_or(KeyError::Size)?),
             (KeyAction::Use, None) => return Err(KeyError::NotInstalled),
-            (KeyAction::Use, Some(at)) => keys.swap(0, at),
+            (KeyAction::Use, Some(index)) => keys.swap(0, index),
             (KeyAction::Remove, Some(0)) => return Err(KeyError::IsPrimary),
-            (KeyAction::Remove, Some(at)) => drop(keys.remove(at)),
+            (KeyAction::Remove, Some(index)) => {
+                keys.remove(index);
+            }
         }
         Ok(keys)
     }
@@ -93,7 +107,7 @@ impl Default for Keyring {
 impl From<Option<GossipKey>> for Keyring {
     fn from(key: Option<GossipKey>) -> Keyring {
         Keyring {
-            keys: Vec::from_iter(key),
+            keys: key.into_iter().collect(),
             verifies_incoming: true,
             verifies_outgoing: true,
         }

@@ -1,11 +1,13 @@
-//! Who is in the cluster and who has failed. Heartbeats between all pairs of nodes do not scale, so
-//! each node probes one other at a time, and passes what it learns to a few more. This is SWIM with
-//! Lifeguard, in the wire format of Go's memberlist and serf: their agents can be in the same pool.
+//! Tracks which nodes are in the cluster and which have failed. Heartbeats between all pairs of
+//! nodes do not scale, so each node probes one other node at a time, and gossips what it learns to
+//! a few more. The protocol is SWIM with the Lifeguard extensions. It uses the wire format of Go's
+//! memberlist and serf, so agents built on those libraries can be in the same pool.
 //!
-//! [`Pool::step`] takes an input and the time, and returns effects. It has no clock, socket or
-//! thread; the same inputs and seed give the same effects.
-//! Not built: queries except those about keys. Others are passed on, so that they reach everybody.
-//! Invariant: bytes of another pool change nothing.
+//! [`Pool::step`] takes an input and the time, and returns effects. It uses no clock, socket or
+//! thread, so the same inputs and seed always give the same effects.
+//! The only serf queries that a node answers are those about encryption keys. It forwards all other
+//! queries, so that they still reach every member.
+//! Invariant: a message from another pool changes nothing.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]

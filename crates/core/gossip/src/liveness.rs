@@ -1,7 +1,8 @@
-//! The rules of SWIM: which claim about a node counts.
+//! The rules of SWIM that decide which claim about a node counts: alive, suspect or dead.
 //!
-//! A claim carries the incarnation of its node. Only the node itself raises that number, to
-//! contradict a claim; so a newer fact replaces an older one on all nodes, in any order.
+//! Every claim carries an incarnation number of the node that it is about. Only that node raises
+//! the number, in order to refute a claim. A newer claim therefore replaces an older one on all
+//! nodes, in whatever order the two arrive.
 //! Source: Das, Gupta, Motivala, "SWIM", 2002, section 4.2.
 
 use std::time::Duration;
@@ -10,7 +11,7 @@ use crate::broadcasts::Topic;
 use crate::config::{is_name, is_reachable};
 use crate::dissemination::{spread, spread_as};
 use crate::effect::Notice;
-use crate::nodes::Node;
+use crate::nodes::{NameClaim, Node};
 use crate::state::{Conflict, State};
 use crate::suspicion::Suspicion;
 use crate::tags::META_BYTES_MAX;
@@ -19,7 +20,7 @@ use crate::wire::message::{Accusation, Alive, Message};
 use crate::wire::stream::{NODES_MAX, State as NodeState};
 use crate::{exchanges, members, probes};
 
-/// A node is alive. `topic` tells whether other nodes know it.
+/// Handles the claim that a node is alive. If the claim is new, it is rebroadcast under `topic`.
 pub(crate) fn on_alive(state: &mut State, alive: &Alive<'_>, topic: Topic) {
     if !is_valid(alive) {
         return;
@@ -41,27 +42,25 @@ pub(crate) fn on_alive(state: &mut State, alive: &Alive<'_>, topic: Topic) {
     if is_old {
         return;
     }
+
     let name = state.nodes.set_alive(alive, &mut state.rng);
     state.timers.clear(&Timer::Suspicion(name.clone()));
-    schedule_other_ends(state);
+    reschedule_suspicions(state);
     spread_as(state, topic, &Message::Alive(*alive));
     members::on_alive(state, &name);
 }
 
-/// Another node thinks that this one is alive: with old tags, or with an earlier process's tags.
+/// Handles an alive message that carries this node's name. The message may have outdated tags, or
+/// come from an earlier process of this node, or from another node with the same name.
 fn on_alive_self(state: &mut State, alive: &Alive<'_>) {
     let own_description = state.local.describe();
     if alive.address != own_description.address {
-        let name = state.local.name.clone();
-        let address = own_description.address;
-        exchanges::check_conflict(
-            state,
-            Conflict {
-                name,
-                address,
-                other: alive.address,
-            },
-        );
+        let conflict = Conflict {
+            name: state.local.name.clone(),
+            address: own_description.address,
+            other: alive.address,
+        };
+        exchanges::check_conflict(state, conflict);
         return;
     }
     let is_newer =
@@ -72,44 +71,49 @@ fn on_alive_self(state: &mut State, alive: &Alive<'_>) {
     }
 }
 
-/// A second node has the name of a node that is alive. It is remembered until that one has ended:
-/// usually it is the same node after a restart with another address.
+/// Handles an alive message that gives a new address for a node that is still alive. The message is
+/// kept until the old address has failed or left, because it usually comes from the same node after
+/// a restart.
 fn on_claimed_name(state: &mut State, alive: &Alive<'_>) {
     let now = state.now;
     let message = Message::Alive(*alive).encode();
     let Some(node) = state.nodes.get_mut(alive.node) else {
         return;
     };
-    let is_known = node.claim.as_ref().is_some_and(|claim| claim.1 == message);
+    let is_known = node
+        .name_claim
+        .as_ref()
+        .is_some_and(|claim| claim.message == message);
     let address = node.description.address;
-    node.claim = Some(Box::new((now, message)));
+    node.name_claim = Some(Box::new(NameClaim {
+        received_at: now,
+        message,
+    }));
     if let Some(suspicion) = &mut node.suspicion {
         suspicion.expect_no_confirmation();
-        schedule_end(state, alive.node);
+        schedule_suspicion(state, alive.node);
     }
     state.nodes.probe_soon(alive.node);
     if !is_known {
-        let name = alive.node.into();
-        exchanges::check_conflict(
-            state,
-            Conflict {
-                name,
-                address,
-                other: alive.address,
-            },
-        );
+        let conflict = Conflict {
+            name: alive.node.into(),
+            address,
+            other: alive.address,
+        };
+        exchanges::check_conflict(state, conflict);
     }
 }
 
-/// A node does not answer somebody. This node tries it soon: the answer would contradict the claim,
-/// even if the news of it does not arrive.
+/// Handles another node's suspicion. This node probes the suspect soon, because a direct answer
+/// refutes the suspicion even if the suspect's broadcast never arrives.
 pub(crate) fn on_suspect(state: &mut State, accusation: &Accusation<'_>) {
-    if suspect(state, accusation) {
+    let is_new = suspect(state, accusation);
+    if is_new {
         state.nodes.probe_soon(accusation.node);
     }
 }
 
-/// Suspects a node. True if nobody did before.
+/// Starts or confirms the suspicion of a node. Returns true if the node was not suspected before.
 pub(crate) fn suspect(state: &mut State, accusation: &Accusation<'_>) -> bool {
     if !is_name(accusation.from) {
         return false;
@@ -118,21 +122,23 @@ pub(crate) fn suspect(state: &mut State, accusation: &Accusation<'_>) -> bool {
         on_accused(state, accusation);
         return false;
     }
-    let nodes = state.nodes.present() + 1;
+    let pool_size = state.nodes.present_count() + 1;
     let Some(node) = state.nodes.get_mut(accusation.node) else {
         return false;
     };
     if is_later(node.incarnation, accusation.incarnation) || node.is_gone() {
         return false;
     }
+
     let is_new = node.suspicion.is_none();
     if let Some(suspicion) = &mut node.suspicion {
-        if !suspicion.confirm(accusation.from) {
+        let is_counted = suspicion.confirm(accusation.from);
+        if !is_counted {
             return false;
         }
     } else {
-        let mut suspicion = Suspicion::new(state.now, accusation.from, nodes, &state.timing);
-        if node.claim.is_some() {
+        let mut suspicion = Suspicion::new(state.now, accusation.from, pool_size, &state.timing);
+        if node.name_claim.is_some() {
             suspicion.expect_no_confirmation();
         }
         node.suspicion = Some(Box::new(suspicion));
@@ -141,48 +147,68 @@ pub(crate) fn suspect(state: &mut State, accusation: &Accusation<'_>) -> bool {
             .nodes
             .set_state(accusation.node, NodeState::Suspect, state.now);
     }
-    schedule_end(state, accusation.node);
+
+    schedule_suspicion(state, accusation.node);
     if is_new {
-        schedule_other_ends(state);
+        reschedule_suspicions(state);
     }
     spread(state, &Message::Suspect(*accusation));
     is_new
 }
 
-/// Starts the timer for the last chances of a suspected node, unless it has them already.
-fn schedule_end(state: &mut State, name: &str) {
+/// Sets the timer of a suspicion, early enough to leave time for the final probes before the
+/// deadline. Does nothing once those probes have begun.
+fn schedule_suspicion(state: &mut State, name: &str) {
     let suspicion = state
         .nodes
         .get(name)
         .and_then(|node| node.suspicion.as_ref());
-    if let Some(suspicion) = suspicion.filter(|suspicion| suspicion.last_chances == 0) {
-        let last_chances = state.timing.probe_timeout * LAST_CHANCES;
-        let witnesses = state.nodes.iter().filter(|(other, node)| {
-            is_alive(node) && suspicion.may_confirm(other) && ***other != *name
-        });
-        let witnesses = witnesses.take(suspicion.confirmations_max).count();
-        let at = suspicion.deadline(witnesses).saturating_sub(last_chances);
-        state.timers.set(Timer::Suspicion(name.into()), at);
-    }
-}
-
-/// The number of living nodes has changed. If there are only few, each may be the one whose word a
-/// suspicion waits for.
-fn schedule_other_ends(state: &mut State) {
-    let few = usize::try_from(state.timing.suspicion_mult).unwrap_or(usize::MAX);
-    let alive = state.nodes.iter().filter(|(_, node)| is_alive(node));
-    if !state.timers.has_suspicion() || alive.take(few.saturating_add(1)).count() > few {
+    let Some(suspicion) = suspicion else {
+        return;
+    };
+    if suspicion.final_probes > 0 {
         return;
     }
-    let suspected = state
+
+    let witnesses = state
         .nodes
         .iter()
-        .filter(|(_, node)| node.state == NodeState::Suspect);
-    let suspected: Vec<_> = suspected.map(|(name, _)| name.clone()).collect();
-    suspected.iter().for_each(|name| schedule_end(state, name));
+        .filter(|(other, node)| is_alive(node) && suspicion.may_confirm(other) && ***other != *name)
+        .take(suspicion.confirmations_max)
+        .count();
+    let final_probes_time = state.timing.probe_timeout * FINAL_PROBES;
+    let at = suspicion
+        .deadline(witnesses)
+        .saturating_sub(final_probes_time);
+    state.timers.set(Timer::Suspicion(name.into()), at);
 }
 
-/// A suspected node did not answer in time.
+/// Recomputes the deadlines of all suspicions after the number of live nodes has changed. That
+/// matters only if few nodes are alive, because a suspicion may then be waiting for a confirmation
+/// from exactly the node that has changed.
+fn reschedule_suspicions(state: &mut State) {
+    if !state.timers.has_suspicion() {
+        return;
+    }
+    let few = usize::try_from(state.timing.suspicion_mult).unwrap_or(usize::MAX);
+    let alive = state.nodes.iter().filter(|(_, node)| is_alive(node));
+    if alive.take(few.saturating_add(1)).count() > few {
+        return;
+    }
+
+    let suspects: Vec<_> = state
+        .nodes
+        .iter()
+        .filter(|(_, node)| node.state == NodeState::Suspect)
+        .map(|(name, _)| name.clone())
+        .collect();
+    for name in &suspects {
+        schedule_suspicion(state, name);
+    }
+}
+
+/// Handles the timer of a suspicion: probes the suspect a few last times, and then declares it
+/// dead.
 pub(crate) fn on_suspicion_over(state: &mut State, name: &str) {
     let Some(node) = state.nodes.get_mut(name) else {
         return;
@@ -196,27 +222,28 @@ pub(crate) fn on_suspicion_over(state: &mut State, name: &str) {
         from: &from,
     };
     if let Some(suspicion) = &mut node.suspicion
-        && suspicion.last_chances < LAST_CHANCES
+        && suspicion.final_probes < FINAL_PROBES
     {
-        // It may have answered others, and the news of that may be lost.
-        suspicion.last_chances += 1;
+        // The suspect may have refuted the suspicion in a broadcast that never arrived here.
+        suspicion.final_probes += 1;
         let sequence = state.probes.next_sequence();
-        probes::warn(state, address, sequence, &accusation);
+        probes::ping_suspect(state, address, sequence, &accusation);
         return state.start_timer(Timer::Suspicion(name.into()), state.timing.probe_timeout);
     }
+
     let is_confirmed = node
         .suspicion
         .as_ref()
-        .is_some_and(|suspicion| suspicion.has_other(&from));
+        .is_some_and(|suspicion| suspicion.has_other_accuser(&from));
     on_dead(state, &accusation);
     if !is_confirmed && state.nodes.get(name).is_some_and(Node::is_gone) {
-        // This node may be cut off itself. So the others hear only a suspicion: the accused node
-        // can contradict before they take it for failed.
+        // Nobody has confirmed the suspicion, so this node may be the one that is cut off. It
+        // therefore broadcasts only a suspicion, which the accused node still has time to refute.
         spread(state, &Message::Suspect(accusation));
     }
 }
 
-/// A node has failed, or left if it says so itself.
+/// Handles the claim that a node is dead. If the node makes the claim itself, it has left the pool.
 pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
     if !is_name(accusation.from) || accusation.from == ABSENCE {
         return;
@@ -230,51 +257,56 @@ pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
     if is_later(node.incarnation, accusation.incarnation) || node.is_gone() {
         return;
     }
+
     let has_left = accusation.from == accusation.node;
-    if has_left && (accusation.incarnation != node.incarnation || node.suspicion.is_some()) {
-        // It may come from another node with this name that leaves, or be a copy of that. This one
-        // gets the chance to contradict.
+    let is_doubtful = accusation.incarnation != node.incarnation || node.suspicion.is_some();
+    if has_left && is_doubtful {
+        // The leave message may come from a different node with the same name, or be a delayed copy
+        // of such a message. So the known node is only suspected, and can refute that.
         let from = state.local.name.clone();
-        return on_suspect(
-            state,
-            &Accusation {
-                from: &from,
-                ..*accusation
-            },
-        );
+        let suspicion = Accusation {
+            from: &from,
+            ..*accusation
+        };
+        return on_suspect(state, &suspicion);
     }
+
     node.incarnation = accusation.incarnation;
     node.suspicion = None;
-    let claim = node
-        .claim
-        .take()
-        .filter(|claim| state.now < claim.0 + CLAIM_AGE_MAX);
-    let ended = if has_left {
+    let name_claim = node.name_claim.take();
+    let new_state = if has_left {
         NodeState::Left
     } else {
         NodeState::Dead
     };
-    state.nodes.set_state(accusation.node, ended, state.now);
+    state.nodes.set_state(accusation.node, new_state, state.now);
     state
         .timers
         .clear(&Timer::Suspicion(accusation.node.into()));
-    schedule_other_ends(state);
+    reschedule_suspicions(state);
     spread(state, &Message::Dead(*accusation));
     members::on_gone(state, accusation.node, has_left);
-    if state.nodes.present() == 0 {
+    if state.nodes.present_count() == 0 {
         members::schedule_reconnect(state);
     }
-    if let Some(Ok(Message::Alive(alive))) = claim.as_ref().map(|claim| Message::decode(&claim.1)) {
+
+    // The name is free now, so a node that recently claimed it from another address can have it.
+    if let Some(claim) = name_claim
+        && state.now < claim.received_at + CLAIM_AGE_MAX
+        && let Ok(Message::Alive(alive)) = Message::decode(&claim.message)
+    {
         on_alive(state, &alive, Topic::Liveness);
     }
 }
 
+/// Handles the claim that this node is suspect or dead.
 fn on_accused(state: &mut State, accusation: &Accusation<'_>) {
     if !state.local.stage.is_member() || state.local.absence.is_some() {
         return;
     }
     if !is_later(state.local.incarnation, accusation.incarnation) {
-        // Otherwise the claim is about an earlier process of this node.
+        // A claim under this node's own name concerns an earlier process of this node, and is not a
+        // sign that this process is slow.
         if *accusation.from != *state.local.name {
             state.change_awareness(1);
             state.notice(Notice::Accused {
@@ -283,7 +315,7 @@ fn on_accused(state: &mut State, accusation: &Accusation<'_>) {
         }
         refute(state, accusation.incarnation);
     } else {
-        // The sender has missed an earlier answer.
+        // The accuser has missed an earlier refutation, so this node repeats it.
         announce(state);
     }
 }
@@ -296,20 +328,20 @@ fn refute(state: &mut State, incarnation: u32) {
     announce(state);
 }
 
-/// Whether an incarnation is later than another. The numbers wrap around, so that a node can
-/// contradict every claim about it.
+/// Returns true if `incarnation` is later than `other`. The numbers wrap around, so that a node can
+/// refute any claim about itself, even one with the highest number.
 ///
 /// Source: RFC 1982, section 3.2.
 pub(crate) fn is_later(incarnation: u32, other: u32) -> bool {
     (1..1 << 31).contains(&incarnation.wrapping_sub(other))
 }
 
-/// Without 0: no node has it.
+/// Returns the incarnation that follows `incarnation`. Zero is skipped, because it is not valid.
 pub(crate) fn next_incarnation(incarnation: u32) -> u32 {
     incarnation.wrapping_add(1).max(1)
 }
 
-/// Tells the pool the address, the tags and the incarnation of this node.
+/// Broadcasts an alive message with the address, the tags and the incarnation of this node.
 pub(crate) fn announce(state: &mut State) {
     let name = state.local.name.clone();
     let message = Message::Alive(state.local.describe()).encode();
@@ -318,7 +350,8 @@ pub(crate) fn announce(state: &mut State) {
         .push_liveness(Topic::Liveness, name, message);
 }
 
-/// Agents of memberlist crash if they get a node without versions, so those are not passed on.
+/// Returns true if an alive message may be accepted and forwarded. The protocol versions are
+/// checked because agents built on memberlist crash when they receive a node without them.
 fn is_valid(alive: &Alive<'_>) -> bool {
     let [min, max, ..] = alive.versions;
     let has_versions = min > 0 && min <= max;
@@ -326,14 +359,17 @@ fn is_valid(alive: &Alive<'_>) -> bool {
     has_versions && is_reachable && is_name(alive.node) && alive.meta.len() <= META_BYTES_MAX
 }
 
-/// Whether other nodes can be reached through this one.
+/// Returns true if a node is alive and not under suspicion.
 pub(crate) fn is_alive(node: &Node) -> bool {
     node.state == NodeState::Alive
 }
 
-/// The accuser in the failure of an absent node. Tribune's agents ignore such a failure.
+/// The accuser's name in a dead message that a node sends about itself to make Consul's agents
+/// drop it for a moment (see `leave::urgent`). Tribune's agents ignore such a message.
 pub(crate) const ABSENCE: &str = "tribune:absence";
-/// Both the packet and its answer can be lost.
-const LAST_CHANCES: u32 = 2;
-/// Two intervals of push/pull exchanges: a node that is still there has repeated its claim.
+/// How many times a suspect is probed just before it is declared dead. One probe is not enough,
+/// because either the ping or its ack can be lost.
+const FINAL_PROBES: u32 = 2;
+/// How long a claim to another node's name stays valid. This is two push/pull intervals, within
+/// which a node that is still running repeats its claim.
 const CLAIM_AGE_MAX: Duration = Duration::from_secs(60);

@@ -47,7 +47,7 @@ impl fmt::Debug for NodeName {
     }
 }
 
-/// What a node says about itself.
+/// The name, address, tags and protocol versions that a node advertises.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeDescription {
     pub name: NodeName,
@@ -56,10 +56,10 @@ pub struct NodeDescription {
     pub versions: Versions,
 }
 
-/// A member of the pool, also after its end until it is reaped.
+/// A member of the pool. A member that has failed or left stays listed until it is reaped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Shared by all records about the node, since a large pool has many.
+    /// The description is shared by all records about the node, to save memory in a large pool.
     pub description: Arc<NodeDescription>,
     pub status: MemberStatus,
 }
@@ -73,14 +73,14 @@ impl Deref for Member {
     }
 }
 
-/// Members by their names, also those that have ended.
+/// The members of a pool by name, including those that have failed or left.
 pub type Members = BTreeMap<NodeName, Member>;
 
 /// The numbers match the status codes in serf and in Consul's HTTP API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberStatus {
     Alive = 1,
-    /// It said that it leaves, but still answers.
+    /// The member has announced that it is leaving, but it still answers probes.
     Leaving = 2,
     Left = 3,
     Failed = 4,
@@ -89,12 +89,12 @@ pub enum MemberStatus {
 /// What happened to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberEvent {
-    /// It is alive, for the first time or again.
+    /// The member has joined for the first time, or has come back after failing or leaving.
     Joined,
-    /// Its tags, its address or its versions changed, or it began or stopped to leave.
+    /// The member's tags, address or versions have changed, or it has begun or cancelled a leave.
     Updated,
     Failed,
     Left,
-    /// It is no longer listed.
+    /// The member has been removed from the member list.
     Reaped,
 }

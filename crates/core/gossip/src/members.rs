@@ -1,8 +1,8 @@
-//! The members as operators see them: serf's layer above the nodes.
+//! The member list as operators see it. This is serf's layer, on top of the SWIM nodes.
 //!
-//! A member that has ended stays listed, as failed or left, until it is reaped. Before a node
-//! leaves it sends an intent, so that its silence is not taken for a failure. Intents carry the
-//! time of a Lamport clock: of two about a member, the later one counts.
+//! A member that has failed or left stays listed until it is reaped. Before a node leaves, it
+//! broadcasts a leave intent, so that its silence is not mistaken for a failure. Join and leave
+//! intents carry a Lamport time, and the latest intent about a member wins.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use crate::config::is_name;
 use crate::dissemination::spread_user;
 use crate::effect::Effect;
 use crate::member::{Member, MemberEvent, MemberStatus, NodeDescription, NodeName};
-use crate::nodes::{Node, below};
+use crate::nodes::random_below;
 use crate::state::{Local, State};
 use crate::timers::Timer;
 use crate::wire::WireError;
@@ -27,23 +27,24 @@ use crate::wire::stream::NODES_MAX;
 #[derive(Debug)]
 pub(crate) struct Members {
     listed: SortedMap<NodeName, ListedMember>,
-    /// When each of the listed members that have failed or left did so.
-    ended: SortedMap<NodeName, Duration>,
-    /// The last intents about nodes that are not known yet.
+    /// For each listed member that has failed or left, the time at which it did so.
+    gone_at: SortedMap<NodeName, Duration>,
+    /// The latest intent about each node that is not known yet.
     early_intents: SortedMap<NodeName, EarlyIntent>,
+    /// The clock that orders join and leave intents.
     pub clock: LamportClock,
-    pub events: PassedOn,
-    pub queries: PassedOn,
+    pub events: SeenMessages,
+    pub queries: SeenMessages,
 }
 
 #[derive(Clone, Debug)]
 struct ListedMember {
     member: Member,
-    /// The time of the last intent about it.
+    /// The Lamport time of the latest intent about this member.
     status_time: LamportTime,
-    /// It vanishes as soon as it has ended.
+    /// True if the member must be removed from the list as soon as it has failed or left.
     is_pruned: bool,
-    /// Only the time before a restart says that it exists.
+    /// True if this node remembers the member from before a restart, and has not heard of it since.
     is_recalled: bool,
 }
 
@@ -54,7 +55,7 @@ struct EarlyIntent {
     received_at: Duration,
 }
 
-/// Counts events of the pool. A later event has a larger time on every node that knows the earlier.
+/// A logical clock. A node that has seen a message gives all its own later messages a larger time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LamportClock(LamportTime);
 
@@ -67,17 +68,20 @@ impl LamportClock {
         self.0
     }
 
+    /// Checks a time that another node has sent.
+    ///
     /// # Errors
-    /// If no member can be this far ahead. Such a time would end the order of all later ones.
+    /// Fails if the time is further ahead than any member can be. Accepting it could saturate the
+    /// clock, and later messages could then no longer be ordered.
     pub fn check(&self, time: LamportTime) -> Result<(), WireError> {
-        let is_possible = time <= self.0.saturating_add(AHEAD_MAX);
-        is_possible
-            .then_some(())
-            .ok_or(WireError::Malformed("a time far in the future"))
+        if time > self.0.saturating_add(AHEAD_MAX) {
+            return Err(WireError::Malformed("a time far in the future"));
+        }
+        Ok(())
     }
 
-    /// The time for a new intent. It is odd to leave and even to join, so that of two intents about
-    /// a member one is always later, even if two nodes send them at the same time.
+    /// Returns the time for a new intent. Leave intents get odd times and join intents even ones,
+    /// so that a leave and a join never tie, even if two nodes send them at the same moment.
     pub fn advance(&mut self, is_leaving: bool) -> LamportTime {
         let is_odd = self.0 % 2 == 1;
         let time = self.0.saturating_add(u64::from(is_odd != is_leaving));
@@ -92,23 +96,27 @@ impl Default for LamportClock {
     }
 }
 
-/// The events, or the queries, that were passed on, to recognise them when they come again.
+/// Remembers recent events or queries, so that a node recognizes them when they arrive again.
 #[derive(Debug, Default)]
-pub(crate) struct PassedOn {
+pub(crate) struct SeenMessages {
     pub clock: LamportClock,
-    /// Times with hashes of the messages.
+    /// The Lamport time and the hash of each remembered message.
     known: SortedSet<(LamportTime, u64)>,
 }
 
-impl PassedOn {
-    /// True the first time. An old message counts as known, since it may have been forgotten.
-    pub fn is_new(&mut self, time: LamportTime, bytes: &[u8]) -> bool {
+impl SeenMessages {
+    /// Records a message, and returns true if it was not seen before. A message that is too old to
+    /// be remembered counts as seen, because it may have been forgotten.
+    pub fn insert(&mut self, time: LamportTime, bytes: &[u8]) -> bool {
         self.clock.observe(time);
+        if time.saturating_add(AGE_MAX) < self.clock.now() {
+            return false;
+        }
+
         let mut hasher = DefaultHasher::new();
         bytes.hash(&mut hasher);
         let message = (time, hasher.finish());
-        let is_recent = time.saturating_add(AGE_MAX) >= self.clock.now();
-        let is_new = is_recent && self.known.insert(message);
+        let is_new = self.known.insert(message);
         let forgotten = if self.known.len() > KNOWN_MAX {
             self.known.pop_first()
         } else {
@@ -127,20 +135,16 @@ impl Members {
         };
         let mut listed = SortedMap::new();
         listed.insert(local.name.clone(), ListedMember::new(member, 0));
-        let ended = SortedMap::new();
-        let early_intents = SortedMap::new();
-        let clock = LamportClock::default();
-        let mut events = PassedOn::default();
-        let queries = PassedOn::default();
-        // As in Consul, the first event of a user has the time 2.
+        let mut events = SeenMessages::default();
+        // As in Consul, the first user event gets the Lamport time 2.
         events.clock.observe(1);
         Self {
             listed,
-            ended,
-            early_intents,
-            clock,
+            gone_at: SortedMap::new(),
+            early_intents: SortedMap::new(),
+            clock: LamportClock::default(),
             events,
-            queries,
+            queries: SeenMessages::default(),
         }
     }
 
@@ -154,25 +158,30 @@ impl Members {
             .is_some_and(|listed| listed.member.status == MemberStatus::Left)
     }
 
-    /// The state for a push/pull exchange, without the names that do not fit.
+    /// Returns serf's part of a push/pull message. Members beyond the size limit are left out.
     pub fn describe(&self) -> SerfState<'_> {
         let mut free = NAMES_BYTES_MAX;
-        let mut fits = |name: &str| {
+        let mut status_times = Vec::new();
+        for (name, listed) in self.listed.iter() {
             free = free.saturating_sub(name.len() + NAME_BYTES);
-            free > 0
-        };
-        let times = self
-            .listed
+            if free == 0 {
+                break;
+            }
+            status_times.push((&**name, listed.status_time));
+        }
+
+        let mut left = Vec::new();
+        for member in self
             .iter()
-            .map(|(name, listed)| (&**name, listed.status_time));
-        let status_times = times.take_while(|(name, _)| fits(name)).collect();
-        let left = self
-            .iter()
-            .filter(|member| member.status == MemberStatus::Left);
-        let left = left
-            .map(|member| &*member.name)
-            .take_while(|name| fits(name))
-            .collect();
+            .filter(|member| member.status == MemberStatus::Left)
+        {
+            free = free.saturating_sub(member.name.len() + NAME_BYTES);
+            if free == 0 {
+                break;
+            }
+            left.push(&*member.name);
+        }
+
         SerfState {
             time: self.clock.now(),
             event_time: self.events.clock.now(),
@@ -182,8 +191,9 @@ impl Members {
         }
     }
 
-    /// Remembers an intent about an unknown node if it is newer than the last one. True if so: what
-    /// is not remembered would seem new each time.
+    /// Stores an intent about an unknown node if it is newer than the previous one, and returns
+    /// true if it was stored. An intent that is not stored must not be rebroadcast, because it
+    /// would look new every time it came back.
     fn remember(&mut self, name: &str, intent: EarlyIntent) -> bool {
         let is_wanted = match self.early_intents.get(name) {
             Some(old) => old.time < intent.time,
@@ -198,7 +208,7 @@ impl Members {
 
 #[cfg(test)]
 impl Members {
-    /// Takes over all members that another node lists, except that one itself.
+    /// Copies all members that another node lists, except for that node itself.
     pub fn copy(&mut self, other: &Members, other_name: &str) {
         let listed = other
             .listed
@@ -221,31 +231,27 @@ impl ListedMember {
     }
 }
 
-/// A node is alive, perhaps with new tags.
+/// Updates the member list after a node has been found alive, possibly with new tags.
 pub(crate) fn on_alive(state: &mut State, name: &NodeName) {
     let Some(node) = state.nodes.get(name) else {
         return;
     };
-    let description = node.description.clone();
-    let status = MemberStatus::Alive;
     let mut member = Member {
-        description,
-        status,
+        description: node.description.clone(),
+        status: MemberStatus::Alive,
     };
     let event = match state.members.listed.get_mut(name) {
         Some(listed) => {
-            let has_ended = state.members.ended.remove(name).is_some();
-            if !has_ended {
-                member.status = listed.member.status;
-            }
-            let event = if has_ended {
+            let was_gone = state.members.gone_at.remove(name).is_some();
+            let event = if was_gone {
                 MemberEvent::Joined
             } else {
+                member.status = listed.member.status;
+                if listed.member == member {
+                    return;
+                }
                 MemberEvent::Updated
             };
-            if !has_ended && listed.member == member {
-                return;
-            }
             listed.member = member.clone();
             listed.is_recalled = false;
             event
@@ -256,7 +262,7 @@ pub(crate) fn on_alive(state: &mut State, name: &NodeName) {
                 member.status = MemberStatus::Leaving;
             }
             let time = intent.map_or(0, |intent| intent.time);
-            make_room(state);
+            evict_if_full(state);
             state
                 .members
                 .listed
@@ -267,28 +273,29 @@ pub(crate) fn on_alive(state: &mut State, name: &NodeName) {
     state.effects.push(Effect::Member(event, member));
 }
 
-/// Lists a member from before a restart as failed, unless it is known.
+/// Lists a member that this node knew before a restart as failed, unless it is already listed.
 pub(crate) fn recall(state: &mut State, description: NodeDescription) {
     let name = description.name.clone();
-    if is_name(&name) && !state.members.listed.contains_key(&name) {
-        make_room(state);
-        let member = Member {
-            description: description.into(),
-            status: MemberStatus::Failed,
-        };
-        state.members.ended.insert(name.clone(), state.now);
-        let listed = ListedMember {
-            is_recalled: true,
-            ..ListedMember::new(member.clone(), 0)
-        };
-        state.members.listed.insert(name, listed);
-        state
-            .effects
-            .push(Effect::Member(MemberEvent::Updated, member));
+    if !is_name(&name) || state.members.listed.contains_key(&name) {
+        return;
     }
+    evict_if_full(state);
+    let member = Member {
+        description: description.into(),
+        status: MemberStatus::Failed,
+    };
+    state.members.gone_at.insert(name.clone(), state.now);
+    let listed = ListedMember {
+        is_recalled: true,
+        ..ListedMember::new(member.clone(), 0)
+    };
+    state.members.listed.insert(name, listed);
+    state
+        .effects
+        .push(Effect::Member(MemberEvent::Updated, member));
 }
 
-/// Undoes [`recall`], unless the member has been alive since.
+/// Removes a member that [`recall`] has listed, unless the member has been alive since then.
 pub(crate) fn forget(state: &mut State, name: &str) {
     if state
         .members
@@ -300,28 +307,29 @@ pub(crate) fn forget(state: &mut State, name: &str) {
     }
 }
 
-/// A node has failed or left.
+/// Updates the member list after a node has failed or left.
 pub(crate) fn on_gone(state: &mut State, name: &str, has_left: bool) {
     let Some(listed) = state.members.listed.get_mut(name) else {
         return;
     };
-    let has_left = has_left || listed.member.status == MemberStatus::Leaving;
-    if !has_ended(&listed.member) {
-        let status = if has_left {
-            MemberStatus::Left
-        } else {
-            MemberStatus::Failed
-        };
-        state
-            .members
-            .ended
-            .insert(listed.member.name.clone(), state.now);
-        set_status(state, name, status);
-        remove_pruned(state, name);
+    if is_gone(&listed.member) {
+        return;
     }
+    let status = if has_left || listed.member.status == MemberStatus::Leaving {
+        MemberStatus::Left
+    } else {
+        MemberStatus::Failed
+    };
+    state
+        .members
+        .gone_at
+        .insert(listed.member.name.clone(), state.now);
+    set_status(state, name, status);
+    remove_pruned(state, name);
 }
 
-/// A member leaves, or an operator removes it. True if other nodes have to know.
+/// Handles a leave intent, which a member sends when it leaves or an operator sends to remove it.
+/// Returns true if the intent is new and must be rebroadcast.
 pub(crate) fn on_leave_intent(state: &mut State, intent: &LeaveIntent<'_>) -> bool {
     let time = intent.time;
     state.members.clock.observe(time);
@@ -334,7 +342,8 @@ pub(crate) fn on_leave_intent(state: &mut State, intent: &LeaveIntent<'_>) -> bo
         return state.members.remember(intent.node, early);
     };
     if *intent.node == *state.local.name && state.local.stage.is_member() {
-        // Another intent may have the time of this node's last one. Some nodes know only that.
+        // This node is not leaving, so it refutes the intent. That includes an intent with the same
+        // time as this node's latest one, because some nodes may have seen only the leave intent.
         if time >= listed.status_time {
             spread_join_intent(state);
         }
@@ -354,7 +363,7 @@ pub(crate) fn on_leave_intent(state: &mut State, intent: &LeaveIntent<'_>) -> bo
     true
 }
 
-/// A member has joined. True if other nodes have to know.
+/// Handles a member's join intent. Returns true if the intent is new and must be rebroadcast.
 pub(crate) fn on_join_intent(state: &mut State, intent: &JoinIntent<'_>) -> bool {
     let time = intent.time;
     state.members.clock.observe(time);
@@ -370,7 +379,8 @@ pub(crate) fn on_join_intent(state: &mut State, intent: &JoinIntent<'_>) -> bool
         return false;
     }
     if *intent.node == *state.local.name && state.local.stage.is_member() {
-        // Not of this process. Others may know a later intent to leave, so this one must be newer.
+        // This process did not send the intent, although it carries this node's name. Other nodes
+        // may know a later leave intent too, so this node broadcasts a newer join intent.
         spread_join_intent(state);
         return false;
     }
@@ -382,24 +392,21 @@ pub(crate) fn on_join_intent(state: &mut State, intent: &JoinIntent<'_>) -> bool
     true
 }
 
-/// Says that this node is here to stay.
+/// Broadcasts a join intent for this node, which overrides any earlier leave intent about it.
 pub(crate) fn spread_join_intent(state: &mut State) {
     let time = state.members.clock.advance(false);
     let name = state.local.name.clone();
     if let Some(listed) = state.members.listed.get_mut(&name) {
         listed.status_time = time;
     }
-    spread_user(
-        state,
-        Topic::Intent,
-        &JoinIntent { time, node: &name }.encode(),
-    );
+    let intent = JoinIntent { time, node: &name };
+    spread_user(state, Topic::Intent, &intent.encode());
 }
 
-/// Takes over what another member knows. Its intents count as if they had just arrived.
+/// Merges another member's serf state. Its intents are handled as if they had just arrived.
 ///
 /// # Errors
-/// If one of its times is impossible. Then nothing changes.
+/// Fails without changing anything if one of the Lamport times is too far in the future.
 pub(crate) fn merge(state: &mut State, other: &SerfState<'_>) -> Result<(), WireError> {
     state.members.clock.check(other.time)?;
     state.members.events.clock.check(other.event_time)?;
@@ -407,35 +414,44 @@ pub(crate) fn merge(state: &mut State, other: &SerfState<'_>) -> Result<(), Wire
     for (_, time) in &other.status_times {
         state.members.clock.check(*time)?;
     }
-    let observe =
-        |clock: &mut LamportClock, time: LamportTime| clock.observe(time.saturating_sub(1));
-    observe(&mut state.members.clock, other.time);
-    observe(&mut state.members.events.clock, other.event_time);
-    observe(&mut state.members.queries.clock, other.query_time);
+
+    state.members.clock.observe(other.time.saturating_sub(1));
+    state
+        .members
+        .events
+        .clock
+        .observe(other.event_time.saturating_sub(1));
+    state
+        .members
+        .queries
+        .clock
+        .observe(other.query_time.saturating_sub(1));
+
     let left: SortedSet<&str> = other.left.iter().copied().collect();
     for &(node, time) in &other.status_times {
         if !left.contains(node) {
             on_join_intent(state, &JoinIntent { time, node });
-        } else if state.nodes.get(node).is_none_or(Node::is_gone) {
-            // Later than the intent that made it leave, since that one may be known.
-            let time = time.saturating_add(2);
-            // If a member that this node has never seen appears, it has returned.
-            if state.members.listed.contains_key(node) {
-                on_leave_intent(
-                    state,
-                    &LeaveIntent {
-                        time,
-                        node,
-                        prune: false,
-                    },
-                );
-            }
+            continue;
         }
+        let is_present = state.nodes.get(node).is_some_and(|node| !node.is_gone());
+        // No leave intent is stored for a member that this node has never seen: if that member
+        // appears later, it has rejoined.
+        if is_present || !state.members.listed.contains_key(node) {
+            continue;
+        }
+        // The time must be later than that of the original leave intent, because this node may
+        // already know that intent and would ignore a repetition.
+        let intent = LeaveIntent {
+            time: time.saturating_add(2),
+            node,
+            prune: false,
+        };
+        on_leave_intent(state, &intent);
     }
     Ok(())
 }
 
-/// Follows a change of this node's own tags or status.
+/// Updates this node's own entry in the member list after its tags or its status have changed.
 pub(crate) fn update_self(state: &mut State, status: MemberStatus) {
     let Some(listed) = state.members.listed.get_mut(&state.local.name) else {
         return;
@@ -449,52 +465,59 @@ pub(crate) fn update_self(state: &mut State, status: MemberStatus) {
         .push(Effect::Member(MemberEvent::Updated, listed.member.clone()));
 }
 
-/// Removes nodes and members that ended long ago, and old intents.
+/// Removes the nodes and members that failed or left long ago, and expired early intents.
 pub(crate) fn on_reap_due(state: &mut State) {
     state.start_timer(Timer::Reap, REAP_INTERVAL);
     let now = state.now;
-    for name in state
-        .nodes
-        .forget_gone(now.saturating_sub(state.timing.gossip_to_the_dead))
-    {
+    let cutoff = now.saturating_sub(state.timing.gossip_to_the_dead);
+    for name in state.nodes.forget_gone(cutoff) {
         state.broadcasts.forget(&name);
     }
     state
         .members
         .early_intents
         .retain(|_, intent| now < intent.received_at + EARLY_INTENT_AGE_MAX);
-    let failed_for = state.timing.reconnect_timeout;
-    let left_for = state.timing.tombstone_timeout;
-    reap(state, |member, ended_at| {
-        let has_left = member.status == MemberStatus::Left;
-        now >= ended_at + if has_left { left_for } else { failed_for }
+
+    let reconnect_timeout = state.timing.reconnect_timeout;
+    let tombstone_timeout = state.timing.tombstone_timeout;
+    reap(state, |member, gone_at| {
+        let timeout = if member.status == MemberStatus::Left {
+            tombstone_timeout
+        } else {
+            reconnect_timeout
+        };
+        now >= gone_at + timeout
     });
 }
 
-/// If the list is full, removes a part of the members that ended first.
-fn make_room(state: &mut State) {
+/// If the member list is full, removes the oldest quarter of the members that have failed or left.
+fn evict_if_full(state: &mut State) {
     if state.members.listed.len() >= LISTED_MAX {
-        let mut times: Vec<Duration> = state.members.ended.values().copied().collect();
+        let mut times: Vec<Duration> = state.members.gone_at.values().copied().collect();
         times.order();
-        let last = times.get(times.len() / 4).copied().unwrap_or_default();
-        reap(state, |_, ended_at| ended_at <= last);
+        let cutoff = times.get(times.len() / 4).copied().unwrap_or_default();
+        reap(state, |_, gone_at| gone_at <= cutoff);
     }
 }
 
-/// Removes the members that have ended and satisfy a condition.
-fn reap(state: &mut State, is_over: impl Fn(&Member, Duration) -> bool) {
-    let Members { listed, ended, .. } = &state.members;
-    let over = ended.iter().filter(|(name, ended_at)| {
-        listed
-            .get(*name)
-            .is_some_and(|listed| is_over(&listed.member, **ended_at))
-    });
-    let over: Vec<NodeName> = over.map(|(name, _)| name.clone()).collect();
-    over.iter().for_each(|name| remove(state, name));
+/// Removes each failed or left member for which `is_expired` returns true. That function receives
+/// the member and the time at which it failed or left.
+fn reap(state: &mut State, is_expired: impl Fn(&Member, Duration) -> bool) {
+    let mut expired = Vec::new();
+    for (name, gone_at) in state.members.gone_at.iter() {
+        if let Some(listed) = state.members.listed.get(name)
+            && is_expired(&listed.member, *gone_at)
+        {
+            expired.push(name.clone());
+        }
+    }
+    for name in &expired {
+        remove(state, name);
+    }
 }
 
 fn remove(state: &mut State, name: &str) {
-    state.members.ended.remove(name);
+    state.members.gone_at.remove(name);
     if let Some(listed) = state.members.listed.remove(name) {
         state
             .effects
@@ -502,15 +525,16 @@ fn remove(state: &mut State, name: &str) {
     }
 }
 
-/// A node that sees no other one alive may be cut off itself: it soon tries them again.
+/// Sets the timer for the next attempt to reconnect to a failed member. A node that has recently
+/// lost all other members may be cut off itself, so it tries again sooner.
 pub(crate) fn schedule_reconnect(state: &mut State) {
     let since = state.now.saturating_sub(CUT_OFF_TIME_MAX);
-    let is_cut_off = state.nodes.present() == 0
+    let is_cut_off = state.nodes.present_count() == 0
         && state
             .members
-            .ended
+            .gone_at
             .values()
-            .any(|ended_at| *ended_at >= since);
+            .any(|gone_at| *gone_at >= since);
     let interval = state.timing.reconnect_interval;
     let after = if is_cut_off {
         interval.min(CUT_OFF_INTERVAL)
@@ -520,26 +544,29 @@ pub(crate) fn schedule_reconnect(state: &mut State) {
     state.start_timer(Timer::Reconnect, after);
 }
 
-/// How often the whole pool tries each failed member, on average. With one attempt, a server that
-/// lost its disk and knows no address would stay alone through every third interval.
+/// The average number of attempts per reconnect interval that the whole pool makes for each failed
+/// member. With a single attempt, a server that has lost its disk and knows no addresses would not
+/// be contacted at all in about one interval out of three.
 const RECONNECTS_PER_INTERVAL: usize = 4;
 
-/// Picks a failed member to try again. The larger the pool, the less often each node does it.
+/// Picks a failed member to reconnect to. The larger the pool is, the more often a node skips its
+/// turn, so that the total number of attempts stays the same.
 pub(crate) fn on_reconnect_due(state: &mut State) -> Option<SocketAddr> {
     schedule_reconnect(state);
-    let Members { listed, ended, .. } = &state.members;
-    let ended = ended
+    let Members {
+        listed, gone_at, ..
+    } = &state.members;
+    let failed: Vec<_> = gone_at
         .keys()
-        .filter_map(|name| Some(&listed.get(name)?.member));
-    let failed: Vec<_> = ended
+        .filter_map(|name| Some(&listed.get(name)?.member))
         .filter(|member| member.status == MemberStatus::Failed)
         .collect();
-    if below(&mut state.rng, state.nodes.present() + 1) >= RECONNECTS_PER_INTERVAL * failed.len() {
+    let draw = random_below(&mut state.rng, state.nodes.present_count() + 1);
+    if draw >= RECONNECTS_PER_INTERVAL * failed.len() {
         return None;
     }
-    failed
-        .get(below(&mut state.rng, failed.len()))
-        .map(|member| member.address)
+    let index = random_below(&mut state.rng, failed.len());
+    failed.get(index).map(|member| member.address)
 }
 
 fn set_status(state: &mut State, name: &str, status: MemberStatus) {
@@ -558,33 +585,42 @@ fn set_status(state: &mut State, name: &str, status: MemberStatus) {
 }
 
 fn remove_pruned(state: &mut State, name: &str) {
-    let is_over = |listed: &ListedMember| listed.is_pruned && has_ended(&listed.member);
-    if state.members.listed.get(name).is_some_and(is_over) {
+    if let Some(listed) = state.members.listed.get(name)
+        && listed.is_pruned
+        && is_gone(&listed.member)
+    {
         remove(state, name);
     }
 }
 
-fn has_ended(member: &Member) -> bool {
+fn is_gone(member: &Member) -> bool {
     matches!(member.status, MemberStatus::Failed | MemberStatus::Left)
 }
 
-/// How often a node that is cut off tries the others, and for how long after their failure.
+/// How often a node that has lost all other members tries to reconnect to them.
 const CUT_OFF_INTERVAL: Duration = Duration::from_secs(1);
+/// For how long after losing all other members a node reconnects at the faster rate.
 const CUT_OFF_TIME_MAX: Duration = Duration::from_secs(60);
 const REAP_INTERVAL: Duration = Duration::from_secs(15);
-/// A node is known a few seconds after the first intent about it.
+/// How long an intent about an unknown node is kept. The limit is generous, because a node normally
+/// becomes known within a few seconds of the first intent about it.
 const EARLY_INTENT_AGE_MAX: Duration = Duration::from_secs(300);
 const EARLY_INTENTS_MAX: usize = 4096;
+/// The maximum size of the member lists in serf's part of a push/pull message.
 const NAMES_BYTES_MAX: usize = 5 << 20;
-/// The length of a name and the time of an intent.
+/// The encoding overhead per member name: its length prefix and the Lamport time of its intent.
 const NAME_BYTES: usize = 12;
-/// All nodes, and as many that ended in the last days.
+/// The size limit of the member list. It holds the largest possible pool, plus as many members
+/// again that have failed or left in recent days.
 const LISTED_MAX: usize = 2 * NODES_MAX;
 
-/// The ages in events that agents of serf remember.
+/// An event or query is ignored if its Lamport time is more than this far behind the clock. Agents
+/// built on serf remember the same range.
 const AGE_MAX: u64 = 512;
 
+/// The maximum number of events, and of queries, that a node remembers having seen.
 const KNOWN_MAX: usize = 4096;
 
-/// The events of centuries.
+/// How far a received Lamport time may be ahead of the local clock. A real pool would need
+/// centuries to send this many messages.
 const AHEAD_MAX: u64 = 1 << 32;

@@ -1,6 +1,7 @@
 //! Handles the messages of serf's layer: intents, events and queries. Gossip delivers each of them
-//! many times, and passing on every copy would never end. So a node remembers recent events and
-//! queries by their Lamport time and hash, and passes each on once. A very old one counts as known.
+//! many times, and forwarding every copy would never end. So a node remembers recent events and
+//! queries by their Lamport time and hash, and forwards each only once. A very old message is
+//! treated as one that was already seen.
 
 use std::net::SocketAddr;
 
@@ -9,11 +10,14 @@ use crate::effect::{Effect, UserEvent};
 use crate::state::State;
 use crate::wire::WireError;
 use crate::wire::message::Message;
+use crate::wire::query::QueryMessage;
 use crate::wire::serf::{EventMessage, QUERY_RESPONSE, SerfMessage};
 use crate::{dissemination, key_queries, members};
 
+/// Handles one serf message, and rebroadcasts it if it is new.
+///
 /// # Errors
-/// If the bytes are no message of serf.
+/// Fails if the bytes are not a valid serf message.
 pub(crate) fn on_message(state: &mut State, bytes: &[u8]) -> Result<(), WireError> {
     let message = SerfMessage::decode(bytes)?;
     let (clock, time) = match &message {
@@ -24,56 +28,58 @@ pub(crate) fn on_message(state: &mut State, bytes: &[u8]) -> Result<(), WireErro
         SerfMessage::Relay { .. } | SerfMessage::QueryResponse(_) => (&state.members.clock, 0),
     };
     clock.check(time)?;
-    let topic = match message {
+
+    match message {
         SerfMessage::Leave(intent) => {
-            members::on_leave_intent(state, &intent).then_some(Topic::Intent)
+            let is_new = members::on_leave_intent(state, &intent);
+            if is_new {
+                dissemination::spread_user(state, Topic::Intent, bytes);
+            }
         }
         SerfMessage::Join(intent) => {
-            members::on_join_intent(state, &intent).then_some(Topic::Intent)
-        }
-        SerfMessage::Event(EventMessage { name, payload, .. })
-            if name.len() + payload.len() > EVENT_BYTES_MAX =>
-        {
-            return Err(WireError::Malformed("the event is too long"));
-        }
-        SerfMessage::Event(EventMessage {
-            time,
-            name,
-            payload,
-        }) => {
-            let is_new = state.members.events.is_new(time, bytes);
+            let is_new = members::on_join_intent(state, &intent);
             if is_new {
-                let name = name.to_owned();
-                let payload = payload.to_vec();
-                state.effects.push(Effect::Event(UserEvent {
-                    time,
-                    name,
-                    payload,
-                }));
+                dissemination::spread_user(state, Topic::Intent, bytes);
             }
-            is_new.then_some(Topic::PassedOn)
         }
-        SerfMessage::Query(query) => {
-            let is_new = state.members.queries.is_new(query.asker.time, bytes);
-            (is_new && key_queries::on_query(state, &query) && query.is_passed_on)
-                .then_some(Topic::PassedOn)
-        }
-        SerfMessage::Relay { to, message } => {
-            relay(state, to, message);
-            None
-        }
-        SerfMessage::QueryResponse(response) => {
-            key_queries::on_response(state, &response);
-            None
-        }
-    };
-    if let Some(topic) = topic {
-        dissemination::spread_user(state, topic, bytes);
+        SerfMessage::Event(event) => on_event(state, &event, bytes)?,
+        SerfMessage::Query(query) => on_query(state, &query, bytes),
+        SerfMessage::Relay { to, message } => relay(state, to, message),
+        SerfMessage::QueryResponse(response) => key_queries::on_response(state, &response),
     }
     Ok(())
 }
 
-/// Sends an event to all other members. [`Effect::EventSent`] has its time.
+/// Reports and rebroadcasts a user event, unless it was seen before. `bytes` is the encoded event.
+fn on_event(state: &mut State, event: &EventMessage<'_>, bytes: &[u8]) -> Result<(), WireError> {
+    if event.name.len() + event.payload.len() > EVENT_BYTES_MAX {
+        return Err(WireError::Malformed("the event is too long"));
+    }
+    let is_new = state.members.events.insert(event.time, bytes);
+    if is_new {
+        state.effects.push(Effect::Event(UserEvent {
+            time: event.time,
+            name: event.name.to_owned(),
+            payload: event.payload.to_vec(),
+        }));
+        dissemination::spread_user(state, Topic::EventOrQuery, bytes);
+    }
+    Ok(())
+}
+
+/// Handles and rebroadcasts a query, unless it was seen before. `bytes` is the encoded query.
+fn on_query(state: &mut State, query: &QueryMessage<'_>, bytes: &[u8]) {
+    let is_new = state.members.queries.insert(query.asker.time, bytes);
+    if !is_new {
+        return;
+    }
+    let may_forward = key_queries::on_query(state, query);
+    if may_forward && query.allows_rebroadcast {
+        dissemination::spread_user(state, Topic::EventOrQuery, bytes);
+    }
+}
+
+/// Sends a user event to all other members, and reports its Lamport time in [`Effect::EventSent`].
 pub(crate) fn send_event(state: &mut State, name: &str, payload: &[u8]) {
     let time = state.members.events.clock.now();
     let bytes = EventMessage {
@@ -82,12 +88,14 @@ pub(crate) fn send_event(state: &mut State, name: &str, payload: &[u8]) {
         payload,
     }
     .encode();
-    state.members.events.is_new(time, &bytes);
-    dissemination::spread_user(state, Topic::PassedOn, &bytes);
+    // Record the event as seen, so that it is ignored when gossip brings it back.
+    state.members.events.insert(time, &bytes);
+    dissemination::spread_user(state, Topic::EventOrQuery, &bytes);
     state.effects.push(Effect::EventSent(time));
 }
 
-/// Sends a response on, but only to a member: this node must not reach others for just anybody.
+/// Relays a query response, but only to a member of the pool. Otherwise anybody could make this
+/// node send packets to arbitrary addresses.
 fn relay(state: &mut State, to: SocketAddr, message: &[u8]) {
     if message.first() == Some(&QUERY_RESPONSE)
         && state
@@ -99,6 +107,6 @@ fn relay(state: &mut State, to: SocketAddr, message: &[u8]) {
     }
 }
 
-/// The most bytes of an event's name and payload together. It fits into one packet, also with the
-/// longest label and encryption.
+/// The maximum size of an event's name and payload together. An event of this size fits into one
+/// packet, even with the longest label and with encryption.
 pub const EVENT_BYTES_MAX: usize = 1024;

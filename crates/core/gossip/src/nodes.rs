@@ -1,8 +1,9 @@
 //! The other nodes of the pool, and the order in which they are probed. A random choice for each
 //! probe could miss a failed node for a long time. So the probes go through a list of all nodes,
-//! which is shuffled after each round. Every other probe may go to a node in doubt instead.
+//! which is shuffled after each round. Every second probe may go to a suspected node instead.
 //!
-//! Invariants: `order` has each name of `known` once, and `gone` the names of nodes that are gone.
+//! Invariants: `order` contains each name in `known` exactly once, and `gone` contains the names of
+//! exactly those nodes that have failed or left.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -24,28 +25,37 @@ use crate::wire::stream::State;
 #[derive(Debug, Default)]
 pub(crate) struct Nodes {
     known: SortedMap<NodeName, Node>,
-    /// When each of the nodes that have failed or left did so.
+    /// For each node that has failed or left, the time at which it did so.
     gone: SortedMap<NodeName, Duration>,
     order: Vec<NodeName>,
     next_probe: usize,
-    /// Nodes that are probed before the others.
+    /// The nodes that are probed out of turn, because their liveness is in question.
     urgent: VecDeque<NodeName>,
+    /// True if the previous probe went to a node from the `urgent` queue.
     was_urgent: bool,
     next_gossip: usize,
 }
 
-/// What this node knows of another.
+/// What this node knows about another node.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub description: Arc<NodeDescription>,
-    /// The node raises it to contradict a claim about itself.
+    /// The node's incarnation number, which the node raises to refute a claim about itself.
     pub incarnation: u32,
-    /// [`Nodes::set_state`] changes it.
+    /// The node's liveness. Change it with [`Nodes::set_state`], which keeps `Nodes::gone` in sync.
     pub state: State,
     pub suspicion: Option<Box<Suspicion>>,
-    /// The last message of a node with the same name at another address, and its time. It counts
-    /// once this node has failed.
-    pub claim: Option<Box<(Duration, Vec<u8>)>>,
+    /// The latest claim to this node's name from another address. The claim takes effect once the
+    /// node at the known address has failed or left.
+    pub name_claim: Option<Box<NameClaim>>,
+}
+
+/// An alive message that was set aside, because a live node at another address has the same name.
+#[derive(Clone, Debug)]
+pub(crate) struct NameClaim {
+    pub received_at: Duration,
+    /// The encoded alive message.
+    pub message: Vec<u8>,
 }
 
 impl Node {
@@ -83,8 +93,8 @@ impl Nodes {
         self.known.get_mut(name)
     }
 
-    /// The number of nodes that are alive or suspected.
-    pub fn present(&self) -> usize {
+    /// Returns the number of other nodes that are alive or suspected.
+    pub fn present_count(&self) -> usize {
         self.known.len() - self.gone.len()
     }
 
@@ -92,7 +102,8 @@ impl Nodes {
         self.known.iter()
     }
 
-    /// All nodes in the order of probes, beginning with the next one: another one each time.
+    /// Returns all nodes in probe order, starting with the node that is probed next. The starting
+    /// point therefore changes over time.
     pub fn in_order(&self) -> impl Iterator<Item = (&NodeName, &Node)> {
         let (probed, waiting) = self.order.split_at(self.next_probe.min(self.order.len()));
         let names = waiting.iter().chain(probed);
@@ -111,17 +122,13 @@ impl Nodes {
         }
     }
 
-    /// Records a node as alive. A new one is probed at a random place in the order.
+    /// Records a node as alive. A new node is inserted at a random position in the probe order.
     pub fn set_alive(&mut self, alive: &Alive<'_>, rng: &mut ChaCha12Rng) -> NodeName {
-        let name = NodeName::from(alive.node);
-        let tags = Tags::from_meta(alive.meta);
-        let address = alive.address;
-        let versions = alive.versions;
         let description = NodeDescription {
-            name,
-            address,
-            tags,
-            versions,
+            name: NodeName::from(alive.node),
+            address: alive.address,
+            tags: Tags::from_meta(alive.meta),
+            versions: alive.versions,
         };
         let incarnation = alive.incarnation;
         let state = State::Alive;
@@ -135,25 +142,26 @@ impl Nodes {
             self.gone.remove(alive.node);
             return node.description.name.clone();
         }
+
         let description = share(description);
         let name = description.name.clone();
-        let place = below(rng, self.order.len() + 1);
+        let position = random_below(rng, self.order.len() + 1);
         self.order.push(name.clone());
         let last = self.order.len() - 1;
-        self.order.swap(place, last);
+        self.order.swap(position, last);
         let node = Node {
             description,
             incarnation,
             state,
             suspicion: None,
-            claim: None,
+            name_claim: None,
         };
         self.known.insert(name.clone(), node);
         name
     }
 
-    /// The next node to probe. Every other probe can be an urgent one, so that no claims of others
-    /// keep this node from finding failures itself.
+    /// Returns the next node to probe. At most every second probe is an urgent one, so that other
+    /// nodes' suspicions cannot keep this node from detecting failures itself.
     pub fn next_to_probe(&mut self, rng: &mut ChaCha12Rng) -> Option<(NodeName, &Node)> {
         let urgent = if self.was_urgent {
             None
@@ -174,13 +182,14 @@ impl Nodes {
         None
     }
 
-    /// After each round the order is random again.
+    /// Returns the next node in the probe order that has not failed or left. The order is shuffled
+    /// after each round.
     fn next_in_order(&mut self, rng: &mut ChaCha12Rng) -> Option<NodeName> {
         for _ in 0..=2 * self.order.len() {
             let Some(name) = self.order.get(self.next_probe).cloned() else {
                 self.next_probe = 0;
                 for end in (1..self.order.len()).rev() {
-                    self.order.swap(end, below(rng, end + 1));
+                    self.order.swap(end, random_below(rng, end + 1));
                 }
                 continue;
             };
@@ -196,7 +205,7 @@ impl Nodes {
         self.known.get(name).is_some_and(|node| !node.is_gone())
     }
 
-    /// Probes a node soon, unless many others wait for that.
+    /// Queues a node to be probed out of turn, unless the queue of urgent probes is full.
     pub fn probe_soon(&mut self, name: &str) {
         let is_waiting = self.urgent.iter().any(|waiting| **waiting == *name);
         if !is_waiting && self.urgent.len() < URGENT_MAX {
@@ -204,14 +213,14 @@ impl Nodes {
         }
     }
 
-    /// Forgets the nodes that ended before a time, and returns their names.
+    /// Forgets the nodes that failed or left earlier than `before`, and returns their names.
     pub fn forget_gone(&mut self, before: Duration) -> Vec<NodeName> {
-        let forgotten = self.gone.remove_if(|_, ended_at| *ended_at < before);
+        let forgotten = self.gone.remove_if(|_, gone_at| *gone_at < before);
         let forgotten: Vec<_> = forgotten.map(|(name, _)| name).collect();
         if !forgotten.is_empty() {
-            forgotten
-                .iter()
-                .for_each(|name| drop(self.known.remove(name)));
+            for name in &forgotten {
+                self.known.remove(name);
+            }
             let is_known = |name: &NodeName| self.known.contains_key(name);
             let probed = self.order.iter().take(self.next_probe);
             self.next_probe = probed.filter(|name| is_known(name)).count();
@@ -220,7 +229,8 @@ impl Nodes {
         forgotten
     }
 
-    /// The next nodes that get news. Taking turns reaches all nodes of a small pool for certain.
+    /// Returns the next `count` nodes to gossip to. The nodes take turns instead of being chosen at
+    /// random, which guarantees that a broadcast reaches every node of a small pool.
     pub fn next_for_gossip(
         &mut self,
         count: usize,
@@ -233,8 +243,10 @@ impl Nodes {
                 .order
                 .get(self.next_gossip)
                 .and_then(|name| self.known.get(name));
-            if let Some(Node { description, .. }) = node.filter(|node| is_wanted(node)) {
-                chosen.push((description.name.clone(), description.address));
+            if let Some(node) = node
+                && is_wanted(node)
+            {
+                chosen.push((node.description.name.clone(), node.description.address));
             }
             if chosen.len() == count {
                 break;
@@ -243,8 +255,8 @@ impl Nodes {
         chosen
     }
 
-    /// At most `count` different random nodes that satisfy a condition. Some may be missed if only
-    /// few do.
+    /// Returns up to `count` distinct random nodes for which `is_wanted` is true. The number of
+    /// draws is limited, so some matching nodes may be missed if only a few match.
     pub fn sample(
         &self,
         count: usize,
@@ -256,7 +268,7 @@ impl Nodes {
             if sample.len() == count {
                 break;
             }
-            let Some(name) = self.order.get(below(rng, self.order.len())) else {
+            let Some(name) = self.order.get(random_below(rng, self.order.len())) else {
                 break;
             };
             let Some(node) = self.known.get(name) else {
@@ -272,17 +284,17 @@ impl Nodes {
 
 #[cfg(test)]
 impl Nodes {
-    /// Takes over all nodes that another node knows, except this one itself.
+    /// Copies all nodes that another node knows, except for this node itself.
     pub fn copy(&mut self, other: &Nodes, own_name: &str, rng: &mut ChaCha12Rng) {
         let known = other.known.iter().filter(|(name, _)| ***name != *own_name);
         self.known = known
             .map(|(name, node)| (name.clone(), node.clone()))
             .collect();
-        // Room for a few new nodes. Otherwise the first of them would double the space.
+        // Reserve space for a few new nodes. Otherwise the first one would double the allocation.
         self.order = Vec::with_capacity(self.known.len() + 256);
         self.order.extend(self.known.keys().cloned());
         self.next_probe = self.order.len();
-        self.next_gossip = below(rng, self.order.len());
+        self.next_gossip = random_below(rng, self.order.len());
     }
 }
 
@@ -291,11 +303,12 @@ fn share(description: NodeDescription) -> Arc<NodeDescription> {
     Arc::new(description)
 }
 
-/// A random number from 0 to `end`, without `end`; 0 if that is 0.
-pub(crate) fn below(rng: &mut ChaCha12Rng, end: usize) -> usize {
+/// Returns a random number in `0..end`, or 0 if `end` is 0.
+pub(crate) fn random_below(rng: &mut ChaCha12Rng, end: usize) -> usize {
     let end = u64::try_from(end).unwrap_or(u64::MAX).max(1);
     usize::try_from(rng.next_u64() % end).unwrap_or_default()
 }
 
-/// The nodes of which a large pool may suspect several at once. The others wait for their turn.
+/// The maximum number of nodes that wait for an urgent probe. A large pool may suspect more nodes
+/// at once, and those are probed in their regular turn.
 const URGENT_MAX: usize = 64;

@@ -1,6 +1,6 @@
-//! The pool: takes inputs and the time, returns effects. It detects failures by timeouts, so a
-//! process that was paused would blame others for answers that it has not read yet. The pool
-//! therefore keeps its own clock, which leaves out the times when the process did not run.
+//! The state machine of a pool, which takes inputs and the time, and returns effects. Failures are
+//! detected by timeouts, so a process that was paused would blame other nodes for acks that it has
+//! not read yet. The pool therefore keeps its own clock, which stops while the process is paused.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::effect::{Effect, ExchangeId, JoinId, Notice};
 use crate::keyring::Keyring;
 use crate::leave::urgent;
 use crate::member::{Member, NodeDescription, NodeName};
-use crate::nodes::below;
+use crate::nodes::random_below;
 use crate::state::State;
 use crate::tags::Tags;
 use crate::timers::Timer;
@@ -24,20 +24,21 @@ use crate::wire::serf::LeaveIntent;
 use crate::wire::{WireError, message, packet};
 use crate::{dissemination, exchanges, key_queries, leave, liveness, members, messages, probes};
 
-/// This node's part in a pool.
+/// The state machine with which this node takes part in a gossip pool.
 #[derive(Debug)]
 pub struct Pool {
     pub(crate) state: State,
-    /// The sum of all times when this process did not run.
-    paused: Duration,
-    /// The last timer that was put off because of such a time.
-    put_off: Duration,
+    /// How far the pool's clock is behind the caller's clock: the caller's time at the start, plus
+    /// all the time during which this process was paused.
+    clock_offset: Duration,
+    /// The deadline of the last timer that was postponed because of a pause.
+    postponed_deadline: Duration,
 }
 
-/// What happens to a pool.
+/// An event or a request that the caller passes to `Pool::step`.
 #[derive(Debug)]
 pub enum Input {
-    /// Nothing: a deadline may have passed.
+    /// Only time has passed, so a timer may be due.
     Tick,
     /// A UDP packet.
     Packet {
@@ -50,32 +51,34 @@ pub enum Input {
         from: SocketAddr,
         bytes: Vec<u8>,
     },
-    /// The answer to [`Effect::OpenStream`], or why there is none.
+    /// The reply to an [`Effect::OpenStream`], or the reason why the exchange failed.
     Reply(ExchangeId, Result<Vec<u8>, String>),
-    /// Contacts these nodes. [`Effect::Joined`] has the result.
+    /// Joins the pool through the given addresses. [`Effect::Joined`] reports the result.
     Join(JoinId, Vec<SocketAddr>),
-    /// Leaves the pool. [`Effect::Left`] follows; then the process can end.
+    /// Leaves the pool. The process may exit once [`Effect::Left`] has followed.
     Leave,
-    /// Removes a failed member, from the list too if `prune`. A living one contradicts.
+    /// Marks a failed member as left, and also removes it from the member list if `prune` is true.
+    /// A member that is still alive refutes this.
     ForceLeave {
         name: String,
         prune: bool,
     },
-    /// Lists a member from before a restart as failed, until it is heard from.
+    /// Lists a member that this node knew before a restart as failed, until it is heard from.
     Recall(NodeName, SocketAddr, Tags),
-    /// Takes a recalled member off this node's list, unless it has been heard from.
+    /// Removes a member that `Input::Recall` has listed, unless it has been heard from since.
     Forget(NodeName),
-    /// Replaces the tags of this node.
+    /// Replaces the tags of this node. Gossip spreads the change.
     SetTags(Tags),
-    /// The same, and tells every member at once.
+    /// Replaces the tags of this node, and also sends them directly to every member.
     AnnounceTags(Tags),
-    /// The same, after Consul's agents have seen this node fail. It takes 0.4 s.
+    /// Makes Consul's agents see this node fail, and then announces it again with the given tags.
+    /// The whole sequence takes 0.4 s.
     Reappear(Tags),
-    /// Tells every member at once that this one has stopped for good.
+    /// Tells every member directly that the named member has stopped permanently.
     Stopped(NodeName),
-    /// Tells every member that this one, which may have left before, is here to stay.
+    /// Tells every member that the named member is staying, even if it has left the pool before.
     Returned(NodeName),
-    /// Sends an event to all other members, of at most [`EVENT_BYTES_MAX`].
+    /// Sends a user event of at most [`EVENT_BYTES_MAX`] bytes to all other members.
     /// [`Effect::EventSent`] follows in the same step.
     ///
     /// [`EVENT_BYTES_MAX`]: crate::EVENT_BYTES_MAX
@@ -84,7 +87,7 @@ pub enum Input {
         payload: Vec<u8>,
     },
     SetKeyring(Keyring),
-    /// Sends a request to all members. Each [`Effect::KeyAnswer`] to it has this id.
+    /// Sends a key request to all members. Each resulting [`Effect::KeyAnswer`] carries `id`.
     AskKeys {
         id: u32,
         request: KeyRequest,
@@ -95,17 +98,19 @@ pub enum Input {
 }
 
 impl Pool {
-    /// A pool with only this node. `now` is the time since any fixed point. The seed must be
-    /// random: encryption needs numbers that no other node uses.
+    /// Creates a pool that contains only this node. `now` is the time since any fixed point. The
+    /// seed must be random, because encryption needs nonces that no other node uses.
     ///
     /// # Errors
-    /// If the name, the label or the address cannot be used.
+    /// Fails if the node name, the label or the address is not valid.
     pub fn new(config: PoolConfig, now: Duration, seed: [u8; 32]) -> Result<Pool, ConfigError> {
         config.check()?;
         let mut state = State::new(config, seed);
         let interval = state.timing.probe_interval;
-        let part = f64::from(u8::try_from(below(&mut state.rng, 256)).unwrap_or_default()) / 256.0;
-        state.start_timer(Timer::Probe, interval.mul_f64(part));
+        // The first probe comes after a random fraction of the interval.
+        let draw = u8::try_from(random_below(&mut state.rng, 256)).unwrap_or_default();
+        let fraction = f64::from(draw) / 256.0;
+        state.start_timer(Timer::Probe, interval.mul_f64(fraction));
         let first_push_pull = exchanges::first_push_pull(&mut state);
         state.start_timer(Timer::PushPull, first_push_pull);
         state.start_timer(Timer::Reconnect, state.timing.reconnect_interval);
@@ -113,21 +118,23 @@ impl Pool {
         liveness::announce(&mut state);
         Ok(Pool {
             state,
-            paused: now,
-            put_off: Duration::ZERO,
+            clock_offset: now,
+            postponed_deadline: Duration::ZERO,
         })
     }
 
-    /// The time of the next [`Input::Tick`], unless another input comes first.
+    /// Returns the time at which the caller must send [`Input::Tick`], unless another input comes
+    /// first.
     pub fn next_deadline(&self) -> Duration {
         self.state
             .timers
             .next()
             .unwrap_or(Duration::MAX)
-            .saturating_add(self.paused)
+            .saturating_add(self.clock_offset)
     }
 
-    /// All members in the order of their names, with this node and those that have ended.
+    /// Returns all members sorted by name, including this node and members that have failed or
+    /// left.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.state.members.iter()
     }
@@ -137,13 +144,14 @@ impl Pool {
         &self.state.local.name
     }
 
-    /// The coordinate of this node, or the last one that another node has answered a probe with.
+    /// Returns the network coordinate of a node. For another node, this is the coordinate from its
+    /// latest answer to a probe.
     pub fn coordinate(&self, node: &str) -> Option<Coordinate> {
         let coordinates = &self.state.probes.coordinates;
         if *node == **self.name() {
             Some(coordinates.own)
         } else {
-            coordinates.of(node).copied()
+            coordinates.get(node).copied()
         }
     }
 
@@ -160,8 +168,11 @@ impl Pool {
                 };
                 state.effects.push(Effect::Answer(answer));
             }
-            Input::Packet { from, .. } if !state.allows(from.ip()) => {}
-            Input::Packet { from, bytes } => on_packet(state, from, &bytes),
+            Input::Packet { from, bytes } => {
+                if state.allows(from.ip()) {
+                    on_packet(state, from, &bytes);
+                }
+            }
             Input::Reply(id, reply) => {
                 exchanges::on_reply(state, id, reply.as_deref().map_err(Clone::clone));
             }
@@ -198,6 +209,7 @@ impl Pool {
             Input::AnswerKeys(asker, answer) => key_queries::answer(state, asker, answer),
             Input::Tick => {}
         }
+
         while let Some(timer) = state.timers.pop_due(state.now) {
             on_timer(state, timer);
         }
@@ -206,25 +218,26 @@ impl Pool {
         std::mem::take(&mut state.effects)
     }
 
-    /// Times when this process did not run do not count: other nodes may have answered meanwhile,
-    /// and their packets still wait. So a stopped process or a loaded machine does not declare the
-    /// rest of the pool dead.
+    /// Advances the pool's clock, leaving out any time during which this process was paused. Other
+    /// nodes may have answered in that time, and their packets are still waiting to be read. This
+    /// keeps a stopped process or an overloaded machine from declaring the rest of the pool dead.
     fn advance_clock(&mut self, now: Duration) {
         let late = now.saturating_sub(self.next_deadline());
         if late > LATE_MAX {
-            self.paused += late;
-            let timer = self.state.timers.next().unwrap_or_default();
-            if timer > self.put_off {
-                // Until the packets that waited are read. Only once for each timer: a machine that
-                // is always late must notice failures too.
-                self.paused += self.state.timing.probe_timeout;
-                self.put_off = timer;
+            self.clock_offset += late;
+            let deadline = self.state.timers.next().unwrap_or_default();
+            if deadline > self.postponed_deadline {
+                // Postpone the timer so that the waiting packets are read first. Each timer is
+                // postponed only once, because a machine that is always late must still detect
+                // failures.
+                self.clock_offset += self.state.timing.probe_timeout;
+                self.postponed_deadline = deadline;
             }
         }
         if late > PAUSE_NOTICED {
             self.state.notice(Notice::Paused(late));
         }
-        self.state.now = self.state.now.max(now.saturating_sub(self.paused));
+        self.state.now = self.state.now.max(now.saturating_sub(self.clock_offset));
     }
 }
 
@@ -249,7 +262,7 @@ fn on_timer(state: &mut State, timer: Timer) {
                 .coordinates
                 .retain(|name| state.nodes.get(name).is_some());
         }
-        // `leave::advance` sees that it is no longer set.
+        // `leave::advance` runs after every step, and notices that this timer has expired.
         Timer::Leave => {}
         Timer::Absence => urgent::continue_absence(state),
     }
@@ -257,22 +270,27 @@ fn on_timer(state: &mut State, timer: Timer) {
 
 fn on_packet(state: &mut State, from: SocketAddr, bytes: &[u8]) {
     match read_packet(state, from, bytes) {
-        // Others still know this node from before a restart: it asks for the rest of the pool.
+        // The sender still knows this node from before a restart, so this node asks the sender for
+        // the rest of the pool.
         Ok(()) if exchanges::needs_pool(state) => exchanges::reconnect(state, from),
         Ok(()) => {}
         Err(error) => state.notice(Notice::Refused { from, error }),
     }
 }
 
-/// Handles all messages that can be read, and returns the first error.
+/// Handles every message in a packet that can be decoded, and returns the first error.
 fn read_packet(state: &mut State, from: SocketAddr, bytes: &[u8]) -> Result<(), WireError> {
     let packet = state.envelope.open_packet(bytes)?.into_owned();
     let mut parts = packet::split(&packet)?;
-    // A ping comes last, so that its answer contradicts the claims before it.
+    // Pings are handled last, so that the ack can carry the refutation of any accusation that
+    // arrived in the same packet.
     parts.order_by_key(|part| message::is_ping(part));
     let mut result = Ok(());
     for part in parts {
-        result = result.and(on_message(state, from, part));
+        let outcome = on_message(state, from, part);
+        if result.is_ok() {
+            result = outcome;
+        }
     }
     result
 }
@@ -298,7 +316,8 @@ fn force_leave(state: &mut State, name: &str, prune: bool) {
         node: name,
         prune,
     };
-    if members::on_leave_intent(state, &intent) {
+    let is_new = members::on_leave_intent(state, &intent);
+    if is_new {
         dissemination::spread_user(state, Topic::Intent, &intent.encode());
     }
 }
@@ -311,7 +330,7 @@ fn set_tags(state: &mut State, tags: Tags) {
     }
 }
 
-/// A deadline that is missed by more means that this process did not run.
+/// If a deadline is missed by more than this, the pool assumes that the process was paused.
 const LATE_MAX: Duration = Duration::from_millis(100);
-/// A shorter pause is usual on a loaded machine.
+/// Only pauses longer than this are reported, because shorter ones are normal on a busy machine.
 const PAUSE_NOTICED: Duration = Duration::from_secs(1);

@@ -13,7 +13,7 @@ use crate::wire::message::{Accusation, IndirectPing, Message, Ping};
 use crate::wire::stream::State as NodeState;
 use crate::{exchanges, liveness};
 
-/// Begins the next probe, unless the last one takes longer.
+/// Starts the next probe, unless the previous probe is still in progress.
 pub(crate) fn on_due(state: &mut State) {
     state.start_timer(Timer::Probe, state.timing.probe_interval);
     if state.probes.current.is_some() {
@@ -26,43 +26,42 @@ pub(crate) fn on_due(state: &mut State) {
     let address = node.description.address;
     let is_suspect = node.state == NodeState::Suspect;
     let sequence = state.probes.next_sequence();
-    let nacks_expected = 0;
-    let nacks = 0;
-    let has_stream_answer = false;
-    let node = name.clone();
     state.probes.current = Some(Probe {
         sequence,
         sent_at: state.now,
-        node,
+        node: name.clone(),
         incarnation,
         address,
-        nacks_expected,
-        nacks,
-        has_stream_answer,
+        nacks_expected: 0,
+        nacks: 0,
+        has_stream_answer: false,
     });
+
     let from = state.local.name.clone();
     if is_suspect {
-        warn(
-            state,
-            address,
-            sequence,
-            &Accusation {
-                incarnation,
-                node: &name,
-                from: &from,
-            },
-        );
+        let accusation = Accusation {
+            incarnation,
+            node: &name,
+            from: &from,
+        };
+        ping_suspect(state, address, sequence, &accusation);
     } else {
         let ping = ping(state, sequence, &name, &from);
         send(state, address, &[Message::Ping(ping)]);
     }
+
     state.start_timer(Timer::ProbeTimeout, state.timing.probe_timeout);
     let slowness = state.local.awareness + 1;
     state.start_timer(Timer::ProbeEnd, state.timing.probe_interval * slowness);
 }
 
-/// Pings a suspected node and says so: its answer contradicts the suspicion.
-pub(crate) fn warn(state: &mut State, to: SocketAddr, sequence: u32, accusation: &Accusation<'_>) {
+/// Pings a suspected node and tells it about the suspicion, so that its answer can refute it.
+pub(crate) fn ping_suspect(
+    state: &mut State,
+    to: SocketAddr,
+    sequence: u32,
+    accusation: &Accusation<'_>,
+) {
     let ping = ping(state, sequence, accusation.node, accusation.from);
     send(
         state,
@@ -71,7 +70,8 @@ pub(crate) fn warn(state: &mut State, to: SocketAddr, sequence: u32, accusation:
     );
 }
 
-/// The node has not answered: asks others to probe it, and tries TCP.
+/// Handles a direct probe that got no ack in time: asks other nodes to probe the target, and also
+/// pings it over TCP.
 pub(crate) fn on_timeout(state: &mut State) {
     let Some(probe) = &state.probes.current else {
         return;
@@ -83,6 +83,7 @@ pub(crate) fn on_timeout(state: &mut State) {
     let helpers = state
         .nodes
         .sample(state.timing.indirect_probes, &mut state.rng, is_helper);
+
     let from = state.local.name.clone();
     let mut nacks_expected = 0;
     for (helper, address) in &helpers {
@@ -106,7 +107,7 @@ pub(crate) fn on_timeout(state: &mut State) {
     exchanges::ping(state, target, &ping(state, sequence, &node, &from));
 }
 
-/// The time of the probe is over.
+/// Ends a probe that got no ack over UDP. The target becomes a suspect unless it answered over TCP.
 pub(crate) fn on_end(state: &mut State) {
     let Some(probe) = state.probes.current.take() else {
         return;
@@ -115,10 +116,15 @@ pub(crate) fn on_end(state: &mut State) {
         state.change_awareness(-1);
         return;
     }
-    // If a helper does not answer either, the problem may be at this node. It counts once: agents
-    // of memberlist answer too late for this probe.
-    let is_helped = probe.nacks_expected > 0 && probe.nacks >= probe.nacks_expected;
-    state.change_awareness(if is_helped { 0 } else { 1 });
+
+    // If a helper has not even sent its nack, the problem may be on this node. Several missing
+    // nacks count only once, because agents built on memberlist send theirs too late for this
+    // probe.
+    let has_all_nacks = probe.nacks_expected > 0 && probe.nacks >= probe.nacks_expected;
+    if !has_all_nacks {
+        state.change_awareness(1);
+    }
+
     let from = state.local.name.clone();
     let accusation = Accusation {
         incarnation: probe.incarnation,
@@ -128,13 +134,14 @@ pub(crate) fn on_end(state: &mut State) {
     liveness::suspect(state, &accusation);
 }
 
+/// Handles an ack, either for this node's own probe or for a probe that it runs for another node.
 pub(crate) fn on_ack(state: &mut State, sequence: u32, payload: &[u8]) {
-    if let Some(probe) = state
+    let own_probe = state
         .probes
         .current
-        .take_if(|probe| probe.sequence == sequence)
-    {
-        // An answer that a helper has passed on has none.
+        .take_if(|probe| probe.sequence == sequence);
+    if let Some(probe) = own_probe {
+        // An ack that another node has relayed carries no coordinate.
         if let Ok(coordinate) = Coordinate::decode(payload) {
             let round_trip = state.now.saturating_sub(probe.sent_at);
             state
@@ -155,7 +162,8 @@ pub(crate) fn on_ack(state: &mut State, sequence: u32, payload: &[u8]) {
     }
 }
 
-/// The node has answered by TCP. Its UDP answer still counts until the end of the probe.
+/// Records that the target of the current probe has answered over TCP. The probe stays open, so
+/// that an ack over UDP still counts.
 pub(crate) fn on_stream_ack(state: &mut State, sequence: u32) {
     if let Some(probe) = &mut state.probes.current {
         probe.has_stream_answer |= probe.sequence == sequence;
@@ -168,7 +176,7 @@ pub(crate) fn on_nack(state: &mut State, sequence: u32) {
     }
 }
 
-/// Answers a probe, unless it is for an earlier node with this address.
+/// Answers a ping, unless it is meant for a different node that used to have this address.
 pub(crate) fn on_ping(state: &mut State, from: SocketAddr, ping: &Ping<'_>) {
     if !is_for_self(state, ping) {
         return;
@@ -177,12 +185,11 @@ pub(crate) fn on_ping(state: &mut State, from: SocketAddr, ping: &Ping<'_>) {
     let mut answer = vec![Message::Ack(ping.sequence, &coordinate)];
     let node = ping.source_node;
     let own_name = state.local.name.clone();
-    if let Some(known) = state
-        .nodes
-        .get(node)
-        .filter(|known| known.state == NodeState::Dead)
+    if let Some(known) = state.nodes.get(node)
+        && known.state == NodeState::Dead
     {
-        // It was cut off, and does not know that others take it for failed.
+        // The sender was cut off, and does not know that it was declared dead. Telling it lets it
+        // refute that.
         let incarnation = known.incarnation;
         answer.push(Message::Suspect(Accusation {
             incarnation,
@@ -197,18 +204,15 @@ pub(crate) fn is_for_self(state: &State, ping: &Ping<'_>) -> bool {
     ping.node.is_empty() || *ping.node == *state.local.name
 }
 
-/// Probes a node for another one.
+/// Probes a node on behalf of another node whose direct probe got no ack.
 pub(crate) fn on_indirect_ping(state: &mut State, from: SocketAddr, request: &IndirectPing<'_>) {
     if state.probes.forwarded.len() >= FORWARDED_MAX || !state.allows(request.target.ip()) {
         return;
     }
-    let requester = request.ping.source.unwrap_or(from);
-    let their_sequence = request.ping.sequence;
-    let wants_nack = request.wants_nack;
     let forwarded = ForwardedProbe {
-        requester,
-        sequence: their_sequence,
-        wants_nack,
+        requester: request.ping.source.unwrap_or(from),
+        sequence: request.ping.sequence,
+        wants_nack: request.wants_nack,
     };
     let sequence = state.probes.next_sequence();
     state.probes.forwarded.insert(sequence, forwarded);
@@ -220,7 +224,9 @@ pub(crate) fn on_indirect_ping(state: &mut State, from: SocketAddr, request: &In
 
 pub(crate) fn on_forwarded_timeout(state: &mut State, sequence: u32) {
     let forwarded = state.probes.forwarded.remove(&sequence);
-    if let Some(forwarded) = forwarded.filter(|forwarded| forwarded.wants_nack) {
+    if let Some(forwarded) = forwarded
+        && forwarded.wants_nack
+    {
         send(
             state,
             forwarded.requester,
@@ -240,5 +246,6 @@ pub(crate) fn ping<'a>(state: &State, sequence: u32, node: &'a str, from: &'a st
 
 /// The first version of memberlist's protocol that has nacks.
 const NACK_PROTOCOL: u8 = 4;
-/// Far more than a pool causes: few nodes need the same helper at once.
+/// The maximum number of probes that this node runs for other nodes at once. A healthy pool stays
+/// far below it, because few nodes choose the same helper at the same time.
 const FORWARDED_MAX: usize = 1024;

@@ -1,4 +1,4 @@
-//! The data of a pool. Each part is changed by the functions of its module.
+//! The data of a pool. The logic that changes each part is in the module for that part.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::wire::message::{Alive, Versions};
 
 #[derive(Debug)]
 pub(crate) struct State {
-    /// The time, without the times when this process did not run.
+    /// The pool's own clock, which leaves out the time during which this process was paused.
     pub now: Duration,
     pub timing: Timing,
     pub tag_rules: TagRules,
@@ -32,7 +32,7 @@ pub(crate) struct State {
     pub nodes: Nodes,
     pub members: Members,
     pub broadcasts: Broadcasts,
-    /// The earliest time of the next gossip.
+    /// The earliest time at which the next round of gossip may be sent.
     pub gossip_after: Duration,
     pub probes: Probes,
     pub exchanges: Exchanges,
@@ -40,18 +40,19 @@ pub(crate) struct State {
     pub effects: Vec<Effect>,
 }
 
-/// This node.
+/// The state of this node itself, as opposed to what it knows about other nodes.
 #[derive(Debug)]
 pub(crate) struct Local {
     pub name: NodeName,
     pub address: SocketAddr,
     pub tags: Tags,
     pub incarnation: u32,
-    /// 0 if this node works well. It rises with failed probes and with claims that it has failed:
-    /// both are signs that this node is slow.
+    /// Lifeguard's local health score, where 0 is healthy. The score rises when probes fail and
+    /// when other nodes suspect this node, because both are signs that this node is slow.
     pub awareness: u32,
     pub stage: Stage,
-    /// The living node that has this name in the pool, which ignores this one until then.
+    /// The address of another live node that holds this node's name. The pool ignores this node for
+    /// as long as that node is alive.
     pub name_holder: Option<SocketAddr>,
     pub absence: Option<Absence>,
 }
@@ -95,7 +96,7 @@ impl State {
         self.effects.push(Effect::Notice(notice));
     }
 
-    /// Records who has the name of this node in the pool; none if this node does.
+    /// Records which other node holds this node's name, or `None` if no other node does.
     pub fn set_name_holder(&mut self, holder: Option<SocketAddr>) {
         if self.local.name_holder != holder {
             self.local.name_holder = holder;
@@ -103,23 +104,22 @@ impl State {
         }
     }
 
-    /// Whether a node with this address may take part. A notice names one that may not.
+    /// Returns true if a node with this address may take part in the pool. If it may not, this
+    /// function also emits a `Notice::NotAllowed`.
     pub fn allows(&mut self, address: IpAddr) -> bool {
         let address = address.to_canonical();
-        let AllowedNetworks {
-            networks: allowed,
-            setting,
-        } = &self.allowed_networks;
-        let setting = *setting;
+        let networks = &self.allowed_networks.networks;
         let is_allowed =
-            allowed.is_empty() || allowed.iter().any(|network| network.contains(&address));
+            networks.is_empty() || networks.iter().any(|network| network.contains(&address));
         if !is_allowed {
+            let setting = self.allowed_networks.setting;
             self.notice(Notice::NotAllowed { address, setting });
         }
         is_allowed
     }
 
-    /// Changes the health of this node, within its limits.
+    /// Adjusts this node's local health score, keeping it below `awareness_max`. A positive change
+    /// means that the node appears less healthy.
     pub fn change_awareness(&mut self, by: i32) {
         let max = self.timing.awareness_max.saturating_sub(1);
         self.local.awareness = self.local.awareness.saturating_add_signed(by).min(max);
@@ -134,12 +134,10 @@ impl State {
 
 impl Local {
     pub fn description(&self) -> NodeDescription {
-        let name = self.name.clone();
-        let tags = self.tags.clone();
         NodeDescription {
-            name,
+            name: self.name.clone(),
             address: self.address,
-            tags,
+            tags: self.tags.clone(),
             versions: VERSIONS,
         }
     }
@@ -155,23 +153,25 @@ impl Local {
     }
 }
 
-/// This node lets Consul's agents think that it has failed. It contradicts nobody meanwhile.
+/// A short period in which this node makes Consul's agents believe that it has failed. The node
+/// does not refute accusations during that time.
 #[derive(Debug)]
 pub(crate) struct Absence {
-    /// It returns with these.
+    /// The tags that this node announces when the absence ends.
     pub tags: Tags,
+    /// How many more times this node reports its own failure before the absence ends.
     pub reports_left: u8,
 }
 
-/// Whether this node is in the pool.
+/// How far this node has progressed in leaving the pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     Member,
-    /// The intent to leave is being sent.
+    /// This node is broadcasting its leave intent.
     SendingIntent(Option<BroadcastId>),
-    /// The message that this node has ended is being sent.
+    /// This node is broadcasting the dead message about itself, which says that it has left.
     SendingEnd(Option<BroadcastId>),
-    /// This node only answers probes.
+    /// This node has sent its leave messages, and only keeps answering probes for a moment.
     Answering,
     Left,
 }
@@ -181,8 +181,8 @@ impl Stage {
         self == Stage::Member
     }
 
-    /// Whether the others should think that this node has left.
-    pub fn is_over(self) -> bool {
+    /// Returns true if the other nodes should consider this node to have left.
+    pub fn has_left(self) -> bool {
         !matches!(self, Stage::Member | Stage::SendingIntent(_))
     }
 }
@@ -191,7 +191,7 @@ impl Stage {
 pub(crate) struct Probes {
     last_sequence: u32,
     pub current: Option<Probe>,
-    /// Probes for other nodes, by their sequence numbers here.
+    /// The probes that this node runs for other nodes, by the sequence number that it gave them.
     pub forwarded: SortedMap<u32, ForwardedProbe>,
     pub coordinates: Coordinates,
 }
@@ -210,47 +210,51 @@ pub(crate) struct Probe {
     pub node: NodeName,
     pub incarnation: u32,
     pub address: SocketAddr,
-    /// The helpers that say so if they get no answer either, and those that have.
+    /// The number of helpers that were asked to send a nack if the target does not answer them.
     pub nacks_expected: i32,
     pub nacks: i32,
+    /// True if the target has answered the fallback ping over TCP.
     pub has_stream_answer: bool,
 }
 
-/// A probe for another node, which waits for the answer.
+/// A probe that this node runs on behalf of another node, which is waiting for the result.
 #[derive(Debug)]
 pub(crate) struct ForwardedProbe {
     pub requester: SocketAddr,
-    /// The sequence number of the requester.
+    /// The sequence number that the requester used, and expects in the ack or nack.
     pub sequence: u32,
     pub wants_nack: bool,
 }
 
+/// The TCP exchanges and joins that this node has started.
 #[derive(Debug, Default)]
 pub(crate) struct Exchanges {
-    /// True once this node has the state of another one.
+    /// True once this node has received the full state of another node.
     pub has_joined: bool,
     pub last_id: u64,
-    /// Those without an answer yet.
+    /// The exchanges that are still waiting for a reply.
     pub open: SortedMap<ExchangeId, Purpose>,
     pub joins: SortedMap<JoinId, Join>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Join {
+    /// The number of addresses that have neither answered nor failed yet.
     pub waiting: usize,
     pub result: JoinResult,
 }
 
+/// The reason why this node has opened a TCP exchange.
 #[derive(Debug)]
 pub(crate) enum Purpose {
     Join(JoinId, SocketAddr),
     Compare,
     Probe,
-    /// Pings one of the two addresses of a conflict.
+    /// The exchange pings one of the two addresses that claim the same node name.
     CheckConflict(Conflict, SocketAddr),
 }
 
-/// A name that this node knows at `address`, and has also heard of at `other`.
+/// A node name that this node knows at `address`, and that a node at `other` claims as well.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Conflict {
     pub name: NodeName,
@@ -258,5 +262,6 @@ pub(crate) struct Conflict {
     pub other: SocketAddr,
 }
 
-/// The versions of memberlist and serf that Consul's agents speak.
+/// The protocol versions that this node advertises for memberlist and serf. They are the same as
+/// those of Consul's agents.
 pub(crate) const VERSIONS: Versions = [1, 5, 2, 2, 5, 4];

@@ -1,6 +1,6 @@
-//! How long a suspected node has to answer. Each other node that suspects it too shortens the time,
-//! so a single node with a bad connection seldom declares others dead. Nobody waits for the word of
-//! a node that does not answer itself.
+//! Computes how long a suspected node has to answer. Each additional node that suspects it shortens
+//! the time, so a single node with a bad connection seldom declares others dead. A suspicion never
+//! waits for a confirmation from a node that is not answering itself.
 //!
 //! Source: Dadgar, Phillips, Currey, "Lifeguard: Local Health Awareness for More Accurate Failure
 //! Detection", 2018, section IV.B.
@@ -12,18 +12,18 @@ use crate::config::Timing;
 #[derive(Clone, Debug)]
 pub(crate) struct Suspicion {
     started_at: Duration,
-    /// The first one began the suspicion; the others confirmed it.
+    /// The node that raised the suspicion, followed by the nodes that have confirmed it.
     accusers: Vec<Box<str>>,
-    /// With so many confirmations the time is the shortest.
+    /// The number of confirmations that reduces the timeout to its minimum.
     pub confirmations_max: usize,
     min: Duration,
     max: Duration,
-    /// How often the node was probed again at the end.
-    pub last_chances: u32,
+    /// How many of the final probes before the deadline have been sent to the suspect.
+    pub final_probes: u32,
 }
 
 impl Suspicion {
-    /// A suspicion in a pool with `nodes` nodes.
+    /// Starts a suspicion that the node `from` has raised, in a pool of `nodes` nodes.
     pub fn new(now: Duration, from: &str, nodes: usize, timing: &Timing) -> Self {
         let wanted = usize::try_from(timing.suspicion_mult.saturating_sub(2));
         let confirmations_max = wanted.unwrap_or_default();
@@ -36,39 +36,39 @@ impl Suspicion {
             confirmations_max,
             min,
             max,
-            last_chances: 0,
+            final_probes: 0,
         }
     }
 
-    /// Counts an accuser. True if it is a new one and shortens the time.
+    /// Records a confirmation from the node `from`. Returns true if it shortens the timeout.
     pub fn confirm(&mut self, from: &str) -> bool {
-        let is_new = self.accusers.iter().all(|accuser| **accuser != *from);
-        let is_new = is_new && self.last_chances == 0;
-        let counts = is_new && self.accusers.len() <= self.confirmations_max;
+        let counts = self.may_confirm(from)
+            && self.final_probes == 0
+            && self.accusers.len() <= self.confirmations_max;
         if counts {
             self.accusers.push(from.into());
         }
         counts
     }
 
-    /// Whether somebody else than `own_name` suspects the node.
-    pub fn has_other(&self, own_name: &str) -> bool {
+    /// Returns true if any node other than `own_name` suspects the node.
+    pub fn has_other_accuser(&self, own_name: &str) -> bool {
         self.accusers.iter().any(|accuser| **accuser != *own_name)
     }
 
-    /// Whether another node has not accused it yet.
+    /// Returns true if the node `name` has not raised or confirmed this suspicion yet.
     pub fn may_confirm(&self, name: &str) -> bool {
         self.accusers.iter().all(|accuser| **accuser != *name)
     }
 
-    /// Uses the shortest time: the others know a new address of the node, and no longer care for
-    /// this one.
+    /// Switches to the minimum timeout. This is for a suspect that has reappeared at a new address:
+    /// the other nodes no longer probe the old address, so they will not confirm the suspicion.
     pub fn expect_no_confirmation(&mut self) {
         self.confirmations_max = 0;
     }
 
-    /// When the node is declared dead, if it does not answer before. `witnesses` living nodes may
-    /// still confirm the suspicion.
+    /// Returns the time at which the suspect is declared dead unless it answers. `witnesses` is the
+    /// number of live nodes that could still confirm the suspicion.
     pub fn deadline(&self, witnesses: usize) -> Duration {
         let possible = self.accusers.len() + witnesses;
         let accusers_max = possible.min(self.confirmations_max + 1);
@@ -76,14 +76,15 @@ impl Suspicion {
             return self.started_at + self.min;
         }
         let log = |count: usize| f64::from(u32::try_from(count).unwrap_or(u32::MAX)).ln();
-        let part = log(self.accusers.len()) / log(accusers_max);
-        let cut = self.max.saturating_sub(self.min).mul_f64(part.min(1.0));
-        self.started_at + self.max.saturating_sub(cut)
+        let progress = log(self.accusers.len()) / log(accusers_max);
+        let reduction = self.max.saturating_sub(self.min).mul_f64(progress.min(1.0));
+        self.started_at + self.max.saturating_sub(reduction)
     }
 }
 
-/// The logarithm to base 32 of the size of a pool, at least 1: news takes longer in a larger one.
-/// memberlist has base 10. Here less is enough, since each node tries a suspected one itself.
+/// Returns the factor by which suspicions last longer in a large pool, where gossip is slower. The
+/// factor is the base-32 logarithm of the pool size, and at least 1. memberlist uses base 10, but a
+/// smaller factor is enough here, because every node probes a suspect itself.
 fn scale(nodes: usize) -> f64 {
     f64::from(u32::try_from(nodes).unwrap_or(u32::MAX))
         .log(32.0)

@@ -5,18 +5,21 @@ use std::sync::Arc;
 
 use crate::wire::msgpack::{Reader, Writer};
 
-/// Names with values. They are kept as they travel, since a large pool has many.
+/// A member's tags: a map from names to values. Tags are stored in their wire encoding, which
+/// saves memory in a large pool.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Tags(Arc<[u8]>);
 
-/// The tags do not fit into a message about a node.
+/// The error for tags that are too large for an alive message. It holds their encoded size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the tags have {0} bytes, but the limit is {META_BYTES_MAX}")]
 pub struct TagsError(pub usize);
 
 impl Tags {
+    /// Encodes a map of tags.
+    ///
     /// # Errors
-    /// If the encoded tags have more than 512 bytes.
+    /// Fails if the encoded tags are larger than 512 bytes.
     pub fn new(tags: &BTreeMap<String, String>) -> Result<Self, TagsError> {
         let mut meta = vec![MAP];
         let writer = &mut Writer::new(&mut meta);
@@ -39,16 +42,15 @@ impl Tags {
         &self.0
     }
 
-    /// The value of a tag.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.iter()
             .find(|(known, _)| *known == name)
             .map(|(_, value)| value)
     }
 
-    /// All tags, in no order. What cannot be read is left out.
+    /// Returns all tags, in no particular order. Iteration stops at a tag that cannot be decoded.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        // The oldest agents have only a role, without a name.
+        // The oldest serf agents send a bare role string instead of a map of tags.
         let (role, map) = match &self.0[..] {
             [MAP, map @ ..] => (None, map),
             role => (
@@ -57,8 +59,8 @@ impl Tags {
             ),
         };
         let mut reader = Reader::new(map);
-        let tags = 0..reader.map().unwrap_or_default();
-        let tags = tags.map_while(move |_| Some((reader.text().ok()?, reader.text().ok()?)));
+        let count = reader.map().unwrap_or_default();
+        let tags = (0..count).map_while(move |_| Some((reader.text().ok()?, reader.text().ok()?)));
         role.map(|role| ("role", role)).into_iter().chain(tags)
     }
 }
@@ -69,9 +71,9 @@ impl std::fmt::Debug for Tags {
     }
 }
 
-/// Begins tags in the current form.
+/// The first byte of encoded tags. It distinguishes a map of tags from an old agent's bare role.
 const MAP: u8 = 0xff;
-/// The limit of memberlist.
+/// The maximum size of a node's encoded tags, which is memberlist's limit for node metadata.
 pub const META_BYTES_MAX: usize = 512;
 
 #[cfg(test)]

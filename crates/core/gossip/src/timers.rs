@@ -8,28 +8,29 @@ use tribune_sorted::{SortedMap, SortedSet};
 
 use crate::member::NodeName;
 
-/// The purpose of a timer. Of two that are due at the same time, the first one here comes first.
+/// The purpose of a timer. Timers that are due at the same time fire in the order of these
+/// variants.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// The probed node has not answered directly.
+    /// The target of the current probe has not answered the direct ping in time.
     ProbeTimeout,
-    /// The probe has failed.
+    /// The current probe has run out of time, including its indirect pings.
     ProbeEnd,
     /// The next probe is due.
     Probe,
-    /// A node that was probed for another one has not answered.
+    /// A node that was probed on behalf of another node has not answered in time.
     ForwardedProbe(u32),
-    /// A suspected node has failed.
+    /// A suspected node is due for one of its final probes, or for being declared dead.
     Suspicion(NodeName),
     Gossip,
     PushPull,
-    /// Tries a failed node again.
+    /// The next attempt to reconnect to a failed member is due.
     Reconnect,
-    /// Removes members that ended long ago.
+    /// The members that failed or left long ago are due to be removed.
     Reap,
-    /// The current stage of leaving ends.
+    /// The current stage of leaving the pool has run out of time.
     Leave,
-    /// This node reports its own failure again, or returns.
+    /// This node is feigning a failure, and must now either report it again or reappear.
     Absence,
 }
 

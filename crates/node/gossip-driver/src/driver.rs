@@ -13,7 +13,6 @@ use tribune_gossip::{
     Asker, Effect, Input, JoinId, JoinResult, KeyAnswer, KeyRequest, Keyring, MemberEvent, Members,
     NodeName, Pool, UserEvent,
 };
-use tribune_ordering::CollectOrdered as _;
 use tribune_os::net::sockets::{canonical, set_receive_buffer};
 use tribune_replica::datacenters::PoolCoordinates;
 use tribune_sorted::SortedMap;
@@ -21,38 +20,40 @@ use tribune_sorted::SortedMap;
 use super::log::Log;
 use super::streams;
 
-/// What the rest of the agent wants from the pool.
+/// A request from another part of this agent to the gossip thread.
 #[derive(Debug)]
 pub(super) enum Request {
     Join(Vec<SocketAddr>, oneshot::Sender<JoinResult>),
     Leave(oneshot::Sender<()>),
-    /// [`Input::SendEvent`]. It is answered with the time of the event.
+    /// Carries an [`Input::SendEvent`]. The reply is the Lamport time of the event.
     SendEvent(Input, oneshot::Sender<u64>),
-    /// With the relay factor. The answers come until their receiver is dropped.
+    /// Sends a key request to all members, with the given relay factor. Their answers are delivered
+    /// until the receiver is dropped.
     AskKeys(KeyRequest, u8, KeyAnswers),
     /// Asks for this agent's coordinate. With `true`, it asks for the coordinates of all members.
     Coordinates(bool, oneshot::Sender<PoolCoordinates>),
-    /// Any other input. It is answered after the step.
+    /// Passes any other input to the pool. The reply is sent once the pool has handled it.
     Step(Input, oneshot::Sender<()>),
 }
 
 type KeyAnswers = mpsc::Sender<(NodeName, KeyAnswer)>;
 
 struct KeyQueries {
-    /// The queries that this agent sent, by their ids.
+    /// Where to deliver the answers to each key query that this agent has sent, by query id.
     sent: HashMap<u32, KeyAnswers>,
-    /// Those that this agent has to carry out.
+    /// The queue of key requests that this agent has received and must carry out.
     received: mpsc::Sender<(Asker, KeyRequest)>,
 }
 
-/// A request of another agent by TCP. None closes the connection without an answer.
+/// A request that another agent has sent over TCP. Sending `None` to `answer` closes the connection
+/// without a reply.
 pub(super) struct StreamRequest {
     pub from: SocketAddr,
     pub bytes: Vec<u8>,
     pub answer: oneshot::Sender<Option<Vec<u8>>>,
 }
 
-/// What the rest of the agent learns about the pool.
+/// The channels through which the rest of the agent learns about the pool.
 pub(super) struct Published {
     pub members: watch::Sender<Members>,
     pub events: broadcast::Sender<UserEvent>,
@@ -62,16 +63,17 @@ pub(super) struct Published {
 
 pub(super) struct Driver {
     pool: Pool,
-    began: Instant,
+    started_at: Instant,
     receiver: tokio::net::UdpSocket,
-    /// The same socket. A packet that cannot be sent at once is lost, as on the network.
+    /// A second handle to the UDP socket, for sending without awaiting. A packet that cannot be
+    /// sent immediately is dropped, as the network might have done.
     sender: UdpSocket,
-    /// The address of both sockets.
+    /// The IP address to which the UDP and TCP sockets are bound.
     own_ip: IpAddr,
     published: Published,
-    /// For the time of the event that is being sent.
+    /// Where to report the Lamport time of the user event that is currently being sent.
     event_answer: Option<oneshot::Sender<u64>>,
-    /// The exchanges with other agents. Each one ends with an input.
+    /// The TCP exchanges that this agent has opened. Each task returns an `Input::Reply`.
     exchanges: TaskSet<Input>,
     joins: SortedMap<JoinId, oneshot::Sender<JoinResult>>,
     leaving: Vec<oneshot::Sender<()>>,
@@ -81,10 +83,10 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    /// Needs the context of a tokio runtime.
+    /// Creates the driver. This function must be called within the context of a tokio runtime.
     ///
     /// # Errors
-    /// If the system has no file descriptor left.
+    /// Fails if the system has run out of file descriptors.
     pub fn new(
         pool: Pool,
         socket: UdpSocket,
@@ -94,7 +96,7 @@ impl Driver {
         set_receive_buffer(&socket, RECEIVE_BUFFER_BYTES)?;
         Ok(Self {
             pool,
-            began: Instant::now(),
+            started_at: Instant::now(),
             sender: socket.try_clone()?,
             own_ip: socket.local_addr()?.ip(),
             receiver: tokio::net::UdpSocket::from_std(socket)?,
@@ -124,25 +126,28 @@ impl Driver {
         server.spawn(boxed(streams::serve(listener, sender)));
         let mut buffer = vec![0; PACKET_BYTES_MAX];
         while !self.has_left {
-            let deadline = self.began + self.pool.next_deadline();
+            let deadline = self.started_at + self.pool.next_deadline();
             tokio::select! {
                 biased;
-                // New keys count before their change is confirmed.
+                // Keyring changes come first, so that new keys are in use before this agent
+                // confirms the change.
                 Ok(()) = keyring.changed() => {
                     let keyring = keyring.borrow_and_update().clone();
                     self.step(Input::SetKeyring(keyring));
                 }
-                // Then packets: one may be the answer for which a deadline waits.
+                // Packets come before timers, because one may be the ack that a timer waits for.
                 received = self.receiver.recv_from(&mut buffer) => match received {
                     Ok((len, from)) => {
                         let bytes = buffer.get(..len).unwrap_or_default().to_vec();
                         self.step(Input::Packet { from: canonical(from), bytes });
                     }
-                    // The answer to an earlier packet, such as "port unreachable".
+                    // The error usually reports on an earlier packet, such as "port unreachable".
                     Err(error) => debug!(%error, "cannot receive a gossip packet"),
                 },
                 Some(done) = self.exchanges.join_next(), if !self.exchanges.is_empty() => {
-                    done.into_iter().for_each(|input| self.step(input));
+                    if let Ok(input) = done {
+                        self.step(input);
+                    }
                 }
                 Some(request) = stream_requests.recv() => self.answer(request),
                 Some(request) = requests.recv() => self.accept(request),
@@ -150,7 +155,7 @@ impl Driver {
             }
         }
         for answer in self.leaving {
-            // The caller may be gone.
+            // The caller of `leave` may have stopped waiting.
             let _ = answer.send(());
         }
     }
@@ -181,15 +186,8 @@ impl Driver {
                     relay_factor,
                 });
             }
-            Request::Coordinates(of_all, answer) => {
-                let others = self
-                    .pool
-                    .members()
-                    .take_while(|_| of_all)
-                    .map(|it| &it.name);
-                let known = |name: &NodeName| Some((name.clone(), self.pool.coordinate(name)?));
-                let names = others.chain([self.pool.name()]);
-                let _ = answer.send(names.filter_map(known).collect_map());
+            Request::Coordinates(includes_members, answer) => {
+                let _ = answer.send(self.coordinates(includes_members));
             }
             Request::Step(input, answer) => {
                 self.step(input);
@@ -198,8 +196,23 @@ impl Driver {
         }
     }
 
+    /// Returns this agent's coordinate, and those of all members if `includes_members` is true.
+    fn coordinates(&self, includes_members: bool) -> PoolCoordinates {
+        let mut names = vec![self.pool.name()];
+        if includes_members {
+            names.extend(self.pool.members().map(|member| &member.name));
+        }
+        let mut coordinates = PoolCoordinates::new();
+        for name in names {
+            if let Some(coordinate) = self.pool.coordinate(name) {
+                coordinates.insert(name.clone(), coordinate);
+            }
+        }
+        coordinates
+    }
+
     fn step(&mut self, input: Input) {
-        for effect in self.pool.step(self.began.elapsed(), input) {
+        for effect in self.pool.step(self.started_at.elapsed(), input) {
             self.perform(effect);
         }
     }
@@ -211,10 +224,8 @@ impl Driver {
             answer,
         } = request;
         let mut answer = Some(answer);
-        for effect in self
-            .pool
-            .step(self.began.elapsed(), Input::Request { from, bytes })
-        {
+        let input = Input::Request { from, bytes };
+        for effect in self.pool.step(self.started_at.elapsed(), input) {
             match effect {
                 Effect::Answer(reply) => {
                     if let Some(answer) = answer.take() {
@@ -227,7 +238,8 @@ impl Driver {
         }
     }
 
-    /// A socket for both families takes an IPv4 address in the form of IPv6.
+    /// Converts a destination to the address family of this agent's socket. A dual-stack socket
+    /// needs an IPv4 destination as an IPv4-mapped IPv6 address.
     fn in_own_family(&self, to: SocketAddr) -> SocketAddr {
         match to {
             SocketAddr::V4(to) if self.own_ip.is_ipv6() => {
@@ -253,7 +265,7 @@ impl Driver {
                 let from = self.own_ip;
                 self.exchanges.spawn(boxed(async move {
                     let reply = streams::exchange(from, to, &request, time_max).await;
-                    Input::Reply(id, reply.map_err(|why| why.to_string()))
+                    Input::Reply(id, reply.map_err(|error| error.to_string()))
                 }));
             }
             Effect::Member(event, member) => {
@@ -271,33 +283,41 @@ impl Driver {
                     let _ = answer.send(result);
                 }
             }
-            // If too many wait, the operator learns that this agent did not answer.
-            Effect::KeyRequest(asker, request) => _ = self.keys.received.try_send((asker, request)),
-            Effect::KeyAnswer { id, from, answer } => {
-                _ = self
-                    .keys
-                    .sent
-                    .get(&id)
-                    .map(|answers| answers.try_send((from, answer)));
+            Effect::KeyRequest(asker, request) => {
+                // If the queue is full, the request is dropped, and the operator is told that this
+                // agent did not answer.
+                let _ = self.keys.received.try_send((asker, request));
             }
-            Effect::KnowsPool => drop(self.published.knows_pool.send_replace(true)),
-            Effect::NameHolder(holder) => drop(self.published.name_holder.send_replace(holder)),
+            Effect::KeyAnswer { id, from, answer } => {
+                if let Some(answers) = self.keys.sent.get(&id) {
+                    let _ = answers.try_send((from, answer));
+                }
+            }
+            Effect::KnowsPool => {
+                self.published.knows_pool.send_replace(true);
+            }
+            Effect::NameHolder(holder) => {
+                self.published.name_holder.send_replace(holder);
+            }
             Effect::Left => self.has_left = true,
             Effect::Notice(notice) => self.log.notice(&notice),
-            // Nobody may be interested.
-            Effect::Event(event) => _ = self.published.events.send(event),
+            Effect::Event(event) => {
+                // Sending fails only if nobody has subscribed to events, which is fine.
+                let _ = self.published.events.send(event);
+            }
             Effect::EventSent(time) => {
                 if let Some(answer) = self.event_answer.take() {
                     let _ = answer.send(time);
                 }
             }
-            // Only a request has an answer: see `answer`.
+            // This effect only follows an `Input::Request`, and `Driver::answer` handles it there.
             Effect::Answer(_) => {}
         }
     }
 }
 
-/// The largest datagram.
+/// The size of the buffer for one packet, which holds the largest possible UDP datagram.
 const PACKET_BYTES_MAX: usize = 1 << 16;
-/// Packets of a large pool that arrive while this thread does not run.
+/// The size of the kernel's receive buffer. It must hold the packets that a large pool sends while
+/// the gossip thread is not running.
 const RECEIVE_BUFFER_BYTES: usize = 2 << 20;

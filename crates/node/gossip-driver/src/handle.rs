@@ -1,4 +1,4 @@
-//! What the parts of an agent that do not own a pool can do with it.
+//! A cloneable handle to a gossip pool, for the parts of an agent that do not own the pool.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use tribune_state::coordinate::Coordinate;
 use super::driver::Request;
 use super::known_agents::KnownServer;
 
-/// A pool, as long as this agent is in it.
+/// A handle to a gossip pool. Requests through it work for as long as this agent is in the pool.
 #[derive(Clone, Debug)]
 pub struct PoolHandle {
     /// The name of this agent in the pool.
@@ -33,7 +33,7 @@ impl PoolHandle {
         &self.name
     }
 
-    /// The measured coordinate of this agent.
+    /// Returns the network coordinate of this agent, or `None` if gossip has stopped.
     pub async fn coordinate(&self) -> Option<Coordinate> {
         let coordinates = self
             .send(|answer| Request::Coordinates(false, answer))
@@ -41,7 +41,8 @@ impl PoolHandle {
         coordinates.get(&self.name).map(stored_coordinate)
     }
 
-    /// For the pool of all servers: its datacenters, this agent's first and then the nearest.
+    /// Returns the datacenters in the WAN pool: this agent's first, and then the others by
+    /// distance.
     pub async fn datacenters(&self) -> Vec<Datacenter> {
         let coordinates = self.send(|answer| Request::Coordinates(true, answer)).await;
         Datacenter::all(
@@ -51,18 +52,17 @@ impl PoolHandle {
         )
     }
 
-    /// For the same pool: the servers of one datacenter, also those that have left.
+    /// Returns the servers of one datacenter in the WAN pool, including those that have left.
     pub fn members_in(&self, datacenter: &str) -> Vec<Member> {
-        let is_in = |it: &&Member| it.tags.get("dc") == Some(datacenter);
         self.members
             .borrow()
             .values()
-            .filter(is_in)
+            .filter(|member| member.tags.get("dc") == Some(datacenter))
             .cloned()
             .collect()
     }
 
-    /// For the same pool: the names of its datacenters, also of those whose servers have all left.
+    /// Returns the names of all datacenters in the WAN pool, even if all their servers have left.
     pub fn known_datacenters(&self) -> BTreeSet<String> {
         let members = self.members.borrow();
         members
@@ -72,17 +72,17 @@ impl PoolHandle {
             .collect_set()
     }
 
-    /// For the same pool: the datacenter names that several clusters use.
+    /// Returns the datacenter names that more than one cluster uses in the WAN pool.
     pub fn name_conflicts(&self) -> Vec<NameConflict> {
         NameConflict::all(&self.members.borrow())
     }
 
-    /// The last agent that could not be joined, and why.
+    /// Returns the agent that most recently could not be joined, and the reason.
     pub fn join_failure(&self) -> Option<(String, String)> {
         self.join_failure.borrow().clone()
     }
 
-    /// The servers of all other datacenters that have not left.
+    /// Returns the servers in the WAN pool that belong to other datacenters and have not left.
     pub fn members_outside(&self, datacenter: &str) -> Vec<Member> {
         let is_other = |member: &&Member| {
             member.tags.get("dc").is_some_and(|name| name != datacenter)
@@ -100,7 +100,7 @@ impl PoolHandle {
         self.members.clone()
     }
 
-    /// Lists a server from before a restart as failed, until it answers.
+    /// Lists a server that this agent knew before a restart as failed, until that server answers.
     pub async fn recall(&self, server: &KnownServer) {
         if let Ok(tags) = Tags::new(&server.tags) {
             let input = Input::Recall(server.name.as_str().into(), server.address, tags);
@@ -108,7 +108,7 @@ impl PoolHandle {
         }
     }
 
-    /// Takes a recalled server off this agent's list, unless it has answered since.
+    /// Removes a server that `recall` has listed, unless the server has answered since then.
     pub async fn forget(&self, name: NodeName) {
         self.send(|answer| Request::Step(Input::Forget(name), answer))
             .await;
@@ -122,19 +122,19 @@ impl PoolHandle {
         self.send(|answer| Request::Step(input, answer)).await
     }
 
-    /// Tells every member at once that this one has stopped for good.
+    /// Tells every member directly that the member `name` has stopped permanently.
     pub async fn report_stopped(&self, name: &str) {
         self.send(|answer| Request::Step(Input::Stopped(name.into()), answer))
             .await;
     }
 
-    /// Tells every member that this one, which may have left before, is here to stay.
+    /// Tells every member that the member `name` is staying, even if it has left the pool before.
     pub async fn report_returned(&self, name: &str) {
         self.send(|answer| Request::Step(Input::Returned(name.into()), answer))
             .await;
     }
 
-    /// Sends an event to all agents, this one too.
+    /// Sends a user event to all agents, including this one. Returns `None` if gossip has stopped.
     pub async fn send_event(&self, name: String, payload: Vec<u8>) -> Option<()> {
         let input = Input::SendEvent {
             name: name.clone(),
@@ -143,7 +143,7 @@ impl PoolHandle {
         let time = self
             .send(|answer| Request::SendEvent(input, answer))
             .await?;
-        // Nobody may be interested.
+        // Sending fails only if nobody on this agent has subscribed to events, which is fine.
         let _ = self.events.send(UserEvent {
             time,
             name,
@@ -152,8 +152,8 @@ impl PoolHandle {
         Some(())
     }
 
-    /// Repeats a user event in the form of Consul's agents, if the pool has any. `json` is the
-    /// payload that Tribune's agents received.
+    /// Sends a user event again in Consul's format, if the pool contains any Consul agents. `json`
+    /// is the payload that Tribune's agents received.
     pub async fn copy_event_for_consul(&self, name: &str, json: &[u8]) {
         if !self.members.borrow().values().any(is_consul) {
             return;

@@ -1,9 +1,10 @@
-//! Lists and changes the keys of whole pools, and keeps this agent's keys on disk.
+//! Lists and changes the gossip keys of whole pools, and stores this agent's keys on disk.
 //!
-//! Invariants: an agent saves a change before it confirms it. A key is used or removed only if
-//! every living member has just said that it can do so: otherwise the pool would fall apart.
+//! Invariants: an agent saves a change before it confirms it. A key is made primary or removed only
+//! if every live member has just shown that it can do so, because otherwise the pool would split.
 
 use std::collections::{BTreeMap, HashSet};
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -11,7 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
-use tribune_base::task::{join_all, spawn_blocking};
+use tribune_base::task::{BoxFuture, join_all, spawn_blocking};
 pub use tribune_cluster::server_call::{KeyringRequest, PoolReport};
 use tribune_disk::private_file;
 use tribune_gossip::{
@@ -23,31 +24,26 @@ use tribune_state::Secret;
 
 use super::driver::Request;
 
-/// The most nodes that a report names.
-const NAMED_MAX: usize = 100;
+/// The maximum number of nodes for which a report includes an error message.
+const MESSAGES_MAX: usize = 100;
 
-/// The keys of this agent in one pool, and its way to the other members' keys.
+/// This agent's keyring for one pool, and the means to query the keyrings of the other members.
 #[derive(Clone, Debug)]
 pub struct PoolKeys {
     pub(super) requests: mpsc::Sender<Request>,
     pub(super) members: watch::Receiver<Members>,
-    /// The pool follows each change.
+    /// This agent's keyring. The pool applies every change that is sent to this channel.
     pub keyring: watch::Sender<Keyring>,
 }
 
-/// By node; none for a living member that has not answered.
+/// The answers to a key request, by node. `None` stands for a live member that has not answered.
 type Answers = SortedMap<NodeName, Option<KeyAnswer>>;
 
 impl PoolKeys {
+    /// Sends a key request to the pool, and waits until all live members have answered or the query
+    /// times out.
     async fn ask(&self, request: KeyRequest, relay_factor: u8) -> Answers {
-        let living = || -> HashSet<NodeName> {
-            let members = self.members.borrow();
-            let living = members
-                .values()
-                .filter(|member| member.status == MemberStatus::Alive);
-            living.map(|member| member.name.clone()).collect()
-        };
-        let mut missing = living();
+        let mut missing = self.live_members();
         let mut answers = Answers::new();
         let (sender, mut received) = mpsc::channel(missing.len() + 1);
         // If this agent has left the pool, nobody answers.
@@ -55,79 +51,102 @@ impl PoolKeys {
             .requests
             .send(Request::AskKeys(request, relay_factor, sender))
             .await;
+
         let deadline = Instant::now() + KEY_QUERY_TIME_MAX;
-        let is_alone = !self.keyring.borrow().is_strict();
+        // Unless encryption is enforced, the request goes only to this agent, so no other answer
+        // will come.
+        let is_local_only = !self.keyring.borrow().is_strict();
         while !missing.is_empty()
             && let Ok(Some((node, answer))) = timeout_at(deadline, received.recv()).await
         {
-            if missing.remove(&node) {
+            let was_missing = missing.remove(&node);
+            if was_missing {
                 answers.insert(node, Some(answer));
             }
-            if is_alone {
+            if is_local_only {
                 return answers;
             }
         }
-        answers.extend(
-            missing
-                .intersection(&living())
-                .map(|node| (node.clone(), None)),
-        );
+
+        // A member that has failed or left in the meantime is not reported as silent.
+        for node in missing.intersection(&self.live_members()) {
+            answers.insert(node.clone(), None);
+        }
         answers
+    }
+
+    fn live_members(&self) -> HashSet<NodeName> {
+        self.members
+            .borrow()
+            .values()
+            .filter(|member| member.status == MemberStatus::Alive)
+            .map(|member| member.name.clone())
+            .collect()
     }
 }
 
-/// Carries out a request in these pools. Each comes with the value of [`PoolReport::is_wan`].
-pub async fn carry_out(
-    pools: &[(bool, &PoolKeys)],
-    KeyringRequest {
-        action,
-        key,
-        relay_factor,
-        ..
-    }: &KeyringRequest,
-) -> Vec<PoolReport> {
-    let ask = |action, key: &[u8]| {
-        let request = KeyRequest {
-            action,
-            key: key.to_vec(),
-        };
-        join_all(
-            pools
-                .iter()
-                .map(|(_, pool)| pool.ask(request.clone(), *relay_factor)),
-        )
-    };
-    let reports = |answers: Vec<Answers>| -> Vec<PoolReport> {
-        pools
-            .iter()
-            .zip(answers)
-            .map(|((is_wan, _), answers)| report(*is_wan, answers))
-            .collect()
-    };
-    // A long key would not fit into a packet. No key has this length.
-    let key = key.expose().get(..33).unwrap_or(key.expose());
+/// Carries out a keyring request in each of `pools`, and returns one report per pool. The flag next
+/// to each pool becomes its [`PoolReport::is_wan`].
+pub async fn carry_out(pools: &[(bool, &PoolKeys)], request: &KeyringRequest) -> Vec<PoolReport> {
+    let action = request.action;
+    // A very long key would not fit into a packet, so it is cut to 33 bytes. No valid key has that
+    // length, so the members still refuse it.
+    let key = request.key.expose();
+    let key = key.get(..33).unwrap_or(key);
+
+    // Using or removing a key on only some members would split the pool. So list all keyrings
+    // first, and stop if any member would fail or does not answer.
     if matches!(action, KeyAction::Use | KeyAction::Remove) {
-        let mut lists = ask(KeyAction::List, &[]).await;
-        let text = STANDARD.encode(key);
+        let mut lists = ask_all(pools, KeyAction::List, &[], request.relay_factor).await;
+        let encoded_key = STANDARD.encode(key);
         for list in lists.iter_mut().flat_map(Answers::values_mut).flatten() {
-            list.failure = foreseen(*action, &text, list);
+            list.failure = predict_failure(action, &encoded_key, list);
         }
-        let foreseen = reports(lists);
-        if foreseen
+        let predictions = reports(pools, lists);
+        if predictions
             .iter()
             .any(|report| report.failed + report.silent > 0)
         {
-            return foreseen;
+            return predictions;
         }
     }
-    reports(ask(*action, key).await)
+
+    let answers = ask_all(pools, action, key, request.relay_factor).await;
+    reports(pools, answers)
 }
 
-/// Why a member with these keys would fail.
-fn foreseen(action: KeyAction, key: &str, list: &KeyAnswer) -> Option<String> {
+/// Sends the same key request to all pools concurrently.
+fn ask_all<'a>(
+    pools: &[(bool, &'a PoolKeys)],
+    action: KeyAction,
+    key: &[u8],
+    relay_factor: u8,
+) -> BoxFuture<'a, Vec<Answers>> {
+    let request = KeyRequest {
+        action,
+        key: key.to_vec(),
+    };
+    join_all(
+        pools
+            .iter()
+            .map(move |(_, pool)| pool.ask(request.clone(), relay_factor)),
+    )
+}
+
+fn reports(pools: &[(bool, &PoolKeys)], answers: Vec<Answers>) -> Vec<PoolReport> {
+    pools
+        .iter()
+        .zip(answers)
+        .map(|((is_wan, _), answers)| report(*is_wan, answers))
+        .collect()
+}
+
+/// Returns the error that a member would report for `action`, judging by its list of keys.
+fn predict_failure(action: KeyAction, key: &str, list: &KeyAnswer) -> Option<String> {
     let error = match (&list.failure, action) {
-        (Some(why), _) if *why == KeyError::Empty.to_string() => KeyError::NothingToModify,
-        (Some(why), _) => return Some(why.clone()),
+        // The failure arrives as text, possibly from a Consul agent, so it is matched as text.
+        (Some(message), _) if *message == KeyError::Empty.to_string() => KeyError::NothingToModify,
+        (Some(message), _) => return Some(message.clone()),
         (None, KeyAction::Use) if !list.keys.iter().any(|known| known == key) => {
             KeyError::NotInstalled
         }
@@ -144,20 +163,24 @@ fn report(is_wan: bool, answers: Answers) -> PoolReport {
     let mut messages = BTreeMap::new();
     let mut keys = BTreeMap::<_, (usize, usize)>::new();
     for (node, answer) in answers {
-        let (count, why) = match answer {
-            None => (
-                &mut silent,
-                "no answer; it is down, or has an earlier version".to_owned(),
-            ),
+        let message = match answer {
+            None => {
+                silent += 1;
+                "no answer; it is down, or has an earlier version".to_owned()
+            }
             Some(KeyAnswer {
-                failure: Some(why), ..
-            }) => (&mut failed, why),
+                failure: Some(message),
+                ..
+            }) => {
+                failed += 1;
+                message
+            }
             Some(KeyAnswer {
-                keys: own_keys,
+                keys: member_keys,
                 primary_key,
                 ..
             }) => {
-                for key in own_keys.into_iter().take(2 * KEYS_MAX) {
+                for key in member_keys.into_iter().take(2 * KEYS_MAX) {
                     let is_primary = key == primary_key;
                     let (installed, used) = keys.entry(key).or_default();
                     *installed += 1;
@@ -166,9 +189,8 @@ fn report(is_wan: bool, answers: Answers) -> PoolReport {
                 continue;
             }
         };
-        *count += 1;
-        if messages.len() < NAMED_MAX {
-            messages.insert(node.to_string(), why);
+        if messages.len() < MESSAGES_MAX {
+            messages.insert(node.to_string(), message);
         }
     }
     PoolReport {
@@ -181,7 +203,7 @@ fn report(is_wan: bool, answers: Answers) -> PoolReport {
     }
 }
 
-/// Carries out the requests of members for this agent, one after the other.
+/// Carries out the key requests that this agent receives, one at a time, and sends the answers.
 pub(super) async fn serve(
     pool: PoolKeys,
     file: Option<PathBuf>,
@@ -189,17 +211,17 @@ pub(super) async fn serve(
 ) {
     while let Some((asker, request)) = requests.recv().await {
         let answer = answer(&pool.keyring, file.clone(), request).await;
-        let answer = answer.unwrap_or_else(|why| KeyAnswer {
-            failure: Some(why.to_string()),
+        let answer = answer.unwrap_or_else(|error| KeyAnswer {
+            failure: Some(error.to_string()),
             ..KeyAnswer::default()
         });
         let step = Request::Step(Input::AnswerKeys(asker, answer), oneshot::channel().0);
-        // The pool ends together with this task.
+        // Sending fails only if the pool has stopped, and then this task is about to end too.
         let _ = pool.requests.send(step).await;
     }
 }
 
-/// Why the keys of this agent stay as they are.
+/// Why this agent could not carry out a key request.
 #[derive(Debug, thiserror::Error)]
 enum KeyChangeError {
     #[error(transparent)]
@@ -215,21 +237,22 @@ async fn answer(
 ) -> Result<KeyAnswer, KeyChangeError> {
     let before = keyring.borrow().clone();
     let keys = before.keys_after(action, &key)?;
-    let texts: Vec<String> = keys
+    let encoded_keys: Vec<String> = keys
         .iter()
         .map(|key| STANDARD.encode(key.bytes()))
         .collect();
     if action == KeyAction::List {
-        let primary_key = texts.first().cloned().unwrap_or_default();
+        let primary_key = encoded_keys.first().cloned().unwrap_or_default();
         return Ok(KeyAnswer {
             failure: None,
-            keys: texts,
+            keys: encoded_keys,
             primary_key,
         });
     }
     if keys != before.keys {
         if let Some(file) = file {
-            let save = move || private_file::write(&file, &serde_json::to_vec_pretty(&texts)?);
+            let save =
+                move || private_file::write(&file, &serde_json::to_vec_pretty(&encoded_keys)?);
             spawn_blocking(save).await.map_err(io::Error::from)??;
         }
         tracing::info!(?action, keys = keys.len(), "the gossip keys have changed");
@@ -238,24 +261,34 @@ async fn answer(
     Ok(KeyAnswer::default())
 }
 
-/// The keys in a file, the primary one first; none if there is no file.
+/// Reads the keys from a keyring file, with the primary key first. Returns `None` if the file does
+/// not exist.
 ///
 /// # Errors
-/// If it cannot be read or is damaged. The text has no key.
+/// Fails if the file cannot be read or is damaged. The error message never contains a key.
 pub fn read(file: &Path) -> io::Result<Option<Vec<GossipKey>>> {
-    let parse = |bytes: Vec<u8>| {
-        let json = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
-        let texts: Vec<String> = serde_json::from_slice(json).ok()?;
-        let keys = texts
-            .iter()
-            .map(|text| GossipKey::new(&STANDARD.decode(text).ok()?));
-        keys.collect::<Option<Vec<_>>>()
-            .filter(|keys| (1..=KEYS_MAX).contains(&keys.len()))
+    let Some(bytes) = private_file::read(file).map_err(|error| read_error(file, &error))? else {
+        return Ok(None);
     };
-    let parsed = |bytes| parse(bytes).ok_or_else(|| io::Error::other("it is damaged"));
-    private_file::read(file).and_then(|bytes| bytes.map(parsed).transpose()).map_err(|why| {
-        io::Error::other(format!(
-            "cannot read {file:?}: {why}. Remove it, and set encrypt to the primary key of the pool"
-        ))
-    })
+    let keys = parse_keys(&bytes).ok_or_else(|| read_error(file, &"it is damaged"))?;
+    Ok(Some(keys))
+}
+
+fn read_error(file: &Path, reason: &dyn Display) -> io::Error {
+    io::Error::other(format!(
+        "cannot read {file:?}: {reason}. Remove it, and set encrypt to the primary key of the pool"
+    ))
+}
+
+/// Parses a JSON list of base64 keys, which may start with a byte order mark.
+fn parse_keys(bytes: &[u8]) -> Option<Vec<GossipKey>> {
+    let json = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+    let encoded_keys: Vec<String> = serde_json::from_slice(json).ok()?;
+    if !(1..=KEYS_MAX).contains(&encoded_keys.len()) {
+        return None;
+    }
+    encoded_keys
+        .iter()
+        .map(|encoded| GossipKey::new(&STANDARD.decode(encoded).ok()?))
+        .collect()
 }

@@ -1,5 +1,5 @@
-//! The agents that were last in the pool, on disk. After a restart an agent joins them again, even
-//! if its configuration names none.
+//! Stores on disk which agents were last in the pool. After a restart, an agent joins them again,
+//! even if its configuration lists no addresses to join.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,15 +13,18 @@ use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_replica::agents;
 use tribune_storage::{DiskError, read_file, replace_file};
 
-/// The files of the agents of this datacenter, and of the servers of the others.
+/// The file with the addresses of other agents in this datacenter.
 pub const LAN: &str = "known-agents.json";
+/// The file with the servers of other datacenters.
 pub const WAN: &str = "known-wan-servers.json";
-/// The file of the names of datacenters that were removed.
+/// The file with the names of the datacenters that were removed.
 pub const REMOVED: &str = "removed-datacenters.json";
-/// One that answers is enough to join. An address has at most 64 bytes in the file.
+/// The maximum number of agent addresses that are stored. One agent that answers is enough to join,
+/// and each address takes at most 64 bytes in the file.
 pub const AGENTS_MAX: usize = 64;
 
-/// A server of another datacenter. With it, a datacenter that is down stays listed after a restart.
+/// A stored server of another datacenter. This record keeps a datacenter that is down in the member
+/// list after this agent restarts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownServer {
     pub(super) name: String,
@@ -30,12 +33,19 @@ pub struct KnownServer {
 }
 
 impl KnownServer {
-    /// The members of the WAN pool that are outside a datacenter, and have not left.
+    /// Returns the members of the WAN pool that are outside `datacenter` and have not left.
     pub fn outside(members: &Members, datacenter: &str) -> Vec<KnownServer> {
-        let is_kept = |member: &&Member| {
-            member.status != MemberStatus::Left && member.tags.get("dc") != Some(datacenter)
-        };
-        let known = |member: &Member| KnownServer {
+        members
+            .values()
+            .filter(|member| {
+                member.status != MemberStatus::Left && member.tags.get("dc") != Some(datacenter)
+            })
+            .map(KnownServer::from_member)
+            .collect()
+    }
+
+    fn from_member(member: &Member) -> KnownServer {
+        KnownServer {
             name: member.name.to_string(),
             address: member.address,
             tags: member
@@ -43,12 +53,11 @@ impl KnownServer {
                 .iter()
                 .map(|(name, value)| (name.into(), value.into()))
                 .collect_map(),
-        };
-        members.values().filter(is_kept).map(known).collect()
+        }
     }
 }
 
-/// The other agents of the pool that answer, servers first, at most 64.
+/// Returns the addresses of up to `AGENTS_MAX` other live agents in the pool, with servers first.
 pub fn others(members: &Members, own_name: &str) -> Vec<SocketAddr> {
     let others = members.values().filter(|member| {
         member.status == MemberStatus::Alive && !member.name.eq_ignore_ascii_case(own_name)
@@ -61,25 +70,25 @@ pub fn others(members: &Members, own_name: &str) -> Vec<SocketAddr> {
     others.into_iter().map(|(_, address)| address).collect()
 }
 
-/// Reads the addresses from a data directory; none if there is no file, or not a readable one.
+/// Reads the stored addresses from a data directory. A missing or damaged file gives an empty list.
 ///
 /// # Errors
-/// If the disk fails.
+/// Fails if the disk cannot be read.
 pub fn read(data_dir: &Path, file: &str) -> Result<Vec<SocketAddr>, DiskError> {
     read_list(data_dir, file)
 }
 
-/// The same for the servers of other datacenters.
+/// Reads the stored servers of other datacenters. A missing or damaged file gives an empty list.
 pub fn read_servers(data_dir: &Path) -> Result<Vec<KnownServer>, DiskError> {
     read_list(data_dir, WAN)
 }
 
-/// The same for the names of removed datacenters.
+/// Reads the stored names of removed datacenters. A missing or damaged file gives an empty list.
 pub fn read_removed(data_dir: &Path) -> Result<Vec<String>, DiskError> {
     read_list(data_dir, REMOVED)
 }
 
-/// The same for any list that [`write`] has stored.
+/// Reads a list that [`write`] has stored. A missing or damaged file gives an empty list.
 pub fn read_list<T: DeserializeOwned>(data_dir: &Path, file: &str) -> Result<Vec<T>, DiskError> {
     let bytes = read_file(&FileDisk::open_existing(data_dir)?, file)?;
     Ok(bytes
@@ -87,11 +96,32 @@ pub fn read_list<T: DeserializeOwned>(data_dir: &Path, file: &str) -> Result<Vec
         .unwrap_or_default())
 }
 
-/// Replaces a list in a data directory.
+/// Replaces a stored list in a data directory.
 ///
 /// # Errors
-/// If it cannot be written. The earlier one then remains.
+/// Fails if the list cannot be encoded or written. The previous list is then left intact.
 pub fn write<T: Serialize>(data_dir: &Path, file: &str, agents: &[T]) -> Result<(), DiskError> {
-    let text = serde_json::to_vec(agents).unwrap_or_default();
-    replace_file(&mut FileDisk::open_existing(data_dir)?, file, &text)
+    let json = serde_json::to_vec(agents).map_err(|error| DiskError::Io {
+        call: "encoding",
+        name: file.to_owned(),
+        text: error.to_string(),
+    })?;
+    replace_file(&mut FileDisk::open_existing(data_dir)?, file, &json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_that_cannot_be_encoded_leaves_the_stored_list_intact() {
+        let directory = tempfile::tempdir().unwrap();
+        let data_dir = directory.path();
+        write(data_dir, REMOVED, &["dc2"]).unwrap();
+
+        // JSON cannot represent a map whose keys are tuples.
+        let unencodable = BTreeMap::from([((1, 2), 3)]);
+        assert!(write(data_dir, REMOVED, &[unencodable]).is_err());
+        assert_eq!(read_removed(data_dir).unwrap(), ["dc2"]);
+    }
 }

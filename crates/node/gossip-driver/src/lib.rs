@@ -1,8 +1,9 @@
-//! Runs this agent's part in the gossip pool, on a thread of its own: other agents take one that
-//! does not answer in time for failed, however much work it has.
+//! Runs this agent's part in the gossip pool. Gossip has its own thread, because other agents
+//! declare an agent failed if it does not answer in time, no matter how busy it is.
 //!
-//! [`tribune_gossip::Pool`] decides. One UDP and one TCP socket have the same port.
-//! Invariant: a change is in [`Gossip::members`] before the request that made it is answered.
+//! [`tribune_gossip::Pool`] makes all decisions, and this crate does the IO, on one UDP and one TCP
+//! socket with the same port.
+//! Invariant: a change is visible in [`Gossip::members`] before the request that caused it returns.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -33,8 +34,8 @@ use self::driver::{Driver, Published, Request};
 pub use self::handle::PoolHandle;
 use self::keys::PoolKeys;
 
-/// This agent's part in the pool. It ends when this is dropped. The others then see this agent as
-/// failed, unless [`Gossip::leave`] was called before.
+/// This agent's membership in a gossip pool. Dropping this value stops gossip. The other agents
+/// then see this agent as failed, unless [`Gossip::leave`] was called first.
 #[derive(Debug)]
 pub struct Gossip {
     pub keys: PoolKeys,
@@ -46,7 +47,7 @@ pub struct Gossip {
     thread: Option<JoinHandle<()>>,
 }
 
-/// The sockets of a pool, with the same address and port.
+/// The UDP and TCP sockets of a pool, which are bound to the same address and port.
 #[derive(Debug)]
 pub struct GossipSockets {
     udp: UdpSocket,
@@ -62,21 +63,22 @@ pub enum StartError {
     Io(#[from] io::Error),
 }
 
-/// The pool does not exist any more: this agent has left it or is shutting down.
+/// The error for a request after gossip has stopped: this agent has left the pool or is shutting
+/// down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this agent is no longer in the gossip pool")]
 pub struct Stopped;
 
-/// The most requests of this agent that wait for the pool.
+/// The maximum number of requests that can wait in a queue of the gossip thread.
 const REQUESTS_MAX: usize = 64;
-/// The most events of other agents that wait for a reader. The oldest are dropped first.
+/// The maximum number of user events that can wait for a subscriber. The oldest are dropped first.
 const EVENTS_WAITING_MAX: usize = 256;
 
 impl GossipSockets {
-    /// Binds both sockets. With port 0 the system selects one.
+    /// Binds both sockets. If the port is 0, the operating system selects one.
     ///
     /// # Errors
-    /// If the address is in use, or is not one of this machine.
+    /// Fails if the address is in use, or does not belong to this machine.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let (tcp, udp) = tribune_os::net::sockets::listen_with_udp(address)?;
         tcp.set_nonblocking(true)?;
@@ -84,20 +86,22 @@ impl GossipSockets {
         Ok(Self { udp, tcp })
     }
 
-    /// The address of both sockets.
+    /// Returns the address to which both sockets are bound.
     ///
     /// # Errors
-    /// If the system does not know it.
+    /// Fails if the operating system cannot report the address.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.udp.local_addr()
     }
 }
 
 impl Gossip {
-    /// Starts a pool with only this agent. Changed keys are saved in `key_file`.
+    /// Starts a pool that contains only this agent. Changes to the gossip keys are saved in
+    /// `key_file`.
     ///
     /// # Errors
-    /// If the configuration cannot be used, or the system has no thread or file descriptor left.
+    /// Fails if the configuration is not valid, or if the system has run out of threads or file
+    /// descriptors.
     pub fn start(
         sockets: GossipSockets,
         config: PoolConfig,
@@ -109,32 +113,34 @@ impl Gossip {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
+
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
-        let members = pool
+        let initial_members = pool
             .members()
-            .map(|member| (member.name.clone(), member.clone()));
-        let (publisher, members) = watch::channel(members.collect_map());
+            .map(|member| (member.name.clone(), member.clone()))
+            .collect_map();
+        let (members_sender, members) = watch::channel(initial_members);
         let events = broadcast::Sender::new(EVENTS_WAITING_MAX);
-        let (holder, name_holder) = watch::channel(None);
+        let (name_holder_sender, name_holder) = watch::channel(None);
         let knows_pool = watch::Sender::new(false);
+
         let keys = PoolKeys {
             requests: requests.clone(),
             members: members.clone(),
             keyring,
         };
-        let (key_requests, own_key_requests) = mpsc::channel(REQUESTS_MAX);
-        runtime.spawn(boxed(keys::serve(keys.clone(), key_file, own_key_requests)));
+        let (key_requests, key_inbox) = mpsc::channel(REQUESTS_MAX);
+        runtime.spawn(boxed(keys::serve(keys.clone(), key_file, key_inbox)));
         let keyring = keys.keyring.subscribe();
+
         let name = pool.name().clone();
         let driver = {
             let _context = runtime.enter();
-            let events = events.clone();
-            let knows_pool = knows_pool.clone();
             let published = Published {
-                members: publisher,
-                events,
-                name_holder: holder,
-                knows_pool,
+                members: members_sender,
+                events: events.clone(),
+                name_holder: name_holder_sender,
+                knows_pool: knows_pool.clone(),
             };
             Driver::new(pool, sockets.udp, published, key_requests)?
         };
@@ -143,12 +149,10 @@ impl Gossip {
         let thread = spawn_thread("gossip", move || {
             let work = driver.run(sockets.tcp, inbox, keyring);
             runtime.block_on(stopped.run_until_cancelled(work));
-            // Connections are cancelled: nothing else is left.
+            // Shutting down cancels the open connections, and there is nothing else to wait for.
             runtime.shutdown_background();
         })?;
-        let stop = Some(stop.drop_guard());
-        let thread = Some(thread);
-        let join_failure = watch::Sender::default();
+
         Ok(Gossip {
             keys,
             handle: PoolHandle {
@@ -156,48 +160,49 @@ impl Gossip {
                 requests,
                 members,
                 events,
-                join_failure,
+                join_failure: watch::Sender::default(),
             },
             port,
             name_holder,
             knows_pool,
-            stop,
-            thread,
+            stop: Some(stop.drop_guard()),
+            thread: Some(thread),
         })
     }
 
-    /// All members as they are now, in the order of their names.
+    /// Returns a snapshot of all members, sorted by name.
     pub fn members(&self) -> Vec<Member> {
         self.handle.members.borrow().values().cloned().collect()
     }
 
-    /// The members, and each change of them. A reader that is late sees only the last one. Do not
-    /// hold a borrowed value for long, since the pool waits for it.
+    /// Returns a channel with the current members. A slow reader sees only the latest state. Do not
+    /// hold a borrow of the value for long, because that blocks the gossip thread.
     pub fn watch(&self) -> watch::Receiver<Members> {
         self.handle.members.clone()
     }
 
-    /// True once this agent has the state of another one, or there is no other. Before, it may know
-    /// only a few members.
+    /// Returns a channel that becomes true once this agent has received another agent's full state,
+    /// or knows that it is alone. Until then, the member list may be incomplete.
     pub fn knows_pool(&self) -> watch::Receiver<bool> {
         self.knows_pool.subscribe()
     }
 
-    /// There is no other agent to join: this one knows its whole pool.
+    /// Records that there is no other agent to join, so that the member list counts as complete.
     pub fn is_alone(&self) {
         self.knows_pool.send_replace(true);
     }
 
-    /// The living agent that has the name of this one in the pool, which ignores this one until
-    /// then; none if there is no such agent.
+    /// Returns a channel with the address of another live agent that holds this agent's name, if
+    /// there is one. The pool ignores this agent for as long as the other one is alive.
     pub fn name_holder(&self) -> watch::Receiver<Option<SocketAddr>> {
         self.name_holder.clone()
     }
 
-    /// Joins the pool of other agents, each a host with or without a port. All are tried.
+    /// Joins the pool through the given agents, and tries all of them. Each agent is a host name or
+    /// an IP address, with an optional port.
     ///
     /// # Errors
-    /// If this agent has left the pool.
+    /// Fails if this agent has left the pool.
     pub fn join<'a>(&'a self, agents: &'a [String]) -> BoxFuture<'a, Result<JoinResult, Stopped>> {
         Box::pin(async move {
             let mut addresses = Vec::new();
@@ -217,72 +222,72 @@ impl Gossip {
         })
     }
 
-    /// Keeps the reason for whoever asks why this agent is alone.
-    pub fn note_join_failure(&self, agent: String, why: String) {
-        self.handle.join_failure.send_replace(Some((agent, why)));
+    /// Records why an agent could not be joined, so that diagnostics can explain why this agent is
+    /// alone.
+    pub fn note_join_failure(&self, agent: String, reason: String) {
+        self.handle.join_failure.send_replace(Some((agent, reason)));
     }
 
-    /// Leaves the pool: the others see this agent as left, not as failed. It takes a few seconds.
-    /// Then this agent is no longer in the pool.
+    /// Leaves the pool gracefully, so that the other agents see this agent as left instead of
+    /// failed. This takes a few seconds, and gossip stops afterwards.
     ///
     /// # Errors
-    /// If this agent has left the pool already.
+    /// Fails if this agent has already left the pool.
     pub async fn leave(&self) -> Result<(), Stopped> {
         self.send(Request::Leave).await
     }
 
-    /// Removes a failed member, from the list too if `prune`. A living one comes back. False if
-    /// there is no such member.
+    /// Marks a failed member as left, and also removes it from the member list if `prune` is true.
+    /// A member that is still alive refutes this. Returns false if there is no such member.
     ///
     /// # Errors
-    /// If this agent has left the pool.
+    /// Fails if this agent has left the pool.
     pub async fn force_leave(&self, name: &str, prune: bool) -> Result<bool, Stopped> {
         if !self.handle.members.borrow().contains_key(name) {
             return Ok(false);
         }
-        self.handle
-            .force_leave(name, prune)
-            .await
-            .map(|()| true)
-            .ok_or(Stopped)
+        self.handle.force_leave(name, prune).await.ok_or(Stopped)?;
+        Ok(true)
     }
 
-    /// Sends an event to all other agents, of at most [`EVENT_BYTES_MAX`], and returns its time.
+    /// Sends a user event of at most `EVENT_BYTES_MAX` bytes to all other agents, and returns its
+    /// Lamport time.
     ///
     /// # Errors
-    /// If this agent has left the pool.
+    /// Fails if this agent has left the pool.
     pub async fn send_event(&self, name: String, payload: Vec<u8>) -> Result<u64, Stopped> {
         let input = Input::SendEvent { name, payload };
         self.send(|answer| Request::SendEvent(input, answer)).await
     }
 
-    /// The events of other agents from now on.
+    /// Subscribes to the user events that arrive from now on.
     pub fn events(&self) -> broadcast::Receiver<UserEvent> {
         self.handle.events.subscribe()
     }
 
-    /// Replaces the tags of this agent.
+    /// Replaces the tags of this agent. Gossip spreads the change.
     ///
     /// # Errors
-    /// If this agent has left the pool.
+    /// Fails if this agent has left the pool.
     pub async fn set_tags(&self, tags: Tags) -> Result<(), Stopped> {
         self.send(|answer| Request::Step(Input::SetTags(tags), answer))
             .await
     }
 
-    /// The same, and tells every member at once.
+    /// Replaces the tags of this agent, and also sends them directly to every member.
     ///
     /// # Errors
-    /// If this agent has left the pool.
+    /// Fails if this agent has left the pool.
     pub async fn announce_tags(&self, tags: Tags) -> Result<(), Stopped> {
         self.send(|answer| Request::Step(Input::AnnounceTags(tags), answer))
             .await
     }
 
-    /// The same, after Consul's agents have seen this agent fail. The tags change a moment later.
+    /// Makes Consul's agents see this agent fail, and then announces it again with the given tags.
+    /// The tags change a moment after this function returns.
     ///
     /// # Errors
-    /// If this agent has left the pool.
+    /// Fails if this agent has left the pool.
     pub async fn reappear(&self, tags: Tags) -> Result<(), Stopped> {
         self.send(|answer| Request::Step(Input::Reappear(tags), answer))
             .await
@@ -297,7 +302,7 @@ impl Gossip {
 }
 
 impl Drop for Gossip {
-    /// Waits for the end of the thread, after which the port is free.
+    /// Stops the gossip thread and waits for it to exit, so that the port is free afterwards.
     fn drop(&mut self) {
         self.stop.take();
         if let Some(thread) = self.thread.take() {
@@ -306,10 +311,10 @@ impl Drop for Gossip {
     }
 }
 
-/// The addresses of a host, which may have a port.
-async fn resolve(agent: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+/// Resolves a host to its addresses. `default_port` is used if `agent` does not include a port.
+async fn resolve(agent: &str, default_port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = agent.parse::<IpAddr>() {
-        return Ok(vec![SocketAddr::new(ip, port)]);
+        return Ok(vec![SocketAddr::new(ip, default_port)]);
     }
     let has_port = agent
         .rsplit_once(':')
@@ -317,7 +322,7 @@ async fn resolve(agent: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let found = if has_port {
         lookup_host(agent).await?.collect()
     } else {
-        lookup_host((agent, port)).await?.collect()
+        lookup_host((agent, default_port)).await?.collect()
     };
     Ok(found)
 }

@@ -1,4 +1,4 @@
-//! The log lines about the pool.
+//! Writes the log lines about the gossip pool, and limits how often each warning is repeated.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -8,21 +8,21 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use tribune_gossip::{Member, MemberEvent, MemberStatus, Notice};
 
-/// What other agents cause is logged once in this interval, and at DEBUG each time: it comes as
-/// often as they like.
+/// The minimum time between two warnings of the same kind that other agents cause, since they can
+/// cause any number of them. Repetitions within this time are logged at DEBUG.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The times of the last warnings.
+/// Logs gossip events, and remembers when each kind of warning was last written.
 #[derive(Debug, Default)]
 pub struct Log {
     name_conflict_at: Option<Instant>,
     accused_at: Option<Instant>,
     refused_at: Option<Instant>,
-    /// The addresses outside of the allowed networks that the log has named.
+    /// The addresses outside the allowed networks for which a warning has already been logged.
     not_allowed: HashSet<IpAddr>,
 }
 
-/// Further addresses outside of the allowed networks are logged at DEBUG only.
+/// The maximum number of disallowed addresses that get a warning. Any others are logged at DEBUG.
 pub const NOT_ALLOWED_MAX: usize = 64;
 
 impl Log {
@@ -51,7 +51,7 @@ impl Log {
             Notice::NameConflict { .. } => &mut self.name_conflict_at,
             Notice::Accused { .. } => &mut self.accused_at,
             Notice::Refused { .. } => &mut self.refused_at,
-            // Nobody else causes it.
+            // Other agents cannot cause a pause, so that warning needs no rate limit.
             Notice::Paused(_) | Notice::NotAllowed { .. } => &mut None,
         };
         if last.is_some_and(|at| at.elapsed() < REPEAT_INTERVAL) {
@@ -85,11 +85,13 @@ impl Log {
         }
     }
 
-    /// Such an agent goes on trying, so it is named only once.
+    /// Warns about an address outside the allowed networks. Each address gets only one warning,
+    /// because the agent behind it keeps trying.
     fn not_allowed(&mut self, address: IpAddr, setting: &str) {
-        if self.not_allowed.len() >= NOT_ALLOWED_MAX || !self.not_allowed.insert(address) {
+        if self.not_allowed.len() >= NOT_ALLOWED_MAX || self.not_allowed.contains(&address) {
             return debug!(%address, "ignored gossip from an address that is not allowed");
         }
+        self.not_allowed.insert(address);
         warn!(
             %address,
             "ignored an agent: its address is not in {setting}. If it belongs to this cluster, add \

@@ -1,4 +1,5 @@
-//! The cluster of this agent, on disk. After a restart it uses no other one.
+//! Stores on disk which cluster this agent belongs to, so that it does not switch to another
+//! cluster after a restart.
 
 use std::path::Path;
 
@@ -6,40 +7,39 @@ use tribune_disk::FileDisk;
 use tribune_replica::clusters::ClusterId;
 use tribune_storage::{DiskError, read_file, replace_file};
 
-/// The name of the file. An operator deletes it, so that the agent takes another cluster.
+/// The name of the file with the cluster id. An operator deletes this file to let the agent join a
+/// different cluster.
 pub const FILE: &str = "cluster-id";
 
-/// Begins the word with the cluster whose place this one has taken. Earlier versions ignore it.
+/// The prefix of the field with the id of the cluster that the current one has replaced. Earlier
+/// versions of Tribune ignore this field.
 const EARLIER: &str = "earlier=";
-/// Begins the word with the number of its servers.
+/// The prefix of the field with the number of servers in the cluster.
 const SIZE: &str = "servers=";
 
-/// What an agent remembers of its cluster.
+/// What an agent remembers about its cluster across restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RememberedCluster {
     pub id: ClusterId,
-    /// The cluster to which a client agent returns when it can.
+    /// The cluster that a client agent used before this one, and returns to when it can.
     pub earlier: Option<ClusterId>,
-    /// The number of its servers, for a client agent.
+    /// The number of servers in the cluster, as a client agent has recorded it, or 0 if unknown.
     pub size: usize,
 }
 
-/// Reads the cluster from a data directory; none if there is no file, or not a readable one.
+/// Reads the remembered cluster from a data directory. Returns `None` if the file is missing or
+/// damaged.
 ///
 /// # Errors
-/// If the disk fails.
+/// Fails if the disk cannot be read.
 pub fn read(data_dir: &Path) -> Result<Option<RememberedCluster>, DiskError> {
     let bytes = read_file(&FileDisk::open_existing(data_dir)?, FILE)?;
     Ok(bytes.and_then(|bytes| parse(str::from_utf8(&bytes).ok()?)))
 }
 
 fn parse(text: &str) -> Option<RememberedCluster> {
-    let value = |name| {
-        text.split_whitespace()
-            .find_map(|word| word.strip_prefix(name))
-    };
-    let earlier = value(EARLIER).and_then(|id| id.parse().ok());
-    let size = value(SIZE)
+    let earlier = field(text, EARLIER).and_then(|id| id.parse().ok());
+    let size = field(text, SIZE)
         .and_then(|size| size.parse().ok())
         .unwrap_or_default();
     Some(RememberedCluster {
@@ -49,24 +49,31 @@ fn parse(text: &str) -> Option<RememberedCluster> {
     })
 }
 
-/// Replaces the cluster in a data directory.
+/// Returns the rest of the first word in `text` that starts with `prefix`.
+fn field<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
+    text.split_whitespace()
+        .find_map(|word| word.strip_prefix(prefix))
+}
+
+/// Replaces the remembered cluster in a data directory.
 ///
 /// # Errors
-/// If it cannot be written. The earlier one then remains.
+/// Fails if the file cannot be written. The previous content is then left intact.
 pub fn write(data_dir: &Path, cluster: &RememberedCluster) -> Result<(), DiskError> {
     replace_file(
         &mut FileDisk::open_existing(data_dir)?,
         FILE,
-        text(cluster).as_bytes(),
+        file_content(cluster).as_bytes(),
     )
 }
 
-fn text(RememberedCluster { id, earlier, size }: &RememberedCluster) -> String {
-    let earlier = earlier.map(|earlier| format!(" {EARLIER}{}", earlier.id));
-    let size = (*size > 0).then(|| format!(" {SIZE}{size}"));
-    format!(
-        "{id}{}{}\n",
-        earlier.unwrap_or_default(),
-        size.unwrap_or_default()
-    )
+fn file_content(cluster: &RememberedCluster) -> String {
+    let mut words = vec![cluster.id.to_string()];
+    if let Some(earlier) = cluster.earlier {
+        words.push(format!("{EARLIER}{}", earlier.id));
+    }
+    if cluster.size > 0 {
+        words.push(format!("{SIZE}{}", cluster.size));
+    }
+    words.join(" ") + "\n"
 }

@@ -1,4 +1,4 @@
-//! The TCP connections of the pool. Each has one request and at most one answer.
+//! The TCP connections of the pool. Each connection carries one request and at most one answer.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
@@ -19,19 +19,20 @@ use tribune_os::net::tcp::is_client_gone;
 
 use super::driver::StreamRequest;
 
-/// The most connections that other agents have at a time. Further ones wait until one ends.
+/// The maximum number of open connections from other agents. Further connections wait to be
+/// accepted until one closes.
 pub(super) const CONNECTIONS_MAX: usize = 128;
-/// Of one address, so that nobody can take all.
+/// Limits the connections from one IP address, so that a single peer cannot use them all.
 const CONNECTIONS_PER_ADDRESS_MAX: usize = CONNECTIONS_MAX / 2;
-/// The most bytes of their requests that are in memory. At this limit they are read no further.
+/// The maximum memory for all incoming requests together. Reading pauses at this limit.
 const INBOX_BYTES_MAX: usize = 64 << 20;
-/// The first part of a message, enough for a small pool.
+/// The initial size of the buffer for a message, which is enough for the state of a small pool.
 const FIRST_BYTES: usize = 16 << 10;
-/// The most bytes that are read at a time: less than a millisecond of work.
+/// The maximum number of bytes per read, so that each read takes less than a millisecond of work.
 const READ_BYTES_MAX: u64 = 64 << 10;
-/// A connection of another agent ends after this time, as in memberlist.
+/// An incoming connection is closed after this time, as in memberlist.
 const CONNECTION_TIME_MAX: Duration = Duration::from_secs(10);
-/// A pause after a failure to accept, such as too many open files.
+/// How long to wait after accepting has failed, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Accepts the connections of other agents.
@@ -52,11 +53,16 @@ pub(super) async fn serve(listener: std::net::TcpListener, requests: mpsc::Sende
             .accept()
             .await
             .map(|(stream, from)| (stream, canonical(from)));
-        while let Some(ended) = connections.try_join_next() {
-            let count = ended.ok().and_then(|ended| open.get_mut(&ended));
-            count.into_iter().for_each(|count| *count -= 1);
+
+        while let Some(finished) = connections.try_join_next() {
+            if let Ok(ip) = finished
+                && let Some(count) = open.get_mut(&ip)
+            {
+                *count -= 1;
+            }
         }
         open.retain(|_, count| *count > 0);
+
         match accepted {
             Ok((_, from)) if open.get(&from.ip()) >= Some(&CONNECTIONS_PER_ADDRESS_MAX) => {
                 debug!(%from, "refused a gossip connection: this address has too many");
@@ -84,7 +90,7 @@ pub(super) async fn serve(listener: std::net::TcpListener, requests: mpsc::Sende
     }
 }
 
-/// Reads a request and answers it.
+/// Reads one request from an incoming connection, passes it to the pool, and writes the answer.
 async fn receive(
     mut stream: TcpStream,
     from: SocketAddr,
@@ -128,7 +134,8 @@ pub(super) async fn exchange(
     request: &[u8],
     time_max: Duration,
 ) -> Result<Vec<u8>, ExchangeError> {
-    // This agent limits the number of its own exchanges, so each has its own limit of bytes.
+    // Each outgoing exchange has its own memory limit instead of a shared one, because this agent
+    // already limits how many exchanges it opens.
     let inbox = Arc::new(Semaphore::new(2 * STREAM_BYTES_MAX));
     let work = async {
         let socket = match to {
@@ -140,7 +147,8 @@ pub(super) async fn exchange(
         }
         let mut stream = socket.connect(to).await?;
         stream.write_all(request).await?;
-        Ok(read_message(&mut stream, &inbox).await?.0)
+        let (reply, _permit) = read_message(&mut stream, &inbox).await?;
+        Ok(reply)
     };
     let result: io::Result<Vec<u8>> = timeout(time_max, work)
         .await
@@ -164,12 +172,11 @@ async fn read_message(
             permit.merge(reserve(&mut bytes, inbox).await?);
         }
         let free = u64::try_from(bytes.capacity() - bytes.len()).unwrap_or(u64::MAX);
-        if (&mut *stream)
+        let read_bytes = (&mut *stream)
             .take(free.min(READ_BYTES_MAX))
             .read_buf(&mut bytes)
-            .await?
-            == 0
-        {
+            .await?;
+        if read_bytes == 0 {
             return Err(ErrorKind::UnexpectedEof.into());
         }
         let found = end.find(&bytes);
@@ -183,12 +190,12 @@ async fn read_message(
                 "the message is too large",
             ));
         }
-        // The same thread answers probes, and more bytes may wait already.
+        // Yield, because this thread also answers probes, and the next read may not have to wait.
         yield_now().await;
     }
 }
 
-/// Doubles the room for a message.
+/// Doubles the capacity of a message buffer, once `inbox` has permits for the additional bytes.
 async fn reserve(bytes: &mut Vec<u8>, inbox: &Arc<Semaphore>) -> io::Result<OwnedSemaphorePermit> {
     let more = bytes.len().max(FIRST_BYTES);
     let permits = u32::try_from(more).unwrap_or(u32::MAX);

@@ -1,5 +1,5 @@
-//! Network coordinates. Each probe measures a round trip, and moves this node in a space where the
-//! distance between any two nodes predicts theirs.
+//! Network coordinates. Each probe measures a round-trip time, and moves this node within a space
+//! in which the distance between any two nodes predicts the round-trip time between them.
 //!
 //! Source: Dabek and others, "Vivaldi: A Decentralized Network Coordinate System" (2004); Ledlie
 //! and others, "Network Coordinates in the Wild" (2007), for the filter and for gravity.
@@ -19,7 +19,7 @@ use crate::wire::coordinate::{Coordinate, DIMENSIONS, ERROR_MAX, HEIGHT_MIN};
 #[derive(Debug, Default)]
 pub(crate) struct Coordinates {
     pub own: Coordinate,
-    /// What the space has missed in the last round trips, in seconds.
+    /// The differences between the most recent round-trip times and the distances, in seconds.
     residuals: [f64; RESIDUALS],
     peers: SortedMap<NodeName, Peer>,
 }
@@ -27,12 +27,12 @@ pub(crate) struct Coordinates {
 #[derive(Debug)]
 struct Peer {
     coordinate: Coordinate,
-    /// In seconds, the newest first.
+    /// The last three round-trip times to this peer, in seconds, with the newest first.
     round_trips: [f64; 3],
 }
 
 impl Coordinates {
-    pub fn of(&self, node: &str) -> Option<&Coordinate> {
+    pub fn get(&self, node: &str) -> Option<&Coordinate> {
         self.peers.get(node).map(|peer| &peer.coordinate)
     }
 
@@ -40,7 +40,7 @@ impl Coordinates {
         self.peers.retain(|name, _| is_known(name));
     }
 
-    /// Learns from a round trip to a node that has this coordinate.
+    /// Updates this node's coordinate from a round trip to `node`, whose coordinate is `other`.
     pub fn measure(&mut self, node: NodeName, other: Coordinate, round_trip: Duration) {
         if round_trip > ROUND_TRIP_MAX || !is_plausible(&other) {
             return;
@@ -62,53 +62,57 @@ impl Coordinates {
         let [_, measured, _] = sorted;
 
         let own = &mut self.own;
-        let miss = measured - predicted(own, &other);
+        let residual = measured - predicted(own, &other);
         let weight = own.error / (own.error + other.error).max(DISTANCE_MIN);
-        let error = own.error + PACE * weight * (miss.abs() / measured - own.error);
+        let error = own.error + CORRECTION_RATE * weight * (residual.abs() / measured - own.error);
         own.error = error.min(ERROR_MAX);
-        push(own, &other, PACE * weight * miss, newest.to_bits());
+        apply_force(
+            own,
+            &other,
+            CORRECTION_RATE * weight * residual,
+            newest.to_bits(),
+        );
 
         self.residuals.rotate_right(1);
         self.residuals[0] = measured - distance(own, &other);
-        // The other node adds the other half.
+        // The adjustment is half of the average residual, because a prediction adds the adjustments
+        // of both nodes.
         own.adjustment = self.residuals.iter().sum::<f64>() / (2 * RESIDUALS) as f64;
 
         // Without gravity, the whole pool would drift away from the origin.
         let origin = Coordinate::default();
-        push(
-            own,
-            &origin,
-            -(predicted(own, &origin) / GRAVITY_SCALE).powi(2),
-            0,
-        );
+        let gravity = -(predicted(own, &origin) / GRAVITY_SCALE).powi(2);
+        apply_force(own, &origin, gravity, 0);
         if !is_plausible(own) {
-            (self.own, self.residuals) = Default::default();
+            self.own = Coordinate::default();
+            self.residuals = [0.0; RESIDUALS];
         }
     }
 }
 
-/// Moves a coordinate away from another one. The seed chooses the way if both are in one place.
-fn push(own: &mut Coordinate, other: &Coordinate, force: f64, seed: u64) {
+/// Moves `own` away from `other`, or towards it if `force` is negative. If the two coordinates
+/// coincide, `seed` determines a random direction.
+fn apply_force(own: &mut Coordinate, other: &Coordinate, force: f64, seed: u64) {
     let mut direction = difference(own, other);
-    let apart = length(&direction);
-    if apart > DISTANCE_MIN {
-        own.height = (own.height + (own.height + other.height) * force / apart).max(HEIGHT_MIN);
+    let separation = length(&direction);
+    if separation > DISTANCE_MIN {
+        own.height =
+            (own.height + (own.height + other.height) * force / separation).max(HEIGHT_MIN);
     } else {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         direction = direction.map(|_| f64::from(rng.next_u32().cast_signed()));
     }
     let scale = force / length(&direction);
-    own.vec
-        .iter_mut()
-        .zip(direction)
-        .for_each(|(place, part)| *place += part * scale);
+    for (component, step) in own.vec.iter_mut().zip(direction) {
+        *component += step * scale;
+    }
 }
 
+/// Returns the predicted round-trip time between two coordinates, in seconds.
 fn predicted(one: &Coordinate, other: &Coordinate) -> f64 {
-    let plain = distance(one, other);
-    Some(plain + one.adjustment + other.adjustment)
-        .filter(|sum| *sum > 0.0)
-        .unwrap_or(plain)
+    let unadjusted = distance(one, other);
+    let adjusted = unadjusted + one.adjustment + other.adjustment;
+    if adjusted > 0.0 { adjusted } else { unadjusted }
 }
 
 fn distance(one: &Coordinate, other: &Coordinate) -> f64 {
@@ -117,10 +121,9 @@ fn distance(one: &Coordinate, other: &Coordinate) -> f64 {
 
 fn difference(one: &Coordinate, other: &Coordinate) -> [f64; DIMENSIONS] {
     let mut parts = one.vec;
-    parts
-        .iter_mut()
-        .zip(other.vec)
-        .for_each(|(part, other)| *part -= other);
+    for (part, other_part) in parts.iter_mut().zip(other.vec) {
+        *part -= other_part;
+    }
     parts
 }
 
@@ -128,7 +131,7 @@ fn length(parts: &[f64; DIMENSIONS]) -> f64 {
     parts.iter().map(|part| part * part).sum::<f64>().sqrt()
 }
 
-/// False also for numbers that are not finite.
+/// Returns true if all numbers in a coordinate are finite and within a realistic range.
 fn is_plausible(coordinate: &Coordinate) -> bool {
     let Coordinate {
         vec,
@@ -140,15 +143,15 @@ fn is_plausible(coordinate: &Coordinate) -> bool {
     vec.iter().chain([adjustment, height]).all(is_near) && (0.0..=ERROR_MAX).contains(error)
 }
 
-/// The part of a miss that one measurement corrects, at most.
-const PACE: f64 = 0.25;
+/// The largest fraction of a prediction error that a single measurement corrects.
+const CORRECTION_RATE: f64 = 0.25;
 /// The number of round trips that the adjustment averages.
 const RESIDUALS: usize = 20;
-/// In seconds. Shorter distances are noise.
+/// The smallest meaningful distance, in seconds. Anything shorter is noise.
 const DISTANCE_MIN: f64 = 1e-6;
 /// At this distance from the origin, in seconds, gravity pulls by one second.
 const GRAVITY_SCALE: f64 = 150.0;
-/// A longer round trip is not that of a network.
+/// A longer round trip than this is ignored, because network latency cannot explain it.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

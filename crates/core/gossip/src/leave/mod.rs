@@ -1,8 +1,9 @@
-//! A node that just stops seems to have failed. So a node leaves the pool in stages: it
-//! sends its intent, then its end, and then for some time answers the nodes that received neither.
+//! Leaving the pool. A node that simply stops appears to have failed, so a node leaves in stages.
+//! It broadcasts a leave intent, then a dead message about itself, and then keeps answering probes
+//! for a while, for the sake of nodes that have received neither message.
 //!
-//! A node whose name belongs to another one sends neither: the pool would think that the other one
-//! leaves.
+//! If another node holds this node's name, this node sends neither message, because the pool would
+//! think that the other node is leaving.
 
 pub(crate) mod urgent;
 
@@ -18,7 +19,7 @@ use crate::wire::message::{Accusation, Message};
 use crate::wire::serf::LeaveIntent;
 use crate::{liveness, members};
 
-/// Begins to leave. Later calls have no effect.
+/// Starts to leave the pool. Later calls have no effect.
 pub(crate) fn begin(state: &mut State) {
     if !state.local.stage.is_member() {
         return;
@@ -40,7 +41,7 @@ pub(crate) fn begin(state: &mut State) {
     members::on_leave_intent(state, &intent);
 }
 
-/// Begins the next stage if the current one is complete.
+/// Moves on to the next stage of leaving if the current stage is complete or has timed out.
 pub(crate) fn advance(state: &mut State) {
     let is_alone = !state.nodes.iter().any(|(_, node)| liveness::is_alive(node));
     let is_over = !state.timers.is_set(&Timer::Leave) || is_alone;

@@ -1,5 +1,5 @@
-//! News that decides which servers Consul's agents use. Gossip needs a second or more to reach a
-//! large pool, so this news also goes straight to every node.
+//! Urgent announcements that affect which servers Consul's agents use. Gossip needs a second or
+//! more to reach a large pool, so these messages are also sent directly to every node.
 //!
 //! Consul 1.8.7 adds a member to its servers when the member's tags change, but removes one only
 //! when it fails with the tags of a server. So a server that withdraws is absent for a moment: it
@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::broadcasts::Topic;
 use crate::dissemination::{send_to_all, spread_user};
 use crate::liveness::ABSENCE;
-use crate::member::{Member, MemberStatus};
+use crate::member::MemberStatus;
 use crate::state::{Absence, State};
 use crate::tags::Tags;
 use crate::timers::Timer;
@@ -18,16 +18,18 @@ use crate::wire::message::{Accusation, Message};
 use crate::wire::serf::{JoinIntent, LeaveIntent};
 use crate::{liveness, members};
 
-/// An absent node reports its failure this often, since packets get lost.
+/// How many times an absent node reports its own failure, since packets can be lost.
 const FAILURE_REPORTS: u8 = 4;
-/// Consul's agents handle a return before a failure if both wait, so they must be well apart.
+/// The pause after each failure report. If a failure and a rejoin are both waiting to be processed,
+/// Consul's agents handle the rejoin first, so the two must arrive well apart.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The time of a member's leave grows a little with each exchange of states. A message that is
-/// this far ahead is later than any of those times.
+/// How far `vouch_for` advances the Lamport clock. The recorded time of a member's leave grows a
+/// little with each push/pull exchange, and the join intent must be later than all those times.
 const VOUCH_AHEAD: u64 = 1024;
 
-/// Begins an absence, or begins it again.
+/// Starts or restarts an absence: this node reports its own failure a few times, and then returns
+/// with `tags`.
 pub(crate) fn reappear(state: &mut State, tags: Tags) {
     state.local.absence = Some(Absence {
         tags,
@@ -36,15 +38,14 @@ pub(crate) fn reappear(state: &mut State, tags: Tags) {
     continue_absence(state);
 }
 
+/// Sends the next failure report of an absence, or ends the absence after the last report.
 pub(crate) fn continue_absence(state: &mut State) {
-    let absence = state
-        .local
-        .absence
-        .take()
-        .filter(|_| state.local.stage.is_member());
-    let Some(Absence { tags, reports_left }) = absence else {
+    let Some(Absence { tags, reports_left }) = state.local.absence.take() else {
         return;
     };
+    if !state.local.stage.is_member() {
+        return;
+    }
     let Some(reports_left) = reports_left.checked_sub(1) else {
         replace_tags(state, tags);
         return announce(state);
@@ -61,7 +62,7 @@ pub(crate) fn continue_absence(state: &mut State) {
     state.start_timer(Timer::Absence, REPORT_INTERVAL);
 }
 
-/// Gives this node other tags, and lets gossip spread them.
+/// Replaces the tags of this node, and broadcasts the change.
 pub(crate) fn replace_tags(state: &mut State, tags: Tags) {
     state.local.tags = tags;
     state.local.incarnation = liveness::next_incarnation(state.local.incarnation);
@@ -69,7 +70,7 @@ pub(crate) fn replace_tags(state: &mut State, tags: Tags) {
     liveness::announce(state);
 }
 
-/// Tells every node the tags of this one.
+/// Sends this node's alive message, which contains its tags, directly to every node.
 pub(crate) fn announce(state: &mut State) {
     if state.local.stage.is_member() && state.local.absence.is_none() {
         let alive = Message::Alive(state.local.describe()).encode();
@@ -77,7 +78,8 @@ pub(crate) fn announce(state: &mut State) {
     }
 }
 
-/// Tells every node that another one has stopped for good. If it runs after all, it contradicts.
+/// Tells every node that the member `name` has stopped permanently. If that member is in fact still
+/// running, it refutes the report.
 pub(crate) fn report_stopped(state: &mut State, name: &str) {
     let from = state.local.name.clone();
     if *name == *from {
@@ -91,7 +93,8 @@ pub(crate) fn report_stopped(state: &mut State, name: &str) {
     };
     let encoded = intent.encode();
     let mut messages = vec![Message::User(&encoded).encode()];
-    if members::on_leave_intent(state, &intent) {
+    let is_new = members::on_leave_intent(state, &intent);
+    if is_new {
         spread_user(state, Topic::Intent, &encoded);
     }
     if let Some(incarnation) = state.nodes.get(name).map(|node| node.incarnation) {
@@ -106,16 +109,12 @@ pub(crate) fn report_stopped(state: &mut State, name: &str) {
     send_to_all(state, messages);
 }
 
-/// Tells every node that a living one stays. Consul's agents take a member for leaving if another
-/// agent still lists its name as left, and the member itself never hears of that.
+/// Sends every node a join intent on behalf of the live member `name`. Consul's agents treat a
+/// member as leaving if another agent still lists its name as left, and the member itself never
+/// hears about that, so it cannot refute it.
 pub(crate) fn vouch_for(state: &mut State, name: &str) {
-    let is_it = |member: &&Member| *member.name == *name;
-    if state
-        .members
-        .iter()
-        .find(is_it)
-        .is_none_or(|member| member.status != MemberStatus::Alive)
-    {
+    let member = state.members.iter().find(|member| *member.name == *name);
+    if member.is_none_or(|member| member.status != MemberStatus::Alive) {
         return;
     }
     let clock = &mut state.members.clock;
@@ -125,7 +124,8 @@ pub(crate) fn vouch_for(state: &mut State, name: &str) {
         node: name,
     };
     let encoded = intent.encode();
-    if members::on_join_intent(state, &intent) {
+    let is_new = members::on_join_intent(state, &intent);
+    if is_new {
         spread_user(state, Topic::Intent, &encoded);
         send_to_all(state, vec![Message::User(&encoded).encode()]);
     }

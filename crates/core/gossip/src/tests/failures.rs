@@ -15,13 +15,13 @@ fn an_answer_that_waited_during_a_pause_counts() {
     world.start(2);
     world.run(seconds(5.0));
     world.network.is_open = |_, _| (false, false);
-    let last_chances = |world: &World| {
+    let final_probes = |world: &World| {
         let node = world.nodes[0].pool.state.nodes.get("n1").unwrap();
         node.suspicion
             .as_ref()
-            .map_or(0, |suspicion| suspicion.last_chances)
+            .map_or(0, |suspicion| suspicion.final_probes)
     };
-    world.run_until(seconds(10.0), |world| last_chances(world) == 2);
+    world.run_until(seconds(10.0), |world| final_probes(world) == 2);
     // The node would be declared dead within 50 ms, but then the process stops.
     world.run(seconds(0.15));
     world.now += seconds(5.0);
@@ -47,7 +47,7 @@ fn an_answer_that_waited_during_a_pause_counts() {
         meta: &[],
         versions,
     }));
-    assert_eq!(last_chances(&world), 0);
+    assert_eq!(final_probes(&world), 0);
     assert!(world.nodes[0].failures.is_empty());
 }
 

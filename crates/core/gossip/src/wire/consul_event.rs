@@ -1,16 +1,16 @@
-//! A user event in the form of Consul's agents: a prefix before its name, and MessagePack as its
-//! payload.
+//! A user event in the format of Consul's agents: the name has a fixed prefix, and the payload is a
+//! MessagePack map.
 //!
 //! Source: a recording of `consul event`, in the test below.
 
 use super::msgpack::{Reader, Writer};
 
-/// Consul's agents ignore events without it.
+/// The prefix of an event's name in the pool. Consul's agents ignore events that lack it.
 pub const CONSUL_EVENT_PREFIX: &str = "consul:event:";
 
-/// The version of the encoding.
+/// The version of the payload's encoding.
 const VERSION: u8 = 1;
-/// Consul's agents skip this key.
+/// The map key for `ConsulEvent::is_copy`. Consul's agents do not know this key, and skip it.
 const COPY: &str = "tribune";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,12 +21,13 @@ pub struct ConsulEvent<'a> {
     pub node_filter: &'a str,
     pub service_filter: &'a str,
     pub tag_filter: &'a str,
-    /// True if Tribune's agents also get the event in their own form.
+    /// True if the sender has also sent this event in Tribune's own format, for Tribune's agents.
     pub is_copy: bool,
 }
 
 impl<'a> ConsulEvent<'a> {
-    /// None for any other event of the pool, and for a later version of the encoding.
+    /// Decodes an event. Returns `None` if the event is not in Consul's format, or if it uses a
+    /// different version of the encoding.
     pub fn decode(name: &'a str, payload: &'a [u8]) -> Option<Self> {
         let mut event = Self {
             name: name.strip_prefix(CONSUL_EVENT_PREFIX)?,
@@ -46,10 +47,13 @@ impl<'a> ConsulEvent<'a> {
             }
             Ok(())
         });
-        (read.is_ok() && version == VERSION).then_some(event)
+        if read.is_err() || version != VERSION {
+            return None;
+        }
+        Some(event)
     }
 
-    /// Its name and its payload in the pool.
+    /// Returns the name and the payload with which this event is sent in the pool.
     pub fn encode(&self) -> (String, Vec<u8>) {
         let mut fields = vec![
             ("ID", self.id.as_bytes()),

@@ -3,20 +3,20 @@
 use super::WireError;
 use super::msgpack::{Reader, Writer};
 
-/// A place in a space whose distances are round trips, in seconds.
+/// A point in a space in which distances predict round-trip times, in seconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Coordinate {
     pub vec: [f64; DIMENSIONS],
-    /// How wrong its predictions have been, relative to the round trips.
+    /// The error of this coordinate's past predictions, as a fraction of the measured times.
     pub error: f64,
-    /// An offset for predictions, since real networks are not Euclidean.
+    /// An offset that is added to predictions, since real networks are not Euclidean.
     pub adjustment: f64,
-    /// The part of a round trip that is the same to all others.
+    /// The part of the round-trip time that is the same for all destinations.
     pub height: f64,
 }
 
 impl Default for Coordinate {
-    /// That of a node without measurements.
+    /// Returns the coordinate of a node that has not measured anything yet.
     fn default() -> Coordinate {
         Coordinate {
             vec: [0.0; DIMENSIONS],
@@ -28,8 +28,10 @@ impl Default for Coordinate {
 }
 
 impl Coordinate {
+    /// Decodes the payload of an ack.
+    ///
     /// # Errors
-    /// If the bytes have another version or form.
+    /// Fails if the bytes have a different version or layout.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Coordinate, WireError> {
         let rest = bytes.strip_prefix(&[VERSION]).ok_or(UNUSABLE)?;
         let mut found = Coordinate::default();
@@ -38,8 +40,11 @@ impl Coordinate {
                 "Adjustment" => found.adjustment = value.float()?,
                 "Error" => found.error = value.float()?,
                 "Height" => found.height = value.float()?,
-                "Vec" if value.array()? != DIMENSIONS => return Err(UNUSABLE),
                 "Vec" => {
+                    let dimensions = value.array()?;
+                    if dimensions != DIMENSIONS {
+                        return Err(UNUSABLE);
+                    }
                     for part in &mut found.vec {
                         *part = value.float()?;
                     }
@@ -66,7 +71,9 @@ impl Coordinate {
             .float(self.height)
             .text("Vec")
             .array(DIMENSIONS);
-        self.vec.iter().for_each(|part| _ = writer.float(*part));
+        for part in self.vec {
+            writer.float(part);
+        }
         out
     }
 }

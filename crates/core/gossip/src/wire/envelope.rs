@@ -1,8 +1,8 @@
-//! What surrounds the messages of a pool. Any program can send to the gossip port, and stray
+//! The envelope around the messages of a pool. Any program can send to the gossip port, and stray
 //! messages could merge two pools. An optional label says which pool a message is for, and an
 //! optional shared key encrypts and authenticates it. Checksums and compression are read here too.
 //!
-//! Invariant: bytes of another pool, or of a sender without the key, are refused as a whole.
+//! Invariant: a message from another pool, or from a sender without the key, is refused entirely.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -23,7 +23,7 @@ pub struct GossipKey {
     bytes: Arc<[u8]>,
 }
 
-/// Leaves out the bytes, which are a secret.
+/// The debug output omits the key's bytes, because they are secret.
 impl fmt::Debug for GossipKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("GossipKey")
@@ -37,11 +37,12 @@ pub struct Envelope {
     pub keyring: Keyring,
 }
 
-/// Bytes that differ for every message with the same key.
+/// An AES-GCM nonce, which must be different for every message that one key encrypts.
 pub type NonceBytes = [u8; 12];
 
 impl GossipKey {
-    /// A key of 16 or 32 bytes, for AES-128 or AES-256; none for another length.
+    /// Creates an AES-128 key from 16 bytes, or an AES-256 key from 32 bytes. Returns `None` for
+    /// any other length.
     pub fn new(bytes: &[u8]) -> Option<Self> {
         let algorithm = if bytes.len() == 16 {
             &AES_128_GCM
@@ -59,13 +60,16 @@ impl GossipKey {
         &self.bytes
     }
 
-    /// The version, the nonce, the ciphertext and its tag.
-    fn seal(&self, plain: Vec<u8>, nonce: NonceBytes, extra: &[u8]) -> Vec<u8> {
+    /// Encrypts a message. The result consists of a version byte, the nonce, the ciphertext and the
+    /// authentication tag.
+    fn seal(&self, plain: Vec<u8>, nonce: NonceBytes, associated_data: &[u8]) -> Vec<u8> {
         let mut sealed = plain;
         let nonce_value = Nonce::assume_unique_for_key(nonce);
-        let sealing =
-            self.cipher
-                .seal_in_place_append_tag(nonce_value, Aad::from(extra), &mut sealed);
+        let sealing = self.cipher.seal_in_place_append_tag(
+            nonce_value,
+            Aad::from(associated_data),
+            &mut sealed,
+        );
         assert!(
             sealing.is_ok(),
             "a message is shorter than the limit of AES-GCM, 64 GiB"
@@ -74,14 +78,14 @@ impl GossipKey {
         sealed
     }
 
-    fn open(&self, sealed: &[u8], extra: &[u8]) -> Result<Vec<u8>, WireError> {
+    fn open(&self, sealed: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, WireError> {
         let (&version, rest) = sealed.split_first().ok_or(WireError::Truncated)?;
         let (nonce, rest) = rest.split_first_chunk().ok_or(WireError::Truncated)?;
         let mut plain = rest.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
         let opened = self
             .cipher
-            .open_in_place(nonce, Aad::from(extra), &mut plain);
+            .open_in_place(nonce, Aad::from(associated_data), &mut plain);
         let mut len = opened.map_err(|_| WireError::OtherKey)?.len();
         if version == PADDED {
             let padding = plain.get(..len).and_then(|plain| plain.last());
@@ -101,7 +105,8 @@ impl PartialEq for GossipKey {
 impl Eq for GossipKey {}
 
 impl Envelope {
-    /// An empty label is none. A longer label than 255 bytes cannot be written: it is cut.
+    /// Creates an envelope. An empty label means that messages carry no label. A label that is
+    /// longer than 255 bytes cannot be encoded, and is truncated.
     pub fn new(label: &str, keyring: Keyring) -> Self {
         Self {
             label: label.bytes().take(LABEL_BYTES_MAX).collect(),
@@ -109,14 +114,14 @@ impl Envelope {
         }
     }
 
-    /// The bytes that a packet has besides its messages.
+    /// Returns the number of bytes that the label and the encryption add to a packet.
     pub fn packet_overhead_bytes(&self) -> usize {
-        self.label_header().len()
-            + if self.keyring.keys.is_empty() {
-                0
-            } else {
-                ENCRYPTION_BYTES
-            }
+        let encryption_bytes = if self.keyring.keys.is_empty() {
+            0
+        } else {
+            ENCRYPTION_BYTES
+        };
+        self.label_header().len() + encryption_bytes
     }
 
     pub fn seal_packet(&self, plain: Vec<u8>, nonce: NonceBytes) -> Vec<u8> {
@@ -128,21 +133,28 @@ impl Envelope {
         packet
     }
 
+    /// Checks the label of a packet, and returns its decrypted and decompressed content.
+    ///
     /// # Errors
-    /// If the packet is of another pool, or damaged.
+    /// Fails if the packet belongs to another pool, or is damaged.
     pub fn open_packet<'a>(&self, packet: &'a [u8]) -> Result<Cow<'a, [u8]>, WireError> {
         let body = self.strip_label(packet)?;
         match self.decrypt(body, &self.label) {
-            Ok(plain) => decompress(Cow::Owned(checked(&plain)?.to_vec()), PACKET_BYTES_MAX),
-            // A packet does not say whether it is encrypted.
+            Ok(plain) => decompress(
+                Cow::Owned(verify_checksum(&plain)?.to_vec()),
+                PACKET_BYTES_MAX,
+            ),
+            // A packet does not say whether it is encrypted, so one that cannot be decrypted may
+            // be plain text.
             Err(_) if self.keyring.accepts_plain_text() => {
-                decompress(Cow::Borrowed(checked(body)?), PACKET_BYTES_MAX)
+                decompress(Cow::Borrowed(verify_checksum(body)?), PACKET_BYTES_MAX)
             }
             Err(error) => Err(error),
         }
     }
 
-    /// Only the side that opens the connection writes the label; both authenticate it.
+    /// Wraps a message for a TCP stream. Only a request starts with the label, but the encryption
+    /// authenticates the label in both directions.
     pub fn seal_stream(&self, plain: Vec<u8>, nonce: NonceBytes, is_request: bool) -> Vec<u8> {
         let mut out = if is_request {
             self.label_header()
@@ -162,8 +174,10 @@ impl Envelope {
         out
     }
 
+    /// Returns the decrypted and decompressed content of a message from a TCP stream.
+    ///
     /// # Errors
-    /// If the message is of another pool, or damaged.
+    /// Fails if the message belongs to another pool, or is damaged.
     pub fn open_stream<'a>(
         &self,
         message: &'a [u8],
@@ -179,7 +193,8 @@ impl Envelope {
                 let (head, sealed) = body.split_at_checked(5).ok_or(WireError::Truncated)?;
                 Cow::Owned(self.decrypt(sealed, &[head, &self.label].concat())?)
             }
-            // A node without a key cannot encrypt its complaint.
+            // Error replies are accepted in plain text, because a node without a key cannot
+            // encrypt the reply that says so.
             Some(&tag::ERROR) => Cow::Borrowed(body),
             _ if self.keyring.accepts_plain_text() => Cow::Borrowed(body),
             _ => return Err(WireError::NotEncrypted),
@@ -187,12 +202,16 @@ impl Envelope {
         decompress(plain, STREAM_BYTES_MAX)
     }
 
-    fn decrypt(&self, sealed: &[u8], extra: &[u8]) -> Result<Vec<u8>, WireError> {
-        let mut opened = Err(WireError::NoKey);
+    /// Tries each key in turn. If none of them works, returns the error for the last one.
+    fn decrypt(&self, sealed: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, WireError> {
+        let mut last_error = WireError::NoKey;
         for key in &self.keyring.keys {
-            opened = opened.or_else(|_| key.open(sealed, extra));
+            match key.open(sealed, associated_data) {
+                Ok(plain) => return Ok(plain),
+                Err(error) => last_error = error,
+            }
         }
-        opened
+        Err(last_error)
     }
 
     fn label_header(&self) -> Vec<u8> {
@@ -217,8 +236,8 @@ impl Envelope {
     }
 }
 
-/// The message behind its checksum, if it has one.
-fn checked(bytes: &[u8]) -> Result<&[u8], WireError> {
+/// Verifies and removes the checksum in front of a message, if there is one.
+fn verify_checksum(bytes: &[u8]) -> Result<&[u8], WireError> {
     let [tag::CHECKSUM, rest @ ..] = bytes else {
         return Ok(bytes);
     };
@@ -247,7 +266,7 @@ fn decompress(plain: Cow<'_, [u8]>, bytes_max: usize) -> Result<Cow<'_, [u8]>, W
     if algorithm != LZW {
         return Err(WireError::Malformed("unknown compression"));
     }
-    let bytes_max = bytes_max.min(PACKET_BYTES_MAX + packed.len() * COMPRESSION_MAX);
+    let bytes_max = bytes_max.min(PACKET_BYTES_MAX + packed.len() * COMPRESSION_RATIO_MAX);
     let mut decoder = Decoder::new(BitOrder::Lsb, 8);
     let mut out = Vec::new();
     let mut chunk = [0; 4096];
@@ -267,18 +286,21 @@ fn decompress(plain: Cow<'_, [u8]>, bytes_max: usize) -> Result<Cow<'_, [u8]>, W
     }
 }
 
-/// The versions of encryption. The padding of the older one fills blocks of 16 bytes.
+/// The version byte of the older encryption format, which pads the message to blocks of 16 bytes.
 const PADDED: u8 = 0;
+/// The version byte of the current encryption format, which uses no padding.
 const UNPADDED: u8 = 1;
-/// The version, the nonce and the tag.
+/// The bytes that encryption adds to a message: the version, the nonce and the authentication tag.
 const ENCRYPTION_BYTES: usize = 1 + 12 + 16;
 const LZW: u8 = 0;
-/// The state of a large pool becomes a few times smaller. More would let a short message cost much.
-const COMPRESSION_MAX: usize = 32;
-/// The length has one byte.
+/// The highest compression ratio that is accepted. The state of a large pool shrinks only a few
+/// times, and a higher limit would let a short message use a lot of memory.
+const COMPRESSION_RATIO_MAX: usize = 32;
+/// The maximum length of a pool's label, because the length is encoded in a single byte.
 pub const LABEL_BYTES_MAX: usize = 255;
-/// The largest datagram: no honest sender compresses more into one.
+/// The maximum size of a decompressed packet. This is the size of the largest datagram, and no
+/// well-behaved sender compresses more than that into one packet.
 const PACKET_BYTES_MAX: usize = 1 << 16;
-/// The largest message of a stream, before and after compression. The state of 50,000 members with
-/// 300 bytes each fits. memberlist has the same limit for encrypted ones.
+/// The maximum size of a TCP message, whether compressed or not. It fits the state of 50,000
+/// members with 300 bytes each. memberlist has the same limit for encrypted messages.
 pub const STREAM_BYTES_MAX: usize = 20 << 20;

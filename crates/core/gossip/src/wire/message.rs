@@ -1,46 +1,48 @@
-//! The messages about single nodes: probes and what is known of a node.
+//! The SWIM messages that travel in UDP packets: probes, and claims about the liveness of a node.
 
 use std::net::{IpAddr, SocketAddr};
 
 use super::msgpack::{Reader, Writer};
 use super::{WireError, tag};
 
-/// One message of a packet.
+/// A single gossip message. A UDP packet contains one or more of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message<'a> {
     Ping(Ping<'a>),
-    /// Requests a ping of a third node.
+    /// Asks the receiver to ping a third node on behalf of the sender.
     IndirectPing(IndirectPing<'a>),
-    /// Answers a ping with its number. A direct answer also has the sender's coordinate.
+    /// Answers the ping with the given sequence number. In a direct ack, the payload is the
+    /// sender's network coordinate.
     Ack(u32, &'a [u8]),
-    /// Answers an indirect ping that was in vain.
+    /// Reports that the target of an indirect ping has not answered.
     Nack(u32),
     Suspect(Accusation<'a>),
     Alive(Alive<'a>),
     Dead(Accusation<'a>),
-    /// A message of the layer above: see [`super::serf`].
+    /// An encoded message of serf's layer, which [`super::serf`] decodes.
     User(&'a [u8]),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ping<'a> {
     pub sequence: u32,
-    /// The node that is meant; empty for whoever has the address.
+    /// The name of the node that the ping is for. If it is empty, any node at the address answers.
     pub node: &'a str,
-    /// Where the answer goes; none for the sender of the packet.
+    /// The address to send the ack to. If it is `None`, the ack goes to the sender of the packet.
     pub source: Option<SocketAddr>,
     pub source_node: &'a str,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndirectPing<'a> {
-    /// Its node is the target.
+    /// The ping to forward, whose `node` is the name of the node to probe.
     pub ping: Ping<'a>,
     pub target: SocketAddr,
     pub wants_nack: bool,
 }
 
-/// The claim that a node does not answer or has left.
+/// The claim by the node `from` that `node` is suspect or dead. A node that declares itself dead
+/// has left the pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Accusation<'a> {
     pub incarnation: u32,
@@ -48,7 +50,7 @@ pub struct Accusation<'a> {
     pub from: &'a str,
 }
 
-/// The description of a node by itself.
+/// The claim that a node is alive, with the address, tags and versions that the node advertises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Alive<'a> {
     pub incarnation: u32,
@@ -58,12 +60,15 @@ pub struct Alive<'a> {
     pub versions: Versions,
 }
 
-/// The protocol versions of a node: minimum, maximum and current of memberlist, then of serf.
+/// The protocol versions of a node: the minimum, maximum and current version for memberlist,
+/// followed by the same three for serf.
 pub type Versions = [u8; 6];
 
 impl<'a> Message<'a> {
+    /// Decodes one message of a packet.
+    ///
     /// # Errors
-    /// If the bytes are no message of a packet.
+    /// Fails if the bytes are malformed, or have a type that is not valid in a packet.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, WireError> {
         let (&kind, rest) = bytes.split_first().ok_or(WireError::Truncated)?;
         let reader = &mut Reader::new(rest);
@@ -149,10 +154,15 @@ impl<'a> Ping<'a> {
             }
             Ok(())
         })?;
-        ping.source = ip.filter(|_| port != 0).map(|ip| SocketAddr::new(ip, port));
+        if let Some(ip) = ip
+            && port != 0
+        {
+            ping.source = Some(SocketAddr::new(ip, port));
+        }
         Ok(ping)
     }
 
+    /// Returns the number of map entries that `write_source` writes.
     fn source_fields(&self) -> usize {
         2 * usize::from(self.source.is_some()) + usize::from(!self.source_node.is_empty())
     }
@@ -243,7 +253,8 @@ impl<'a> Accusation<'a> {
 }
 
 impl<'a> Alive<'a> {
-    /// Reads a node from a packet, where it has no state, or from a push/pull exchange.
+    /// Reads a node from an alive message or from a push/pull message. The second value is the
+    /// node's state code, which is 0 for an alive message, because that has no state field.
     pub(super) fn read(reader: &mut Reader<'a>) -> Result<(Self, u8), WireError> {
         let mut incarnation = 0;
         let mut node = "";
@@ -260,7 +271,7 @@ impl<'a> Alive<'a> {
                 "Port" => port = value.unsigned()?,
                 "Meta" => meta = value.bytes()?,
                 "State" => state = value.unsigned()?,
-                // A shorter list is refused later, as versions of zero.
+                // A list of the wrong length becomes all zeros, which `liveness` later refuses.
                 "Vsn" => versions = value.bytes()?.try_into().unwrap_or_default(),
                 _ => value.skip()?,
             }
@@ -268,19 +279,17 @@ impl<'a> Alive<'a> {
         })?;
         let ip = ip.ok_or(WireError::Malformed("a node has no address"))?;
         let address = SocketAddr::new(ip, port);
-        Ok((
-            Alive {
-                incarnation,
-                node,
-                address,
-                meta,
-                versions,
-            },
-            state,
-        ))
+        let alive = Alive {
+            incarnation,
+            node,
+            address,
+            meta,
+            versions,
+        };
+        Ok((alive, state))
     }
 
-    /// Writes a node for a packet, or with its state for a push/pull exchange.
+    /// Writes a node for an alive message, or for a push/pull message if `state` is given.
     pub(super) fn write(&self, out: &mut Vec<u8>, state: Option<u8>) {
         let writer = &mut Writer::new(out);
         writer.map(if state.is_some() { 7 } else { 6 });
@@ -301,7 +310,7 @@ impl<'a> Alive<'a> {
     }
 }
 
-/// Whether a message of a packet is a ping.
+/// Returns true if an encoded message is a ping.
 pub fn is_ping(bytes: &[u8]) -> bool {
     bytes.first() == Some(&PING)
 }
@@ -330,15 +339,19 @@ fn payload<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], WireError> {
     Ok(payload)
 }
 
-/// An address of 4 or 16 bytes; none if there are no bytes.
+/// Decodes an IP address of 4 or 16 bytes. Returns `None` if `bytes` is empty.
 pub(super) fn optional_ip(bytes: &[u8]) -> Result<Option<IpAddr>, WireError> {
     if bytes.is_empty() {
         return Ok(None);
     }
-    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    let ip = v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
-    ip.map(|ip| Some(ip.to_canonical()))
-        .map_err(|_| WireError::Malformed("an address has 4 or 16 bytes"))
+    let ip = if let Ok(octets) = <[u8; 4]>::try_from(bytes) {
+        IpAddr::from(octets)
+    } else if let Ok(octets) = <[u8; 16]>::try_from(bytes) {
+        IpAddr::from(octets)
+    } else {
+        return Err(WireError::Malformed("an address has 4 or 16 bytes"));
+    };
+    Ok(Some(ip.to_canonical()))
 }
 
 fn write_ip(writer: &mut Writer<'_>, ip: IpAddr) {

@@ -2,7 +2,7 @@
 //!
 //! The messages borrow from the bytes that they are read from, and check lengths before they
 //! allocate. Nothing here knows the rules of membership.
-//! Not written, though read: compression and checksums, which every receiver accepts to lack.
+//! Compression and checksums are read but never written, because no receiver requires them.
 
 pub mod consul_event;
 pub mod coordinate;
@@ -35,7 +35,7 @@ pub enum WireError {
     OtherKey,
 }
 
-/// The first bytes of the messages that have no type of their own in [`message`].
+/// The type bytes of the wrappers and stream messages that are not defined in [`message`].
 mod tag {
     pub const PUSH_PULL: u8 = 6;
     pub const COMPOUND: u8 = 7;

@@ -1,18 +1,19 @@
 //! The part of MessagePack that memberlist and serf use.
 //!
-//! They write strings and bytes in the one form of the old specification, which has neither `str 8`
-//! nor `bin`. The reader accepts both specifications, and never allocates.
+//! Those libraries write both strings and bytes in the single raw format of the old specification,
+//! which has neither `str 8` nor `bin`. The reader accepts both specifications, and never
+//! allocates.
 //! Source: msgpack.org, "MessagePack specification", and its old version.
 
 use super::WireError;
 
-/// Reads values one after the other.
+/// Reads MessagePack values from a byte slice, one after the other.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a> {
     rest: &'a [u8],
 }
 
-/// One value, or the head of an array or a map.
+/// One scalar value, or the header of an array or a map.
 enum Token<'a> {
     Nil,
     Boolean(bool),
@@ -29,12 +30,12 @@ impl<'a> Reader<'a> {
         Self { rest: bytes }
     }
 
-    /// The bytes that are not read yet.
+    /// Returns the bytes that have not been read yet.
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
-    /// Takes the next `len` bytes as they are.
+    /// Consumes the next `len` bytes without interpreting them.
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], WireError> {
         let (taken, rest) = self
             .rest
@@ -44,7 +45,7 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    /// A string of bytes; nil is an empty one.
+    /// Reads a string or a binary value as bytes. Nil is read as an empty slice.
     pub fn bytes(&mut self) -> Result<&'a [u8], WireError> {
         match self.token()? {
             Token::Bytes(bytes) => Ok(bytes),
@@ -65,7 +66,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A number that fits the type that the caller needs.
+    /// Reads a non-negative integer, which must fit into `T`. Nil is read as zero.
     pub fn unsigned<T: TryFrom<u64>>(&mut self) -> Result<T, WireError> {
         let value = match self.token()? {
             Token::Unsigned(value) => value,
@@ -75,7 +76,7 @@ impl<'a> Reader<'a> {
         T::try_from(value).map_err(|_| WireError::Malformed("a number is too large"))
     }
 
-    /// A float of 64 bits.
+    /// Reads a 64-bit float.
     pub fn float(&mut self) -> Result<f64, WireError> {
         match self.number(1)? {
             0xcb => Ok(f64::from_bits(self.number(8)?)),
@@ -83,7 +84,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The length of an array, whose values follow; nil is an empty one.
+    /// Reads the header of an array, and returns the number of values that follow. Nil counts as an
+    /// empty array.
     pub fn array(&mut self) -> Result<usize, WireError> {
         match self.token()? {
             Token::Array(len) => Ok(len),
@@ -92,7 +94,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The length of a map, whose keys and values follow; nil is an empty one.
+    /// Reads the header of a map, and returns the number of key-value pairs that follow. Nil counts
+    /// as an empty map.
     pub fn map(&mut self) -> Result<usize, WireError> {
         match self.token()? {
             Token::Map(len) => Ok(len),
@@ -101,7 +104,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a record. `field` gets each key and has to read or skip its value.
+    /// Reads a map with string keys. `field` is called with each key, and must read or skip the
+    /// key's value.
     pub fn record(
         &mut self,
         mut field: impl FnMut(&str, &mut Self) -> Result<(), WireError>,
@@ -113,7 +117,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Skips one value with everything in it.
+    /// Skips one value, including all values that are nested in it.
     pub fn skip(&mut self) -> Result<(), WireError> {
         let mut values = 1;
         while values > 0 {
@@ -122,8 +126,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Skips the first of `values` values, but not the values in it. Returns how many follow, with
-    /// those.
+    /// Skips one token out of `values` pending values, and returns how many are pending afterwards.
+    /// If the token starts an array or a map, its elements are added to that number.
     pub fn skip_head(&mut self, values: usize) -> Result<usize, WireError> {
         let inner = match self.token()? {
             Token::Array(len) => len,
@@ -165,7 +169,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// A number in so many bytes, the highest first.
+    /// Reads a big-endian unsigned integer of `width` bytes.
     fn number(&mut self, width: usize) -> Result<u64, WireError> {
         Ok(self
             .take(width)?
@@ -198,7 +202,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Appends values to a buffer, each in its shortest form.
+/// Appends MessagePack values to a buffer, each in its shortest encoding.
 #[derive(Debug)]
 pub struct Writer<'a> {
     out: &'a mut Vec<u8>,
@@ -241,30 +245,30 @@ impl<'a> Writer<'a> {
     }
 
     pub fn bytes(&mut self, value: &[u8]) -> &mut Self {
-        self.head(value.len(), (0xa0, 32), (0xda, 0xdb));
+        self.header(value.len(), STRING_MARKERS);
         self.out.extend_from_slice(value);
         self
     }
 
-    /// The head of an array; its values follow.
+    /// Writes the header of an array. The caller must then write its `len` values.
     pub fn array(&mut self, len: usize) -> &mut Self {
-        self.head(len, (0x90, 16), (0xdc, 0xdd))
+        self.header(len, ARRAY_MARKERS)
     }
 
-    /// The head of a map; its keys and values follow.
+    /// Writes the header of a map. The caller must then write its `len` keys and values.
     pub fn map(&mut self, len: usize) -> &mut Self {
-        self.head(len, (0x80, 16), (0xde, 0xdf))
+        self.header(len, MAP_MARKERS)
     }
 
-    /// A length: in the marker `short.0` if it is below `short.1`, or after one of the others.
-    fn head(&mut self, len: usize, short: (u8, u8), long: (u8, u8)) -> &mut Self {
+    /// Writes the marker and the length of a string, array or map in the shortest form that fits.
+    fn header(&mut self, len: usize, markers: LengthMarkers) -> &mut Self {
         match (u8::try_from(len), u16::try_from(len)) {
-            (Ok(len), _) if len < short.1 => self.out.push(short.0 | len),
-            (_, Ok(len)) => self.marked(long.0, &len.to_be_bytes()),
+            (Ok(len), _) if len < markers.inline_limit => self.out.push(markers.inline | len),
+            (_, Ok(len)) => self.marked(markers.length_16, &len.to_be_bytes()),
             _ => {
                 let len = u32::try_from(len);
                 assert!(len.is_ok(), "a value above 4 GiB is never encoded");
-                self.marked(long.1, &len.unwrap_or_default().to_be_bytes());
+                self.marked(markers.length_32, &len.unwrap_or_default().to_be_bytes());
             }
         }
         self
@@ -275,6 +279,37 @@ impl<'a> Writer<'a> {
         self.out.extend_from_slice(bytes);
     }
 }
+
+/// The marker bytes of a MessagePack type whose values have a length.
+#[derive(Clone, Copy)]
+struct LengthMarkers {
+    /// The marker whose low bits hold the length, for lengths below `inline_limit`.
+    inline: u8,
+    inline_limit: u8,
+    /// The marker that is followed by a 16-bit length.
+    length_16: u8,
+    /// The marker that is followed by a 32-bit length.
+    length_32: u8,
+}
+
+const STRING_MARKERS: LengthMarkers = LengthMarkers {
+    inline: 0xa0,
+    inline_limit: 32,
+    length_16: 0xda,
+    length_32: 0xdb,
+};
+const ARRAY_MARKERS: LengthMarkers = LengthMarkers {
+    inline: 0x90,
+    inline_limit: 16,
+    length_16: 0xdc,
+    length_32: 0xdd,
+};
+const MAP_MARKERS: LengthMarkers = LengthMarkers {
+    inline: 0x80,
+    inline_limit: 16,
+    length_16: 0xde,
+    length_32: 0xdf,
+};
 
 #[cfg(test)]
 mod tests {

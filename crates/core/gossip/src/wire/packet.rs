@@ -1,31 +1,37 @@
-//! One message or several in a packet.
+//! Combines several messages into one compound UDP packet, and splits such a packet again.
 
 use super::{WireError, tag};
 
-/// The overhead in bytes of a packet with several messages, and of each message in it.
+/// The size of a compound packet's header: one byte for its type, and one for the message count.
 pub const COMPOUND_BYTES: usize = 2;
+/// The size of the length that a compound packet stores for each of its messages.
 pub const PART_BYTES: usize = 2;
-/// The count has one byte.
+/// The maximum number of messages in a packet, because the count is encoded in a single byte.
 pub const PARTS_MAX: usize = 255;
 
-/// Puts messages into one packet. A single one stands alone.
+/// Combines messages into one packet. A single message is sent without a compound header.
 pub fn join(mut parts: Vec<Vec<u8>>) -> Vec<u8> {
     if parts.len() == 1 {
         return parts.remove(0);
     }
     let parts = parts.get(..PARTS_MAX).unwrap_or(&parts);
-    // A datagram is shorter than 65536 bytes, and so is each of its messages.
-    let short = |len: usize| u16::try_from(len).unwrap_or(u16::MAX).to_be_bytes();
-    let mut out = vec![tag::COMPOUND, short(parts.len())[1]];
-    parts.iter().for_each(|part| out.extend(short(part.len())));
-    parts.iter().for_each(|part| out.extend_from_slice(part));
+    let count = u8::try_from(parts.len()).unwrap_or(u8::MAX);
+    let mut out = vec![tag::COMPOUND, count];
+    for part in parts {
+        // A datagram is shorter than 65536 bytes, and so is each of its messages.
+        let len = u16::try_from(part.len()).unwrap_or(u16::MAX);
+        out.extend(len.to_be_bytes());
+    }
+    for part in parts {
+        out.extend_from_slice(part);
+    }
     out
 }
 
-/// The messages of a packet. If it is cut off, those before the cut.
+/// Returns the messages in a packet. If the packet is truncated, returns the complete ones.
 ///
 /// # Errors
-/// If the lengths themselves are cut off.
+/// Fails if the packet ends within its list of message lengths.
 pub fn split(packet: &[u8]) -> Result<Vec<&[u8]>, WireError> {
     let [tag::COMPOUND, count, rest @ ..] = packet else {
         return Ok(vec![packet]);

@@ -1,4 +1,4 @@
-//! Serf's queries and their responses. Only those about keys are understood.
+//! Serf's queries and their responses. Only the payloads of queries about gossip keys are decoded.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -10,26 +10,27 @@ use super::msgpack::{Reader, Writer};
 use super::serf::{LamportTime, QUERY, QUERY_RESPONSE, RELAY};
 use crate::keyring::KeyAction;
 
-/// How long the sender of a request waits for answers.
+/// How long the sender of a key request waits for answers.
 pub const KEY_QUERY_TIME_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueryMessage<'a> {
     pub asker: Asker,
-    pub is_passed_on: bool,
-    /// True if it is only for some members.
+    /// False if the sender has asked that the query is not rebroadcast.
+    pub allows_rebroadcast: bool,
+    /// True if the query is meant for only some of the members.
     pub has_filters: bool,
     pub name: &'a str,
     pub payload: &'a [u8],
 }
 
-/// Where the answer to a query goes.
+/// Identifies a query, and says where and how its answers must be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Asker {
     pub(crate) time: LamportTime,
     pub(crate) id: u32,
     pub(crate) address: Option<SocketAddr>,
-    /// So many other members send the answer too.
+    /// The number of other members that each relay a copy of the answer, in case it gets lost.
     pub(crate) relay_factor: u8,
 }
 
@@ -43,18 +44,18 @@ pub struct QueryResponse<'a> {
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeyRequest {
     pub action: KeyAction,
-    /// Empty for a list.
+    /// The key to install, use or remove. It is empty for `KeyAction::List`.
     pub key: Vec<u8>,
 }
 
-/// Leaves out the key, which is a secret.
+/// The debug output omits the key, because it is secret.
 impl fmt::Debug for KeyRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.action, f)
     }
 }
 
-/// The keys are in base64.
+/// One member's answer to a `KeyRequest`. Keys are encoded in base64.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct KeyAnswer {
     pub failure: Option<String>,
@@ -62,7 +63,7 @@ pub struct KeyAnswer {
     pub primary_key: String,
 }
 
-/// Leaves out the keys, which are secrets.
+/// The debug output omits the keys, because they are secret.
 impl fmt::Debug for KeyAnswer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.failure, f)
@@ -95,18 +96,20 @@ impl<'a> QueryMessage<'a> {
                 "Payload" => payload = value.bytes()?,
                 "Filters" => {
                     filters = value.array()?;
-                    (0..filters).try_for_each(|_| value.skip())?;
+                    for _ in 0..filters {
+                        value.skip()?;
+                    }
                 }
                 _ => value.skip()?,
             }
             Ok(())
         })?;
         asker.address = ip.map(|ip| SocketAddr::new(ip, port));
-        let is_passed_on = flags & NOT_PASSED_ON == 0;
+        let allows_rebroadcast = flags & NO_BROADCAST == 0;
         let has_filters = filters > 0;
         Ok(QueryMessage {
             asker,
-            is_passed_on,
+            allows_rebroadcast,
             has_filters,
             name,
             payload,
@@ -131,33 +134,42 @@ impl<'a> QueryResponse<'a> {
 }
 
 impl KeyRequest {
-    /// None for another query.
+    /// Returns the key request in a query, or `None` if the query is anything else.
     pub(crate) fn of(query: &QueryMessage<'_>) -> Option<KeyRequest> {
-        let (action, _) = NAMES.into_iter().find(|(_, name)| *name == query.name)?;
-        let record = query
-            .payload
-            .strip_prefix(&[KEY_REQUEST])
-            .filter(|_| !query.has_filters)?;
+        if query.has_filters {
+            return None;
+        }
+        let (action, _) = QUERY_NAMES
+            .into_iter()
+            .find(|(_, name)| *name == query.name)?;
+        let record = query.payload.strip_prefix(&[KEY_REQUEST])?;
         let mut key = Vec::new();
-        let read = Reader::new(record).record(|name, value| match name {
-            "Key" => value.bytes().map(|bytes| key = bytes.to_vec()),
-            _ => value.skip(),
+        let read = Reader::new(record).record(|name, value| {
+            match name {
+                "Key" => key = value.bytes()?.to_vec(),
+                _ => value.skip()?,
+            }
+            Ok(())
         });
-        read.ok().map(|()| KeyRequest { action, key })
+        read.ok()?;
+        Some(KeyRequest { action, key })
     }
 
-    /// The whole query of the node `source`.
+    /// Encodes this request as a complete serf query that the node `source` sends.
     pub(crate) fn encode(&self, asker: &Asker, source: &str) -> Vec<u8> {
         let mut payload = vec![KEY_REQUEST];
         Writer::new(&mut payload)
             .map(1)
             .text("Key")
             .bytes(&self.key);
-        let name = NAMES.into_iter().find(|(action, _)| *action == self.action);
+        let name = QUERY_NAMES
+            .into_iter()
+            .find(|(action, _)| *action == self.action);
         let (ip, port) = asker
             .address
             .map(|to| (octets(to.ip()), to.port()))
             .unwrap_or_default();
+
         let mut out = vec![QUERY];
         let writer = &mut Writer::new(&mut out);
         writer
@@ -186,13 +198,15 @@ impl KeyRequest {
 }
 
 impl KeyAnswer {
-    /// Reads the payload of a response.
+    /// Decodes the payload of a response to a key request.
     pub(crate) fn decode(payload: &[u8]) -> Result<KeyAnswer, WireError> {
-        let record = payload.strip_prefix(&[KEY_RESPONSE]);
+        let record = payload
+            .strip_prefix(&[KEY_RESPONSE])
+            .ok_or(WireError::Malformed("no keys"))?;
         let mut answer = KeyAnswer::default();
         let mut is_success = false;
         let mut message = "";
-        Reader::new(record.ok_or(WireError::Malformed("no keys"))?).record(|key, value| {
+        Reader::new(record).record(|key, value| {
             match key {
                 "Result" => is_success = value.boolean()?,
                 "Message" => message = value.text()?,
@@ -206,13 +220,13 @@ impl KeyAnswer {
             }
             Ok(())
         })?;
-        Ok(KeyAnswer {
-            failure: (!is_success).then(|| message.to_owned()),
-            ..answer
-        })
+        if !is_success {
+            answer.failure = Some(message.to_owned());
+        }
+        Ok(answer)
     }
 
-    /// The whole response of the node `from`.
+    /// Encodes this answer as a complete serf query response that the node `from` sends.
     pub(crate) fn encode(&self, asker: &Asker, from: &str) -> Vec<u8> {
         let mut payload = vec![KEY_RESPONSE];
         let writer = &mut Writer::new(&mut payload);
@@ -225,6 +239,7 @@ impl KeyAnswer {
             .text(self.failure.as_deref().unwrap_or_default());
         writer.text("PrimaryKey").text(&self.primary_key);
         writer.text("Result").boolean(self.failure.is_none());
+
         let mut out = vec![QUERY_RESPONSE];
         let writer = &mut Writer::new(&mut out);
         writer
@@ -242,7 +257,7 @@ impl KeyAnswer {
     }
 }
 
-/// A response that another member sends on.
+/// Wraps an encoded response in a message that asks another member to relay it to `to`.
 pub(crate) fn relayed(to: SocketAddr, response: &[u8]) -> Vec<u8> {
     let mut out = vec![RELAY];
     let writer = &mut Writer::new(&mut out);
@@ -264,7 +279,7 @@ fn octets(ip: IpAddr) -> Vec<u8> {
     }
 }
 
-const NAMES: [(KeyAction, &str); 4] = [
+const QUERY_NAMES: [(KeyAction, &str); 4] = [
     (KeyAction::List, "_serf_list-keys"),
     (KeyAction::Install, "_serf_install-key"),
     (KeyAction::Use, "_serf_use-key"),
@@ -272,8 +287,8 @@ const NAMES: [(KeyAction, &str); 4] = [
 ];
 const KEY_REQUEST: u8 = 7;
 const KEY_RESPONSE: u8 = 8;
-/// The flag of a query that only its first receivers get.
-const NOT_PASSED_ON: u32 = 2;
+/// The query flag which tells receivers not to rebroadcast the query.
+const NO_BROADCAST: u32 = 2;
 
 #[cfg(test)]
 mod tests {
@@ -308,7 +323,7 @@ mod tests {
         ) {
             let address = Some(SocketAddr::from(([10, 0, 0, 1], 8301)));
             let asker = Asker { time, id, address, relay_factor };
-            let request = KeyRequest { action: NAMES[action].0, key };
+            let request = KeyRequest { action: QUERY_NAMES[action].0, key };
             let answer = KeyAnswer { failure, keys, primary_key: "p".to_owned() };
             let sent = [request.encode(&asker, "a"), answer.encode(&asker, "b")];
             prop_assert_eq!(read_request(&sent[0]), Some((asker, request)));

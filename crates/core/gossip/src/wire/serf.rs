@@ -1,5 +1,5 @@
-//! The messages of serf's layer: who wants to join or leave, and what members tell each other when
-//! they exchange their whole state.
+//! The messages of serf's layer: join and leave intents, user events, and the state that members
+//! add to a push/pull exchange.
 
 use std::net::SocketAddr;
 
@@ -9,17 +9,17 @@ use super::msgpack::{Reader, Writer};
 use super::query::{QueryMessage, QueryResponse};
 use super::stream::NODES_MAX;
 
-/// A time of a Lamport clock. The members, the events and the queries each have a clock.
+/// The value of a Lamport clock. Intents, events and queries each have their own clock.
 pub type LamportTime = u64;
 
-/// A message that members pass on.
+/// A serf message, which travels inside a memberlist user message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SerfMessage<'a> {
     Leave(LeaveIntent<'a>),
     Join(JoinIntent<'a>),
     Event(EventMessage<'a>),
     Query(QueryMessage<'a>),
-    /// To be sent on to a member.
+    /// A request to forward `message` to the member at `to`.
     Relay {
         to: SocketAddr,
         message: &'a [u8],
@@ -27,16 +27,17 @@ pub enum SerfMessage<'a> {
     QueryResponse(QueryResponse<'a>),
 }
 
-/// A member leaves, or an operator removes it.
+/// Announces that a member is leaving, or that an operator is removing it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaveIntent<'a> {
     pub time: LamportTime,
     pub node: &'a str,
-    /// Whether the member also vanishes from the list.
+    /// True if the member must also be removed from the member list, instead of being listed as
+    /// left.
     pub prune: bool,
 }
 
-/// An event for programs on all members.
+/// A user event, which is delivered to all members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EventMessage<'a> {
     pub time: LamportTime,
@@ -44,27 +45,29 @@ pub struct EventMessage<'a> {
     pub payload: &'a [u8],
 }
 
-/// A member has joined.
+/// Announces that a member has joined, which overrides any earlier leave intent about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JoinIntent<'a> {
     pub time: LamportTime,
     pub node: &'a str,
 }
 
-/// What a member adds to a push/pull exchange.
+/// The serf state that a member adds to a push/pull exchange.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SerfState<'a> {
     pub time: LamportTime,
     pub event_time: LamportTime,
     pub query_time: LamportTime,
-    /// The time of the last intent about each member.
+    /// The Lamport time of the latest intent about each member.
     pub status_times: Vec<(&'a str, LamportTime)>,
     pub left: Vec<&'a str>,
 }
 
 impl<'a> SerfMessage<'a> {
+    /// Decodes the content of a memberlist user message.
+    ///
     /// # Errors
-    /// If the bytes are no message of serf.
+    /// Fails if the bytes are not a valid serf message.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, WireError> {
         let (&kind, rest) = bytes.split_first().ok_or(WireError::Truncated)?;
         let reader = &mut Reader::new(rest);
@@ -75,6 +78,7 @@ impl<'a> SerfMessage<'a> {
             LEAVE | JOIN | EVENT => {}
             _ => return Err(WireError::UnknownType(kind)),
         }
+
         let mut time = 0;
         let mut node = "";
         let mut prune = false;
@@ -122,7 +126,7 @@ impl EventMessage<'_> {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![EVENT];
         let writer = &mut Writer::new(&mut out);
-        // Members of serf do not merge it with others of its name.
+        // With `CC` set to false, serf agents do not coalesce this event with others of its name.
         writer
             .map(4)
             .text("CC")
@@ -153,8 +157,10 @@ impl JoinIntent<'_> {
 }
 
 impl<'a> SerfState<'a> {
+    /// Decodes the user state of a push/pull message.
+    ///
     /// # Errors
-    /// If the bytes are no state of serf.
+    /// Fails if the bytes are not a valid serf state.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, WireError> {
         let mut reader = Reader::new(bytes);
         match reader.take(1)? {
@@ -169,13 +175,13 @@ impl<'a> SerfState<'a> {
                 "QueryLTime" => state.query_time = value.unsigned()?,
                 "StatusLTimes" => {
                     refuse_repeated(&state.status_times)?;
-                    for _ in 0..limited(value.map()?)? {
+                    for _ in 0..check_member_count(value.map()?)? {
                         state.status_times.push((value.text()?, value.unsigned()?));
                     }
                 }
                 "LeftMembers" => {
                     refuse_repeated(&state.left)?;
-                    for _ in 0..limited(value.array()?)? {
+                    for _ in 0..check_member_count(value.array()?)? {
                         state.left.push(value.text()?);
                     }
                 }
@@ -212,7 +218,8 @@ impl<'a> SerfState<'a> {
     }
 }
 
-/// A list that comes again would add to the first one, without a limit.
+/// Refuses a field whose list has already been filled. A message that repeated the field could
+/// otherwise grow the list beyond its limit.
 fn refuse_repeated<T>(list: &[T]) -> Result<(), WireError> {
     if list.is_empty() {
         Ok(())
@@ -221,12 +228,13 @@ fn refuse_repeated<T>(list: &[T]) -> Result<(), WireError> {
     }
 }
 
-/// Members that have left are listed for a day, so there are more of them than nodes.
-fn limited(members: usize) -> Result<usize, WireError> {
-    let is_allowed = members <= 4 * NODES_MAX;
-    is_allowed
-        .then_some(members)
-        .ok_or(WireError::Malformed("too many members"))
+/// Refuses a member list that is too long. The limit is higher than the limit for nodes, because
+/// members that have left stay listed for a day.
+fn check_member_count(members: usize) -> Result<usize, WireError> {
+    if members > 4 * NODES_MAX {
+        return Err(WireError::Malformed("too many members"));
+    }
+    Ok(members)
 }
 
 fn relay<'a>(reader: &mut Reader<'a>) -> Result<SerfMessage<'a>, WireError> {

@@ -1,4 +1,4 @@
-//! The messages of a TCP connection. Each connection has one request and at most one answer.
+//! The messages of a TCP connection. Each connection carries one request and at most one answer.
 
 use super::message::{ACK, Alive, Message, PING, Ping, sequence};
 use super::msgpack::{Reader, Writer};
@@ -6,13 +6,13 @@ use super::{WireError, tag};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamMessage<'a> {
-    /// Both sides send all that they know.
+    /// A node's whole state. Both sides of a push/pull exchange send one.
     PushPull(PushPull<'a>),
     Ping(Ping<'a>),
     Ack(u32),
-    /// A message of the layer above: see [`super::serf`].
+    /// An encoded message of serf's layer, which [`super::serf`] decodes.
     User(&'a [u8]),
-    /// Why a request is refused, in the words of the other agent.
+    /// The reason why a request was refused, as worded by the agent that refused it.
     Error(&'a str),
 }
 
@@ -20,7 +20,7 @@ pub enum StreamMessage<'a> {
 pub struct PushPull<'a> {
     pub is_join: bool,
     pub nodes: Vec<NodeState<'a>>,
-    /// The state of the layer above: see [`super::serf::SerfState`].
+    /// The state of serf's layer, encoded as a [`super::serf::SerfState`].
     pub user_state: &'a [u8],
 }
 
@@ -30,7 +30,7 @@ pub struct NodeState<'a> {
     pub state: State,
 }
 
-/// What a node thinks of another.
+/// The liveness of a node, as another node sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     Alive,
@@ -40,8 +40,10 @@ pub enum State {
 }
 
 impl<'a> StreamMessage<'a> {
+    /// Decodes the content of a TCP request or reply.
+    ///
     /// # Errors
-    /// If the bytes are no message of a stream.
+    /// Fails if the bytes are malformed, or have a type that is not valid on a TCP connection.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, WireError> {
         let (&kind, rest) = bytes.split_first().ok_or(WireError::Truncated)?;
         let reader = &mut Reader::new(rest);
@@ -55,9 +57,12 @@ impl<'a> StreamMessage<'a> {
             }
             tag::ERROR => {
                 let mut text = "";
-                reader.record(|key, value| match key {
-                    "Error" => value.text().map(|value| text = value),
-                    _ => value.skip(),
+                reader.record(|key, value| {
+                    match key {
+                        "Error" => text = value.text()?,
+                        _ => value.skip()?,
+                    }
+                    Ok(())
                 })?;
                 StreamMessage::Error(text)
             }
@@ -130,10 +135,11 @@ impl<'a> PushPull<'a> {
     }
 }
 
-/// The largest pool: several times the largest that memberlist's authors report.
+/// The maximum number of nodes in a pool. This is several times the size of the largest pool that
+/// memberlist's authors report.
 pub const NODES_MAX: usize = 1 << 16;
 
-/// What follows after the first record of a message.
+/// The first record of a push/pull or user message, which says how much data follows it.
 #[derive(Default)]
 struct Header {
     is_join: bool,
@@ -157,26 +163,28 @@ impl Header {
     }
 }
 
-/// Finds the end of a message whose bytes arrive in pieces. A message has no length in front: its
-/// end follows from what is in it.
+/// Finds the end of a TCP message whose bytes arrive in pieces. A message has no length prefix, so
+/// its end can only be found by parsing its content.
 ///
-/// Each byte is read once, except in the first record. So a sender cannot make this expensive.
+/// Apart from the first record, each byte is parsed only once, so a sender cannot make the search
+/// expensive by sending small pieces.
 #[derive(Debug, Default)]
 pub struct MessageEnd {
     /// Everything before this position is known to belong to the message.
     position: usize,
-    /// The number of values that follow there, without the values in them.
+    /// The number of MessagePack values that are still expected at `position`, not counting the
+    /// values that are nested in them.
     values: usize,
-    /// What follows the values.
+    /// The number of opaque bytes that end the message, after its MessagePack values.
     user_bytes: usize,
 }
 
 impl MessageEnd {
-    /// The length of the message, once all its bytes are in `bytes`; call it again with the same
-    /// bytes and more.
+    /// Returns the length of the message once `bytes` contains all of it. If the result is `None`,
+    /// call this function again after appending more data to the same bytes.
     ///
     /// # Errors
-    /// If no message begins so.
+    /// Fails if `bytes` is not the start of a valid message.
     pub fn find(&mut self, bytes: &[u8]) -> Result<Option<usize>, WireError> {
         match self.advance(bytes) {
             Ok(()) => Ok(Some(self.position)),
@@ -201,7 +209,7 @@ impl MessageEnd {
         Ok(())
     }
 
-    /// Reads what says how much follows.
+    /// Reads the header of the message, and refuses one that is longer than `HEADER_BYTES_MAX`.
     fn begin(&mut self, bytes: &[u8]) -> Result<(), WireError> {
         match bytes.get(..HEADER_BYTES_MAX) {
             None => self.read_header(bytes),
@@ -239,7 +247,8 @@ impl MessageEnd {
     }
 }
 
-/// The label, the type and the first record of a push/pull exchange have 300 bytes.
+/// The maximum size of a message's header. A valid header, which consists of the label, the type
+/// and the first record of a push/pull message, takes only about 300 bytes.
 const HEADER_BYTES_MAX: usize = 1024;
 
 #[cfg(test)]

@@ -175,7 +175,7 @@ fn messages_of_serf_are_recognised() {
             panic!("{name}")
         };
         match SerfMessage::decode(user).unwrap() {
-            SerfMessage::Query(query) => assert!(query.is_passed_on && query.asker.time == 1),
+            SerfMessage::Query(query) => assert!(query.allows_rebroadcast && query.asker.time == 1),
             SerfMessage::QueryResponse(response) => assert_ne!(response.from, ""),
             other => panic!("{name}: {other:?}"),
         }
