@@ -1,6 +1,7 @@
-//! `/v1/node/`: what `/v1/agent/` does, for any node. Consul has no such routes. The agent of the
-//! node carries a request out: see `relay`. A node without an agent has only its rows in the
-//! catalog, so these change instead.
+//! `/v1/node/`: the operations of `/v1/agent/`, for any node. Consul has no such routes.
+//!
+//! The request is relayed to the node's agent, which carries it out (see the `relay` module of
+//! `http-api`). A node without an agent exists only in the catalog, so its rows are changed there.
 
 use std::sync::Arc;
 
@@ -31,14 +32,8 @@ pub async fn maintain(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn drain(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    run(
-        &api,
-        &call,
-        NodeWork::Drain {
-            enable: enable(&call)?,
-        },
-    )
-    .await
+    let enable = enable(&call)?;
+    run(&api, &call, NodeWork::Drain { enable }).await
 }
 
 pub async fn deregister(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -58,23 +53,26 @@ pub async fn load_balancers(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     run(&api, &call, NodeWork::LoadBalancers).await
 }
 
+/// Checks the caller's permissions, and has the work done by this agent, by the node's agent, or
+/// directly in the catalog.
 async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError> {
     options::refuse_tenancy(call)?;
     options::own_datacenter(&call.params, &api.config)?;
     let rights = access::rights(api, &call.caller).await?;
-    let request = find(api, call, &rights, work).await?;
+    let request = build_request(api, call, &rights, work).await?;
     rights.require(request.need())?;
     access::refuse_blocked(api, &relay::own_route(&request))?;
+
     let node = &request.node;
     let members = api.membership.lan.watch();
-    let is_it = |name: &str| name.eq_ignore_ascii_case(node.as_str());
+    let is_target = |name: &str| name.eq_ignore_ascii_case(node.as_str());
     let member = members
         .borrow()
         .values()
-        .find(|member| is_it(&member.name))
+        .find(|member| is_target(&member.name))
         .cloned();
     let answer = match member.as_ref().map(|member| member.status) {
-        _ if is_it(&api.config.node.name) => relay::carry_out(api, &request).await,
+        _ if is_target(&api.config.node.name) => relay::carry_out(api, &request).await,
         Some(MemberStatus::Alive) if member.as_ref().is_some_and(is_consul) => {
             let text = format!(
                 "the node {:?} runs Consul's agent, which takes no requests from other nodes: use \
@@ -84,7 +82,8 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
             return Err(HttpError::new(StatusCode::NOT_IMPLEMENTED, text));
         }
         Some(MemberStatus::Alive) => relay::ask(api, &call.caller, request.clone()).await?,
-        // When it comes back, the agent replaces the rows of its node.
+        // A failed agent replaces the rows of its node when it returns, so a change that is
+        // made only in the catalog would be lost.
         Some(MemberStatus::Failed) if request.work != NodeWork::Deregister => {
             let text = format!(
                 "the agent of {:?} has failed: start it first",
@@ -92,20 +91,23 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
             );
             return Err(HttpError::new(StatusCode::BAD_GATEWAY, text));
         }
-        _ => return in_catalog(api, call, request).await,
+        _ => return apply_in_catalog(api, call, request).await,
     };
+
     let RelayedAnswer { status, body } = answer;
     match StatusCode::from_u16(status) {
-        // The agent writes with tokens of its own, and these may have ended.
-        Ok(StatusCode::OK) if request.work.is_write() => in_catalog(api, call, request).await,
+        // The node's agent updates the catalog with its own tokens, which may have expired.
+        // Make sure that the change arrives by also writing it with the caller's token.
+        Ok(StatusCode::OK) if request.work.is_write() => apply_in_catalog(api, call, request).await,
         Ok(StatusCode::OK) => Ok(Reply::bytes(StatusCode::OK, TYPE_JSON, body.into())),
         Ok(status) if status.is_client_error() => Err(HttpError::new(status, body)),
         _ => Err(HttpError::internal(body)),
     }
 }
 
-/// The request for the node and the instance that the call names.
-async fn find(
+/// Looks up the node and the service instance that the call refers to, and builds the request to
+/// relay to that node.
+async fn build_request(
     api: &Api,
     call: &Call,
     rights: &Rights,
@@ -115,19 +117,23 @@ async fn find(
     let id = call.params.find("service-id");
     let needs_id = matches!(work, NodeWork::Drain { .. } | NodeWork::Deregister);
     call.notes.name("node", name.as_str());
-    // A refusal names its right, while a row that is hidden only seems absent.
+
+    // Check permissions before the lookup. A denial tells the caller which permission is missing,
+    // whereas a row that the token may not read would just appear not to exist.
     let access = if work.is_write() {
         Access::Write
     } else {
         Access::Read
     };
-    if (needs_id || id.is_some()) && !rights.allows_any(Resource::Service, access) {
+    let targets_service = needs_id || id.is_some();
+    if targets_service && !rights.allows_any(Resource::Service, access) {
         return Err(rights.denial(Resource::Service.need(access, "")).into());
     }
     rights.require(Resource::Node.read(&name))?;
     if needs_id && id.is_none() {
         return Err(HttpError::bad("the parameter service-id is missing"));
     }
+
     let absent = |what| HttpError::new(StatusCode::NOT_FOUND, format!("the catalog has no {what}"));
     let read = if work.is_write() {
         Read::of(&call.caller)
@@ -138,25 +144,32 @@ async fn find(
     let (node, services) = found
         .as_ref()
         .ok_or_else(|| absent(format!("node {:?}", name.as_str())))?;
-    let instance = id.map(|id| {
-        let row = services.iter().find(|row| row.id.as_str() == id);
-        let row =
-            row.ok_or_else(|| absent(format!("instance {id:?} there that the token may read")))?;
-        Ok::<_, HttpError>((row.service.clone(), row.id.clone()))
-    });
-    let id = uuid::Uuid::new_v4();
-    let node = node.node.clone();
-    let instance = instance.transpose()?;
+    let instance = match id {
+        Some(id) => {
+            let Some(row) = services.iter().find(|row| row.id.as_str() == id) else {
+                return Err(absent(format!(
+                    "instance {id:?} there that the token may read"
+                )));
+            };
+            Some((row.service.clone(), row.id.clone()))
+        }
+        None => None,
+    };
     Ok(RelayedRequest {
-        id,
-        node,
+        id: uuid::Uuid::new_v4(),
+        node: node.node.clone(),
         instance,
         work,
     })
 }
 
-/// Makes the change in the catalog with the caller's token, unless the catalog has it.
-async fn in_catalog(api: &Api, call: &Call, request: RelayedRequest) -> Result<Reply, HttpError> {
+/// Writes the requested change to the catalog with the caller's token, unless the catalog already
+/// reflects it.
+async fn apply_in_catalog(
+    api: &Api,
+    call: &Call,
+    request: RelayedRequest,
+) -> Result<Reply, HttpError> {
     let RelayedRequest {
         node,
         instance,
@@ -164,36 +177,31 @@ async fn in_catalog(api: &Api, call: &Call, request: RelayedRequest) -> Result<R
         ..
     } = request;
     let service_id = instance.map(|(_, id)| id);
-    let check = |id: String, name: &str, status, notes: &str| CheckRow {
-        id: id.into(),
-        name: name.into(),
-        status,
-        notes: notes.into(),
-        service_id: service_id.clone().unwrap_or_default(),
-        ..CheckRow::default()
-    };
-    let maintenance = |reason: &str| {
-        let made = maintenance_check(service_id.as_ref(), reason.to_owned());
-        check(
-            made.check_id,
-            &made.name,
-            CheckStatus::Critical,
-            &made.notes,
-        )
-    };
+
+    // `row` is the check to add or remove. It is `None` when the instance itself is removed.
     let (row, enable) = match (&work, &service_id) {
-        (NodeWork::Maintain { enable, reason }, _) => (Some(maintenance(reason)), *enable),
+        (NodeWork::Maintain { enable, reason }, _) => {
+            let maintenance = maintenance_check(service_id.as_ref(), reason.to_owned());
+            let row = CheckRow {
+                id: maintenance.check_id.into(),
+                name: maintenance.name.as_str().into(),
+                status: CheckStatus::Critical,
+                notes: maintenance.notes.as_str().into(),
+                service_id: service_id.clone().unwrap_or_default(),
+                ..CheckRow::default()
+            };
+            (Some(row), *enable)
+        }
         (NodeWork::Drain { enable }, Some(id)) => {
-            let id = format!("{}{id}", messages::SERVICE_DRAIN_CHECK);
-            (
-                Some(check(
-                    id,
-                    relay::DRAIN_NAME,
-                    CheckStatus::Warning,
-                    relay::DRAIN_NOTES,
-                )),
-                *enable,
-            )
+            let row = CheckRow {
+                id: format!("{}{id}", messages::SERVICE_DRAIN_CHECK).into(),
+                name: relay::DRAIN_NAME.into(),
+                status: CheckStatus::Warning,
+                notes: relay::DRAIN_NOTES.into(),
+                service_id: id.clone(),
+                ..CheckRow::default()
+            };
+            (Some(row), *enable)
         }
         (NodeWork::Deregister, Some(_)) => (None, false),
         _ => {
@@ -201,21 +209,23 @@ async fn in_catalog(api: &Api, call: &Call, request: RelayedRequest) -> Result<R
             return Err(HttpError::new(StatusCode::NOT_FOUND, text));
         }
     };
+
     let read = Read::of(&call.caller);
     let infos = api
         .cluster
         .read(query::node_info(node.clone()), read)
         .await?;
-    let is_there = infos.iter().any(|info| match &row {
-        Some(row) => info.checks.iter().any(|it| it.id == row.id),
+    let is_in_catalog = infos.iter().any(|info| match &row {
+        Some(row) => info.checks.iter().any(|check| check.id == row.id),
         None => info
             .services
             .iter()
-            .any(|it| Some(&it.id) == service_id.as_ref()),
+            .any(|service| Some(&service.id) == service_id.as_ref()),
     });
-    if is_there == enable {
+    if is_in_catalog == enable {
         return Ok(Reply::done());
     }
+
     let path = if enable {
         "/v1/catalog/register"
     } else {
@@ -224,22 +234,16 @@ async fn in_catalog(api: &Api, call: &Call, request: RelayedRequest) -> Result<R
     access::refuse_blocked(api, path)?;
     let command = match row {
         Some(row) if enable => {
-            let node = NodeRow {
-                node,
-                ..NodeRow::default()
-            };
-            let skip_node_update = true;
-            let service = None;
-            let checks = vec![row];
-            CatalogCommand::Register(
-                Register {
+            let register = Register {
+                node: NodeRow {
                     node,
-                    skip_node_update,
-                    service,
-                    checks,
-                }
-                .into(),
-            )
+                    ..NodeRow::default()
+                },
+                skip_node_update: true,
+                service: None,
+                checks: vec![row],
+            };
+            CatalogCommand::Register(register.into())
         }
         Some(CheckRow { id, .. }) => CatalogCommand::Deregister(Deregister {
             node,
@@ -252,15 +256,13 @@ async fn in_catalog(api: &Api, call: &Call, request: RelayedRequest) -> Result<R
             check_id: None,
         }),
     };
+    let write = options::write(call, &api.config)?;
     match api
         .cluster
-        .propose(
-            Command::Catalog(command),
-            options::write(call, &api.config)?,
-        )
+        .propose(Command::Catalog(command), write)
         .await?
     {
-        Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
+        Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
         _ => Ok(Reply::done()),
     }
 }

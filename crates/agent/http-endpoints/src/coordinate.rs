@@ -11,7 +11,7 @@ use tribune_operations::coordinate::{datacenter_maps, enabled, entry, store};
 use tribune_state::coordinate::CoordinateQuery;
 use tribune_state::{NodeName, query};
 
-/// An update is one node and a dozen numbers.
+/// The size limit of a coordinate update, which holds only a node name and about a dozen numbers.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// The coordinates of each datacenter's servers, as one server of this datacenter knows them.
@@ -62,7 +62,6 @@ pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::refuse_tenancy(&call)?;
     options::own_datacenter(&call.params, &api.config)?;
     let entry: wire::CoordinateEntry = json_body(call.body, BODY_BYTES_MAX).await?;
-    store(&api, entry, call.caller)
-        .await
-        .map(|()| Reply::done())
+    store(&api, entry, call.caller).await?;
+    Ok(Reply::done())
 }

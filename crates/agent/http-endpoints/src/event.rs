@@ -1,5 +1,5 @@
-//! `/v1/event/`: events of users, which all agents get through the gossip pool. Each one remembers
-//! the last events that concern it.
+//! `/v1/event/`: user events, which reach all agents through the gossip pool. Each agent remembers
+//! the most recent events whose filters match it.
 
 use std::sync::Arc;
 
@@ -27,11 +27,13 @@ use tribune_state::catalog::ServiceRow;
 use tribune_state::filter::{Budget, FilterError, Pattern};
 use tribune_state::{Caller, query};
 
+/// The size limit of a user event's payload.
+///
 /// Source: transcripts/event/more.txt.
 const PAYLOAD_BYTES_MAX: usize = 300;
 /// The version of the event's encoding.
 const VERSION: u64 = 1;
-/// The index of a list without events.
+/// The index that `/v1/event/list` reports for an empty list.
 const INDEX_NONE: u64 = 1;
 
 pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -47,17 +49,18 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         version: VERSION,
         ..UserEvent::default()
     };
-    let own_datacenter = options::own_datacenter(&call.params, &api.config);
+    let datacenter_check = options::own_datacenter(&call.params, &api.config);
     event.payload = Base64(
         call.body
             .read(PAYLOAD_BYTES_MAX, messages::event_too_large)
             .await?,
     );
     let filters = filters(&event)?;
-    own_datacenter?;
-    ask_server(&api, &call.caller, &event.name).await?;
+    datacenter_check?;
+    authorize_with_server(&api, &call.caller, &event.name).await?;
+
     event.id = uuid::Uuid::new_v4().to_string();
-    // The message has the name already.
+    // The gossip message carries the event's name, so the JSON leaves it out.
     let encoded = to_json(
         &UserEvent {
             name: String::new(),
@@ -72,6 +75,7 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             too_long(bytes),
         ));
     }
+
     if api.membership.is_remote {
         let send = ServerCall::SendEvent {
             name: event.name.clone(),
@@ -80,6 +84,7 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         api.cluster.call(send, call.caller).await?;
         return Ok(Reply::json(&event, layout));
     }
+
     let is_wanted = is_wanted(&api, &filters).await?;
     if let Some(pool) = api.membership.lan.handle() {
         pool.copy_event_for_consul(&event.name, &encoded).await;
@@ -99,10 +104,12 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&event, layout))
 }
 
-/// An event passes no server, and starts programs on other nodes. So neither the settings of this
-/// agent nor the permissions that it remembers suffice.
-async fn ask_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpError> {
-    // Consul's servers count too: their agents trust the event.
+/// Asks a server whether the caller may fire an event, if any server has ACLs enabled.
+///
+/// An event does not pass through a server, yet it can start programs on other nodes. This agent's
+/// own ACL settings and cached permissions are therefore not enough to authorize it.
+async fn authorize_with_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpError> {
+    // Consul servers with ACLs enabled count too, because their agents trust the event.
     let serves = |member: &&tribune_gossip::Member| {
         is_server(member) || member.tags.get(ROLE) == Some(ROLE_SERVER)
     };
@@ -113,8 +120,11 @@ async fn ask_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpEr
         Err(ClusterError::UnknownRequest) => None,
         rules => rules?.clone(),
     };
-    let rights = rules.map(|rules| api.security.access.resolver.compile(caller, rules));
-    Ok(rights.map_or(Ok(()), |rights| rights.require(Resource::Event.write(name)))?)
+    if let Some(rules) = rules {
+        let rights = api.security.access.resolver.compile(caller, rules);
+        rights.require(Resource::Event.write(name))?;
+    }
+    Ok(())
 }
 
 fn too_long(bytes: usize) -> String {
@@ -123,7 +133,8 @@ fn too_long(bytes: usize) -> String {
     )
 }
 
-/// Remembers the events of other agents that concern this one, until the shutdown.
+/// Receives gossip events until shutdown. Acts on the internal ones, and remembers the user events
+/// whose filters match this agent.
 pub async fn receive(api: Api, shutdown: CancellationToken) {
     let Some(mut events) = api.membership.lan.events() else {
         return;
@@ -179,7 +190,8 @@ async fn remember(api: &Api, received: tribune_gossip::UserEvent) {
     }
 }
 
-/// The event of one of Tribune's or Consul's agents. Other programs in the pool have their own.
+/// Decodes a user event that a Tribune or Consul agent fired. Returns `None` for the events of
+/// other programs in the gossip pool, and for the copies that Tribune sends to Consul agents.
 fn decode(received: tribune_gossip::UserEvent) -> Option<UserEvent> {
     let tribune_gossip::UserEvent {
         time: ltime,
@@ -187,7 +199,10 @@ fn decode(received: tribune_gossip::UserEvent) -> Option<UserEvent> {
         payload,
     } = received;
     if let Some(event) = ConsulEvent::decode(&name, &payload) {
-        return (!event.is_copy).then(|| UserEvent {
+        if event.is_copy {
+            return None;
+        }
+        return Some(UserEvent {
             id: event.id.to_owned(),
             name: event.name.to_owned(),
             payload: Base64(event.payload.to_vec().into()),
@@ -199,7 +214,10 @@ fn decode(received: tribune_gossip::UserEvent) -> Option<UserEvent> {
         });
     }
     let event = serde_json::from_slice::<UserEvent>(&payload).ok()?;
-    (event.version == VERSION).then_some(UserEvent {
+    if event.version != VERSION {
+        return None;
+    }
+    Some(UserEvent {
         name,
         ltime,
         ..event
@@ -209,10 +227,9 @@ fn decode(received: tribune_gossip::UserEvent) -> Option<UserEvent> {
 /// True if an event with these filters is for this agent.
 async fn is_wanted(api: &Api, filters: &Filters) -> Result<bool, HttpError> {
     let own_name = &api.config.node.name;
-    let [_, of_service, _] = filters;
-    let services = match (of_service, &api.local) {
+    let services = match (&filters.service, &api.local) {
         (None, _) => Vec::new(),
-        // A client agent has all its services itself, and needs no server for them.
+        // A client agent knows all of its own services, so it does not have to ask a server.
         (_, Some(local)) if !api.config.role.server => local.services().values().cloned().collect(),
         _ => {
             let node = lookup::node(
@@ -227,50 +244,65 @@ async fn is_wanted(api: &Api, filters: &Filters) -> Result<bool, HttpError> {
     matches(filters, own_name, &services)
 }
 
-/// The expressions for node, service and tag that select the agents for an event. An absent one
-/// matches everything.
-type Filters = [Option<Pattern>; 3];
+/// The regular expressions that select which agents an event is for. A missing expression matches
+/// everything.
+struct Filters {
+    node: Option<Pattern>,
+    service: Option<Pattern>,
+    tag: Option<Pattern>,
+}
 
 fn filters(event: &UserEvent) -> Result<Filters, HttpError> {
     if !event.tag_filter.is_empty() && event.service_filter.is_empty() {
         return Err(HttpError::internal(messages::TAG_WITHOUT_SERVICE));
     }
-    Ok([
-        expression("node", &event.node_filter)?,
-        expression("service", &event.service_filter)?,
-        expression("tag", &event.tag_filter)?,
-    ])
+    Ok(Filters {
+        node: expression("node", &event.node_filter)?,
+        service: expression("service", &event.service_filter)?,
+        tag: expression("tag", &event.tag_filter)?,
+    })
 }
 
-/// True if an event is for this node, which has these services.
+/// Returns whether an event's filters select the node with the given name and services.
 ///
 /// # Errors
 /// 400 if the expressions take too many steps.
-fn matches(
-    [of_node, of_service, of_tag]: &Filters,
-    node: &str,
-    services: &[Arc<ServiceRow>],
-) -> Result<bool, HttpError> {
+fn matches(filters: &Filters, node: &str, services: &[Arc<ServiceRow>]) -> Result<bool, HttpError> {
     let budget = Budget::default();
-    let is_match = |pattern: &Option<Pattern>, text: &str| {
-        pattern
-            .as_ref()
-            .is_none_or(|pattern| pattern.is_match(text, &budget))
-    };
-    let is_wanted = |row: &Arc<ServiceRow>| {
-        let tags = row.tags.as_deref().unwrap_or_default();
-        is_match(of_service, row.service.as_str())
-            && (of_tag.is_none() || tags.iter().any(|tag| is_match(of_tag, tag)))
-    };
-    let found = is_match(of_node, node) && (of_service.is_none() || services.iter().any(is_wanted));
+    let is_selected = selects(filters, node, services, &budget);
     if budget.is_exceeded() {
         Err(FilterError::TooCostly.into())
     } else {
-        Ok(found)
+        Ok(is_selected)
     }
 }
 
-/// Source: transcripts/event/more.txt for the text.
+fn selects(filters: &Filters, node: &str, services: &[Arc<ServiceRow>], budget: &Budget) -> bool {
+    if filters
+        .node
+        .as_ref()
+        .is_some_and(|pattern| !pattern.is_match(node, budget))
+    {
+        return false;
+    }
+    let Some(service_pattern) = &filters.service else {
+        return true;
+    };
+    services.iter().any(|row| {
+        if !service_pattern.is_match(row.service.as_str(), budget) {
+            return false;
+        }
+        let Some(tag_pattern) = &filters.tag else {
+            return true;
+        };
+        let tags = row.tags.as_deref().unwrap_or_default();
+        tags.iter().any(|tag| tag_pattern.is_match(tag, budget))
+    })
+}
+
+/// Compiles one filter of an event. An empty string means that there is no filter.
+///
+/// Source: transcripts/event/more.txt, for the error message.
 fn expression(kind: &str, text: &str) -> Result<Option<Pattern>, HttpError> {
     if text.is_empty() {
         return Ok(None);
@@ -283,7 +315,8 @@ fn expression(kind: &str, text: &str) -> Result<Option<Pattern>, HttpError> {
     })
 }
 
-/// `GET /v1/event/list`. Blocking queries use a pseudo-index, which may also fall.
+/// `GET /v1/event/list`. Blocking queries use a pseudo-index that is derived from the newest
+/// event's id, so it can decrease as well as increase.
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let name = call.params.get("name");
@@ -308,13 +341,15 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let Some((index, deadline)) = deadline else {
             break (events, is_filtered);
         };
+        if pseudo_index(&events) != index {
+            break (events, is_filtered);
+        }
         let new_rights = access::rights_change(api.clone(), call.caller.clone(), rights.clone());
-        if pseudo_index(&events) != index
-            || !api
-                .lifecycle
-                .changed(deadline, &mut changes, new_rights)
-                .await
-        {
+        let has_changed = api
+            .lifecycle
+            .changed(deadline, &mut changes, new_rights)
+            .await;
+        if !has_changed {
             break (events, is_filtered);
         }
     };
@@ -323,7 +358,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(mark_filtered(reply, is_filtered))
 }
 
-/// The two halves of the newest event's id, xor-ed.
+/// Computes the index of an event list: the XOR of the two halves of the newest event's UUID.
 ///
 /// Source: Consul 2.1 documentation, "Event HTTP API".
 fn pseudo_index(events: &[UserEvent]) -> u64 {

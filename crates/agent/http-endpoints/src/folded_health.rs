@@ -1,10 +1,11 @@
-//! The state of an instance together with its sidecar: the worse of the two.
+//! The combined health of a service instance and its sidecar proxy, which is the worse of the two.
 
 use tribune_api::listing::Health;
 use tribune_state::catalog::Instance;
 use tribune_state::listing::{Sidecars, instance_health};
 
-/// Holds only the failing sidecars, which are few.
+/// Looks up the combined health of an instance and its sidecar. To stay small, it stores only the
+/// sidecars that are not passing.
 pub(crate) struct FoldedHealth(Sidecars<Health>);
 
 impl FoldedHealth {

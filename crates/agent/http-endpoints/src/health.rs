@@ -1,6 +1,6 @@
-//! `/v1/health/`: instances with their checks, and checks. The state decides which ones are
-//! passing.
-//! Invariant: answers that a Consul agent would take from its streaming cache have the header
+//! `/v1/health/`: service instances with their checks, and lists of checks. The `state` crate
+//! decides which instances are passing.
+//! Invariant: responses that a Consul agent would take from its streaming cache carry the header
 //! `X-Consul-Query-Backend: streaming`.
 
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     instances(&api, &call, false).await
 }
 
-/// The endpoints of a service in the mesh.
+/// Lists the instances through which a service is reached in the mesh, with their checks.
 pub async fn connect(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     instances(&api, &call, true).await
 }
@@ -47,17 +47,16 @@ async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, 
     if !call.params.get("sg").is_empty() {
         return Err(HttpError::internal(messages::SAMENESS_GROUPS_ENTERPRISE));
     }
-    // Consul's streaming cache refuses a bad filter: the error has no headers of a read.
+    // Consul rejects an invalid filter in its streaming cache, so the error response has none of
+    // the query metadata headers, such as `X-Consul-Index`.
     let read = Read::begin(api, call, query::instances(wanted), INSTANCES);
     let mut read = read.map_err(|error| HttpError {
         has_meta: false,
         ..error
     })?;
-    let polled = ["near", "merge-central-config"]
-        .iter()
-        .any(|name| call.params.has(name));
-    let waits = read.options.cached || read.options.read.wait.is_some();
-    read.is_streamed = !polled && waits;
+    let bypasses_streaming = call.params.has("near") || call.params.has("merge-central-config");
+    let is_cached_or_blocking = read.options.cached || read.options.read.wait.is_some();
+    read.is_streamed = !bypasses_streaming && is_cached_or_blocking;
     read.from_agent_view()
         .list(HEALTH_VIEW, Piece::Health)
         .await

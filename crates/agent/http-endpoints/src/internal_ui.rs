@@ -1,5 +1,5 @@
 //! `/v1/internal/ui/`: summaries of the catalog for Consul's UI.
-//! Invariant: reads of peers are empty.
+//! Invariant: a read from a cluster peer returns no rows, because peering is not supported.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -38,8 +38,9 @@ const INSTANCES: ReadSpec = ReadSpec {
     near: false,
 };
 
+/// The slot in which a shared answer caches its JSON encoding.
 const VIEW: usize = 0;
-/// The form of a single node, which is not in a list.
+/// The slot in which a shared answer caches its encoding as a single node instead of a list.
 const ONE_VIEW: usize = 1;
 
 pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -66,7 +67,8 @@ pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 fn info(api: &Api, node_info: &NodeInfo) -> wire::NodeInfo {
     let mut node = Node::from(&*node_info.node);
-    // The agent's own node has its version here, even if another client wrote the node.
+    // This agent's own node always shows the agent's version, even if another client registered
+    // the node without one.
     // Source: recordings random/catalog5, random/query10.
     if node_info.node.node.folded() == NodeName::from(api.config.node.name.as_str()).folded() {
         let meta = node.meta.get_or_insert_default();
@@ -98,17 +100,17 @@ pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     read.one(VIEW, |found| summaries(found, &datacenter)).await
 }
 
-/// The key of the system that registered an instance, in the instance's metadata.
+/// The metadata key that tells which external system registered an instance.
 const EXTERNAL_SOURCE: &str = "external-source";
 
 const MODE_TRANSPARENT: &str = "transparent";
 
-/// A summary of each service, by name. It includes the checks of the service's proxies.
+/// Summarizes each service, sorted by name. The check counts include the service's proxies.
 ///
 /// Source: transcripts/internal/ui.txt.
 pub fn summaries(found: &[Instance], datacenter: &str) -> Vec<wire::ServiceSummary> {
     let mut services: SortedMap<&str, Vec<&Instance>> = SortedMap::new();
-    let mut proxies = services.clone();
+    let mut proxies: SortedMap<&str, Vec<&Instance>> = SortedMap::new();
     for instance in found {
         services
             .entry(instance.service.service.as_str())
@@ -121,17 +123,23 @@ pub fn summaries(found: &[Instance], datacenter: &str) -> Vec<wire::ServiceSumma
                 .push(instance);
         }
     }
-    let named = |(name, instances): (&str, Vec<&Instance>)| wire::ServiceSummary {
+    let summarize = |(name, instances): (&str, Vec<&Instance>)| wire::ServiceSummary {
         name: name.to_owned(),
         datacenter: datacenter.to_owned(),
         ..summary(&instances, &proxies.remove(name).unwrap_or_default())
     };
-    services.into_iter().map(named).collect()
+    services.into_iter().map(summarize).collect()
+}
+
+fn to_strings(set: SortedSet<&str>) -> Vec<String> {
+    set.into_iter().map(str::to_owned).collect()
+}
+
+fn none_if_empty(list: Vec<String>) -> Option<Vec<String>> {
+    if list.is_empty() { None } else { Some(list) }
 }
 
 fn summary(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSummary {
-    let texts = |set: SortedSet<&str>| set.into_iter().map(str::to_owned).collect::<Vec<_>>();
-    let some = |list: Vec<String>| (!list.is_empty()).then_some(list);
     let services = || instances.iter().map(|instance| &instance.service);
     let tags = services()
         .filter_map(|service| service.tags.as_deref())
@@ -149,14 +157,14 @@ fn summary(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSumma
             .last()
             .map_or("", |instance| &instance.service.kind)
             .to_owned(),
-        tags: some(texts(tags.collect())),
-        nodes: texts(
+        tags: none_if_empty(to_strings(tags.collect())),
+        nodes: to_strings(
             instances
                 .iter()
                 .map(|instance| instance.node.node.as_str())
                 .collect(),
         ),
-        external_sources: some(texts(sources.collect())),
+        external_sources: none_if_empty(to_strings(sources.collect())),
         instance_count: instances.len(),
         checks_passing: count(&CheckStatus::Passing),
         checks_warning: count(&CheckStatus::Warning),
@@ -169,7 +177,8 @@ fn summary(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSumma
     }
 }
 
-/// How long an overview is valid. Consul computes the first one after one period, and so do we.
+/// How long a catalog overview is cached. As in Consul, the first overview is computed only after
+/// one such period has passed.
 const OVERVIEW_PERIOD: Duration = Duration::from_secs(60);
 
 pub async fn catalog_overview(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -189,7 +198,7 @@ fn overview(infos: &[NodeInfo]) -> wire::CatalogOverview {
     let checks = infos.iter().flat_map(|info| &info.checks);
     let mut services: SortedMap<&str, Vec<&CheckStatus>> = SortedMap::new();
     for info in infos {
-        // The node's own checks have the empty id.
+        // The worst check status for each service id. Node checks have an empty service id.
         let mut by_id: HashMap<&str, &CheckStatus> = HashMap::new();
         for row in &info.checks {
             let status = by_id.entry(row.service_id.as_str()).or_insert(&row.status);
@@ -234,7 +243,7 @@ fn sum<'a>(states: impl IntoIterator<Item = &'a CheckStatus>) -> wire::HealthSum
     sum
 }
 
-/// The services that a peer exports: none, because there are no peers.
+/// Lists the services that a cluster peer exports. The list is empty, as peering is not supported.
 pub async fn exported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if call.params.get("peer").is_empty() {
         return Err(HttpError::internal(messages::MUST_PROVIDE_PEER).with_meta());

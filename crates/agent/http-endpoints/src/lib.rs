@@ -1,10 +1,10 @@
-//! The routes of the HTTP API, and their handlers by noun. A new endpoint is a function here, and a
-//! row in `routes.rs`.
+//! The routes of the HTTP API, and their handlers, grouped by resource. To add an endpoint, write a
+//! handler function and add a row to `routes.rs`.
 //!
-//! A handler decides nothing about replicated data: it makes a command or a query, and prints the
-//! answer. So its tests send requests, and are in `tests/requests/`. This crate has no unit tests,
-//! which would compile every handler again: a rule that needs them belongs in `http-api` or
-//! `operations`.
+//! A handler makes no decisions about replicated data: it builds a command or a query, and encodes
+//! the answer. Handlers are therefore tested by sending requests, in `tests/requests/`. This crate
+//! has no unit tests, because they would compile every handler a second time. Logic that needs unit
+//! tests belongs in `http-api` or `operations`.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 

@@ -1,8 +1,8 @@
-//! `/v1/list/`: pages of lists, with a search. Consul has no such routes.
+//! `/v1/list/`: paginated, searchable lists. Consul has no such routes.
 //!
-//! A list walks a whole table, and in a busy cluster it changes all the time. So a blocking query
-//! waits only for the index, and readers who ask for `cached` share one answer: while it is
-//! current, and for a second longer.
+//! Computing a list scans a whole table, and in a busy cluster the result changes constantly. A
+//! blocking query therefore waits on the table's index alone, and readers who ask for `cached`
+//! share one answer for as long as it is current, and for one more second.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,11 +24,12 @@ use tribune_state::{Index, query};
 
 /// How long an answer is shared although the data has changed.
 const SHARED_TIME: Duration = Duration::from_secs(1);
-/// A longer answer is not shared.
+/// The size limit of a response that is kept for other readers to share.
 const SHARED_BYTES_MAX: usize = 64 << 10;
-/// Longer than any name that people paste.
+/// The size limit of the `search` parameter, chosen to exceed any name that a user might paste.
 const SEARCH_BYTES_MAX: usize = 1024;
-/// The time in a query moves in these steps, so that queries stay equal for a while.
+/// The current time in a list query is rounded down to a multiple of this many seconds, so that
+/// repeated queries compare equal and can share an answer.
 const TIME_STEP_S: u32 = 60;
 
 const VIEW: usize = 0;
@@ -36,7 +37,8 @@ const VIEW: usize = 0;
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if call.params.has("fold") {
         match page(&api, &call, List::FoldedServices).await {
-            // A server of an earlier version lists sidecars as services.
+            // An older server cannot fold sidecars into their services. Fall back to the
+            // plain list, which shows sidecars as separate services.
             Err(error) if error == ClusterError::UnknownRequest.into() => {}
             reply => return reply,
         }
@@ -64,11 +66,13 @@ pub async fn folder(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     page(&api, &call, List::Folder(call.params.get("prefix").into())).await
 }
 
-/// It needs no server. The number of views limits its length.
+/// Lists the services of which this agent has a local copy, which works without a server. The list
+/// is not paginated, because the number of local copies is limited.
 pub async fn known_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/health/service/")?;
     options::own_datacenter(&call.params, &api.config)?;
-    // This renews the permissions. After a restart without servers, the caller's own views remain.
+    // Refresh the caller's cached permissions. If the agent has restarted and cannot reach a
+    // server, the list still shows the copies that were read with the caller's own token.
     let has_leader = api.cluster.contact().known_leader;
     let consistency = if has_leader {
         Consistency::Default
@@ -79,37 +83,40 @@ pub async fn known_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     let found = api.cluster.memory(&call.caller).known_services();
     match checked {
         Err(ClusterError::NoLeader | ClusterError::LeadershipLost) if !found.is_empty() => {}
-        checked => drop(checked?),
+        Err(error) => return Err(error.into()),
+        Ok(_) => {}
     }
     Ok(Reply::json(&found, api.layout(&call.params)))
 }
 
 async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
-    let same_data = match list {
+    let equivalent_route = match list {
         List::Services | List::FoldedServices | List::Instances => "/v1/health/service/",
         List::Nodes => "/v1/catalog/nodes",
         List::Checks => "/v1/health/state/",
         List::Keys(_) | List::Folder(_) => "/v1/kv/",
     };
-    access::refuse_blocked(api, same_data)?;
+    access::refuse_blocked(api, equivalent_route)?;
+
     let options = Options::parse(call, &api.config)?;
     let wanted = parse(call, list)?;
     let newest = api
         .read(query::list_index(wanted.source()), &options)
         .await?;
-    let at_once = Options {
+    let non_blocking = Options {
         read: Read {
             wait: None,
             ..options.read.clone()
         },
         ..options
     };
-    let slot = api.caches.summaries.lists.slot(&wanted, &at_once);
+    let slot = api.caches.summaries.lists.slot(&wanted, &non_blocking);
     let mut shared = slot.lock().await;
     let seen = options.read.wait.map_or(Index(0), |wait| wait.index);
     let listed = match shared.take() {
         Some((_, listed)) if listed.shared().answer().index >= *newest => (Instant::now(), listed),
-        // An older answer must still be news to a reader who waited.
+        // A slightly outdated answer may be shared, but a blocking query must get one that is
+        // newer than the index that it has already seen.
         Some((at, listed))
             if at.elapsed() < SHARED_TIME && listed.shared().answer().index > seen =>
         {
@@ -117,9 +124,10 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
         }
         _ => (
             Instant::now(),
-            api.read(query::list(wanted), &at_once).await?,
+            api.read(query::list(wanted), &non_blocking).await?,
         ),
     };
+
     let answer = listed.1.shared();
     let layout = api.layout(&call.params);
     let reply = match &*listed.1 {
@@ -132,13 +140,15 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
     };
     let index = answer.answer().index.0;
     let is_filtered = answer.answer().is_filtered;
-    *shared = (reply.body.len() <= SHARED_BYTES_MAX).then_some(listed);
-    Ok(Meta {
+    if reply.body.len() <= SHARED_BYTES_MAX {
+        *shared = Some(listed);
+    }
+    let meta = Meta {
         index,
         is_filtered,
-        ..api.meta(newest.shared(), &at_once)
-    }
-    .put(reply))
+        ..api.meta(newest.shared(), &non_blocking)
+    };
+    Ok(meta.put(reply))
 }
 
 #[derive(Serialize)]
@@ -165,14 +175,14 @@ fn with_sidecars(page: &Page<(ListedService, HealthCounts)>) -> Page<FoldedServi
 fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
     let params = &call.params;
     let given = |name| params.find(name).filter(|text| !text.is_empty());
-    let (model, foreign): (_, &[&str]) = match list {
+    let (model, unsupported): (_, &[&str]) = match list {
         List::Services | List::FoldedServices | List::Instances => (&INSTANCE, &["prefix"]),
         List::Nodes => (&NODE, &["prefix", "service"]),
         List::Checks => (&CHECK, &["prefix"]),
         List::Keys(_) => (&CHECK, &["filter", "status", "node", "service"]),
         List::Folder(_) => (&CHECK, &["filter", "status", "node", "service", "search"]),
     };
-    if let Some(name) = foreign.iter().find(|name| given(name).is_some()) {
+    if let Some(name) = unsupported.iter().find(|name| given(name).is_some()) {
         return Err(HttpError::bad(format!(
             "this list has no parameter {name:?}"
         )));
@@ -197,7 +207,7 @@ fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
             "search is longer than {SEARCH_BYTES_MAX} bytes"
         )));
     }
-    let first = ListQuery::of(list);
+    let defaults = ListQuery::of(list);
     let (offset, limit) = page_range(params)?;
     let now_s = u32::try_from(jiff::Timestamp::now().as_second()).unwrap_or(u32::MAX);
     Ok(ListQuery {
@@ -207,27 +217,31 @@ fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
         node: given("node").map(Into::into),
         service: given("service").map(Into::into),
         offset,
-        limit: limit.unwrap_or(first.limit),
+        limit: limit.unwrap_or(defaults.limit),
         now_s: now_s - now_s % TIME_STEP_S,
-        ..first
+        ..defaults
     })
 }
 
-/// The parameters `offset` and `limit`.
+/// Parses the pagination parameters, and returns `offset` and `limit`, in that order.
 ///
 /// # Errors
 /// 400 if one is not a number, or too large.
 pub fn page_range(params: &Params) -> Result<(usize, Option<usize>), HttpError> {
-    let number = |name: &str, max: usize| match params.get(name) {
-        "" => Ok(None),
-        text => parse_u64(text)
-            .and_then(|number| usize::try_from(number).ok())
-            .filter(|number| *number <= max)
-            .map(Some)
-            .ok_or_else(|| HttpError::bad(format!("{name} is {text:?}: use 0 to {max}"))),
-    };
-    Ok((
-        number("offset", u32::MAX as usize)?.unwrap_or(0),
-        number("limit", ROWS_MAX)?,
-    ))
+    let offset = bounded_number(params, "offset", u32::MAX as usize)?;
+    let limit = bounded_number(params, "limit", ROWS_MAX)?;
+    Ok((offset.unwrap_or(0), limit))
+}
+
+fn bounded_number(params: &Params, name: &str, max: usize) -> Result<Option<usize>, HttpError> {
+    let text = params.get(name);
+    if text.is_empty() {
+        return Ok(None);
+    }
+    match parse_u64(text).and_then(|number| usize::try_from(number).ok()) {
+        Some(number) if number <= max => Ok(Some(number)),
+        _ => Err(HttpError::bad(format!(
+            "{name} is {text:?}: use 0 to {max}"
+        ))),
+    }
 }

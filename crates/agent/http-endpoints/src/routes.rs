@@ -1,6 +1,7 @@
-//! The table of routes. A route of a missing feature answers as Consul does with that feature
-//! disabled, or with 501.
-//! Invariant: one row per pattern; adding a route is one row here and one function in its noun.
+//! The table of routes. A route for an unsupported feature responds as Consul does when that
+//! feature is disabled, or with status 501.
+//! Invariant: each path pattern has exactly one row. To add a route, add a row here and a handler
+//! function to the module of its resource.
 
 use std::sync::Arc;
 
@@ -18,8 +19,9 @@ use crate::{
     list, mesh, operator, prepared_query, session, status, txn, unsupported,
 };
 
-/// A handler is a function, or the name of a missing feature. Each gets a function of its own: as
-/// closures, all of them would be part of one body, which is slow to check.
+/// Turns a handler function, or the name of an unsupported feature, into a function pointer. The
+/// macro defines a named function, because closures would all belong to the body of `ROUTES`, and
+/// the compiler is slow to check such a large body.
 macro_rules! handler {
     ($feature:literal) => {{
         fn start(_: Arc<Api>, _: Call) -> ReplyFuture {

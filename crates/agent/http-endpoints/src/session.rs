@@ -1,4 +1,4 @@
-//! `/v1/session/`: creates, renews, lists and ends sessions. The state decides when one expires.
+//! `/v1/session/`: creates, renews, lists and destroys sessions. Expiry is not handled here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
     let layout = api.layout(&call.params);
     let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
-    let request = read(&body, &api.config.node.name).map_err(undecodable)?;
+    let request = decode_request(&body, &api.config.node.name).map_err(undecodable)?;
     options::own_datacenter(&call.params, &api.config)?;
     let delay_max = GoDuration::from(Duration::from_nanos(LOCK_DELAY_NS_MAX));
     let long_delay = request
@@ -45,16 +45,17 @@ pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let id = begin(&api, with_default_checks(request), write).await?;
     call.notes.name("session", &id.to_string());
     let reply = Reply::json(&SessionCreated { id: id.to_string() }, layout);
-    Ok(warning
-        .iter()
-        .fold(reply, |reply, why| access::with_warning(reply, why)))
+    match warning {
+        Some(warning) => Ok(access::with_warning(reply, &warning)),
+        None => Ok(reply),
+    }
 }
 
-/// Decodes a body over its defaults, as Consul does: a field that is absent differs from one that
-/// is empty or `null`.
+/// Decodes a request to create a session, and fills in defaults as Consul does: an absent field
+/// gets its default, but an empty or `null` list of checks does not.
 ///
 /// Source: recordings random/session1, random/session5, random/session7.
-fn read(body: &[u8], own_node: &str) -> Result<SessionRequest, DecodeError> {
+fn decode_request(body: &[u8], own_node: &str) -> Result<SessionRequest, DecodeError> {
     let value = if body.is_empty() {
         Value::Null
     } else {
@@ -66,6 +67,7 @@ fn read(body: &[u8], own_node: &str) -> Result<SessionRequest, DecodeError> {
         value
     };
     if let Value::Object(fields) = &mut value {
+        // A `Node` of `null` is treated as absent.
         fields.retain(|name, value| !value.is_null() || !name.eq_ignore_ascii_case("Node"));
         let checks = Value::from(vec![CHECK_DEFAULT]);
         let defaults = [
@@ -82,15 +84,19 @@ fn read(body: &[u8], own_node: &str) -> Result<SessionRequest, DecodeError> {
     from_value(value, Unknown::Ignore)
 }
 
-/// An empty `Checks` empties `NodeChecks`; otherwise an empty `NodeChecks` empties `Checks`.
-/// `Checks` with the default alone counts as absent.
+/// Reconciles the two check lists of a session request. An empty `Checks` clears `NodeChecks`, and
+/// an empty `NodeChecks` clears `Checks`. A `Checks` that holds only the default check is dropped.
 fn with_default_checks(request: SessionRequest) -> SessionRequest {
-    let has_none = request.checks.as_ref().is_none_or(Vec::is_empty);
-    let has_none_of_node = request.node_checks.as_ref().is_none_or(Vec::is_empty);
-    let checks = request
-        .checks
-        .filter(|checks| !has_none_of_node && checks.as_slice() != [CHECK_DEFAULT]);
-    let node_checks = if has_none {
+    let is_checks_empty = request.checks.as_ref().is_none_or(Vec::is_empty);
+    let is_node_checks_empty = request.node_checks.as_ref().is_none_or(Vec::is_empty);
+    let checks = if is_node_checks_empty {
+        None
+    } else {
+        request
+            .checks
+            .filter(|checks| checks.as_slice() != [CHECK_DEFAULT])
+    };
+    let node_checks = if is_checks_empty {
         Some(Vec::new())
     } else {
         request.node_checks
@@ -113,8 +119,8 @@ pub async fn destroy(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let ending = EndingSessions::before(&api, &call.notes, &call.caller, cause).await;
         let outcome = api.cluster.propose(command, write).await;
         ending.name_keys(&api).await;
-        if let Outcome::Refused(why) = outcome? {
-            return Err(refused(&why));
+        if let Outcome::Refused(refusal) = outcome? {
+            return Err(refused(&refusal));
         }
     }
     Ok(Reply::json(&true, api.layout(&call.params)))
@@ -161,17 +167,15 @@ async fn list_of(
     options: &Options,
     query: SessionQuery,
 ) -> Result<Reply, HttpError> {
-    // Source: recording random/session2.
+    // Errors carry the query metadata headers too. Source: recording random/session2.
     let rows = api
         .read(query::sessions(query), options)
         .await
         .map_err(HttpError::with_meta)?;
     let meta = api.meta(rows.shared(), options);
-    Ok(
-        meta.put(encode(rows.shared(), 0, api.layout(&call.params), || {
-            sessions_of(&rows)
-        })),
-    )
+    let layout = api.layout(&call.params);
+    let reply = encode(rows.shared(), 0, layout, || sessions_of(&rows));
+    Ok(meta.put(reply))
 }
 
 fn sessions_of(rows: &[Arc<SessionRow>]) -> Vec<tribune_api::session::Session> {

@@ -1,6 +1,6 @@
-//! `/v1/txn`: several operations, all or none. The state decides whether an operation succeeds;
-//! this module decodes them, runs them and prints the results.
-//! Invariant: an operation that no state could run is refused before anything is written.
+//! `/v1/txn`: runs several operations atomically. The `state` crate decides whether an operation
+//! succeeds; this module decodes the operations, submits them and encodes the results.
+//! Invariant: an operation that could never succeed is rejected before anything is written.
 
 use std::sync::Arc;
 
@@ -51,10 +51,12 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             errors: plan.refused,
             ..TxnOutcome::default()
         };
-        // A refused read did not happen: its headers have the defaults.
+        // A rejected read-only transaction never ran, so its query metadata has default values.
         let meta = (!plan.writes).then(wire::QueryMeta::default);
         return Ok(print(&outcome, meta, layout));
     }
+
+    // Record the state before the write, so that the audit log can list the keys that change.
     let mut trees = Vec::new();
     for op in &plan.ops {
         if let TxnOp::Kv(KvOp::Write(KvCommand::DeleteTree(prefix))) = op {
@@ -63,6 +65,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
     let cause = || end_cause(&plan.ops);
     let ending = EndingSessions::before(&api, &call.notes, &call.caller, cause).await;
+
     let reads_trees = plan
         .ops
         .iter()
@@ -70,7 +73,8 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let handle = api.clone();
     let transfer = call.transfer;
     let run = async move {
-        // Reserve the memory first: a refused transaction must not have written anything.
+        // Reserve memory for the response first: a transaction that is rejected for lack of memory
+        // must not have written anything.
         let bytes = answer_bytes(&api, &write, &plan.ops).await?;
         let handle = api.clone();
         let work = async move {
@@ -82,12 +86,13 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         };
         handle.make_answer(&transfer, bytes, work).await
     };
-    // A tree may have many rows: even counting their bytes can take long.
+    // A `get-tree` may return so many rows that even counting their bytes is slow.
     let reply = if reads_trees {
-        handle.long_work.run(run).await?
+        handle.long_work.run(run).await??
     } else {
-        run.await
-    }?;
+        run.await?
+    };
+
     for keys in trees {
         keys.name(&handle).await;
     }
@@ -98,7 +103,8 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(reply)
 }
 
-/// A change of a node, or of a service or check on it, may end the node's sessions.
+/// Returns the nodes whose sessions these operations may invalidate, by changing the node itself or
+/// one of its services or checks.
 fn end_cause(ops: &[TxnOp]) -> Option<EndCause> {
     let nodes = ops.iter().filter_map(|op| match op {
         TxnOp::Node(verb, row) if *verb != Verb::Get => Some(row.node.clone()),
@@ -106,11 +112,15 @@ fn end_cause(ops: &[TxnOp]) -> Option<EndCause> {
         TxnOp::Service(Verb::Delete | Verb::DeleteCas, node, _) => Some(node.clone()),
         _ => None,
     });
-    let nodes = Vec::from_iter(nodes);
-    (!nodes.is_empty()).then_some(EndCause::Nodes(nodes))
+    let nodes: Vec<_> = nodes.collect();
+    if nodes.is_empty() {
+        return None;
+    }
+    Some(EndCause::Nodes(nodes))
 }
 
-/// Servers send the errors of operations only as texts.
+/// Returns whether a transaction's response reports a permission error. Servers send the errors of
+/// operations only as strings, so this has to match the message.
 fn is_denied(body: &[u8]) -> bool {
     #[derive(serde::Deserialize)]
     #[serde(rename_all = "PascalCase")]
@@ -119,7 +129,7 @@ fn is_denied(body: &[u8]) -> bool {
     }
     let errors = serde_json::from_slice::<Errors>(body)
         .ok()
-        .and_then(|it| it.errors);
+        .and_then(|response| response.errors);
     errors
         .iter()
         .flatten()
@@ -144,9 +154,10 @@ async fn commit(
         .await?
     {
         Outcome::Txn(outcome) => {
-            Ok(with_txn_reason(api, &caller, &sent, &outcome, print(&outcome, None, layout)).await)
+            let reply = print(&outcome, None, layout);
+            Ok(with_txn_reason(api, &caller, &sent, &outcome, reply).await)
         }
-        Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
+        Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
         other => Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
     }
 }
@@ -176,12 +187,15 @@ async fn read(
     Ok(with_txn_reason(api, &options.read.caller, ops, &outcome, reply).await)
 }
 
-/// An outcome as Consul prints it: 409 if there are errors, with the metadata of a read if it was
-/// one.
+/// Builds the response to a transaction as Consul does. The status is 409 if any operation failed.
+/// `meta` is the query metadata, which only a read-only transaction has.
 fn print(outcome: &TxnOutcome, meta: Option<wire::QueryMeta>, layout: Layout) -> Reply {
     let failed = !outcome.errors.is_empty();
-    let results = (!failed).then_some(ResultsJson(&outcome.results));
-    let errors = failed.then(|| outcome.errors.iter().map(error).collect());
+    let (results, errors) = if failed {
+        (None, Some(outcome.errors.iter().map(error).collect()))
+    } else {
+        (Some(ResultsJson(&outcome.results)), None)
+    };
     let known_leader = meta.as_ref().map(|meta| meta.known_leader);
     let mut reply = Reply::json(
         &AnswerJson {
@@ -211,7 +225,8 @@ struct AnswerJson<'a> {
     meta: Option<wire::QueryMeta>,
 }
 
-/// Results, each converted when it is printed: all at once would take more memory than their text.
+/// Serializes transaction results by converting one at a time. Converting all of them first would
+/// take more memory than the JSON itself.
 struct ResultsJson<'a>(&'a [TxnResult]);
 
 impl Serialize for ResultsJson<'_> {

@@ -15,7 +15,7 @@ pub async fn utilization(_api: Arc<Api>, _call: Call) -> Result<Reply, HttpError
     ))
 }
 
-/// The rules for crawlers.
+/// Serves `/robots.txt`, the rules for web crawlers.
 pub async fn robots(_api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::text(StatusCode::OK, messages::ROBOTS))
 }

@@ -1,5 +1,5 @@
-//! Questions about permissions, before a request is refused: what may this token do, who may do
-//! that, and what does a token use? They get the authorizer that decides on requests.
+//! Endpoints that explain permissions: what a token may do, which tokens may do something, and
+//! which rules a token uses. They consult the same authorizer that decides on real requests.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,6 +22,8 @@ use tribune_state::{Caller, query};
 use super::read::unexpired;
 use super::{find, linked_rows, not_found};
 
+/// The most authorizations that one request may ask about.
+///
 /// Source: Consul 2.1 documentation, "ACL HTTP API".
 const QUESTIONS_MAX: usize = 64;
 const QUESTIONS_BYTES_MAX: usize = 64 << 10;
@@ -43,16 +45,14 @@ pub async fn authorize(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         None => compiled(&api, own_rules(&api, &call.caller).await?),
     };
     for question in &mut questions {
-        question.allow = rights.allows(need(
-            &question.resource,
-            &question.access,
-            &question.segment,
-        )?);
+        let need = need(&question.resource, &question.access, &question.segment)?;
+        question.allow = rights.allows(need);
     }
     Ok(Reply::json(&questions, api.layout(&call.params)))
 }
 
-/// For the token of `accessor`, or for that of the caller.
+/// Explains why a token does or does not have a permission. The `accessor` parameter selects the
+/// token, and defaults to the caller's.
 pub async fn explain(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let rules = match call.params.get("accessor") {
         "" if call.caller.is_anonymous() => rules_of(&api, &call.caller, ANONYMOUS_ID).await?,
@@ -60,48 +60,52 @@ pub async fn explain(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         accessor => rules_of(&api, &call.caller, accessor).await?,
     };
     Ok(Reply::json(
-        &explanation(&api, rules, asked(&api, &call)?),
+        &explanation(&api, rules, requested_permission(&api, &call)?),
         api.layout(&call.params),
     ))
 }
 
+/// Lists the tokens that have a permission, each with the reason.
 pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let need = asked(&api, &call)?;
-    let allows = own_rules(&api, &call.caller).await?.allows_by_default;
+    let need = requested_permission(&api, &call)?;
+    let allows_by_default = own_rules(&api, &call.caller).await?.allows_by_default;
     let tables = linked_rows(&api, &call.caller).await?.with_rules_for(need);
     let all = query::acl(AclQuery::List(AclKind::Token));
     let tokens = api.cluster.read(all, Read::of(&call.caller)).await?;
-    // Most tokens share their relevant grants with many others.
+
+    // Many tokens have the same relevant grants, so the decision is cached for each set of grants.
     let mut by_grants = HashMap::new();
-    let allowed = unexpired(&tokens).filter_map(|token| {
-        let grants = token
+    let mut allowed = Vec::new();
+    for token in unexpired(&tokens) {
+        let grants: Vec<_> = token
             .grants()
             .iter()
-            .map(|grant| RelevantGrant::of(grant, need));
-        let reason = by_grants.entry(Vec::from_iter(grants)).or_insert_with(|| {
-            let rules = tables.rules_of(token, &api.config.node.datacenter, allows);
-            let authorizer = Authorizer::new(&rules.policies, allows);
+            .map(|grant| RelevantGrant::of(grant, need))
+            .collect();
+        let reason = by_grants.entry(grants).or_insert_with(|| {
+            let rules = tables.rules_of(token, &api.config.node.datacenter, allows_by_default);
+            let authorizer = Authorizer::new(&rules.policies, allows_by_default);
             authorizer.allows(need).then(|| authorizer.reason(need))
         });
-        Some(Explanation {
-            reason: reason.clone()?,
-            accessor_id: token.id.clone(),
-            description: token.description.clone(),
-            allow: true,
-        })
-    });
-    Ok(Reply::json(
-        &Vec::from_iter(allowed),
-        api.layout(&call.params),
-    ))
+        if let Some(reason) = reason {
+            allowed.push(Explanation {
+                reason: reason.clone(),
+                accessor_id: token.id.clone(),
+                description: token.description.clone(),
+                allow: true,
+            });
+        }
+    }
+    Ok(Reply::json(&allowed, api.layout(&call.params)))
 }
 
-/// What can matter of a grant for one question. Tokens that agree in this get the same decision,
-/// for the same reason.
+/// The part of a token's grant that can affect one permission. Tokens with equal relevant grants
+/// get the same decision, for the same reason.
 #[derive(PartialEq, Eq, Hash)]
 enum RelevantGrant<'a> {
     Whole(&'a Grant),
-    /// An identity or a templated policy, of which only the rules with fixed names can decide.
+    /// An identity or templated policy whose name cannot affect the permission, so that only
+    /// the fixed rules of its template matter.
     WithoutName {
         template: &'a str,
         datacenters: &'a [String],
@@ -122,7 +126,8 @@ impl<'a> RelevantGrant<'a> {
     }
 }
 
-/// For the token of `accessor`, or for requests without a token.
+/// Reports which ACL rules a token has used. The `accessor` parameter selects the token, and
+/// defaults to the anonymous token.
 pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let rules = rules_of(
@@ -131,7 +136,7 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         call.params.find("accessor").unwrap_or(ANONYMOUS_ID),
     )
     .await?;
-    // Agents send what they have counted until now.
+    // Wait for the agents' next periodic report, so that the counts include all requests so far.
     tokio::time::sleep(REPORT_INTERVAL * 3 / 2).await;
     let outcome = api
         .cluster
@@ -163,13 +168,14 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let usage = Usage {
         rules: narrowed.iter().map(|rule| format!("{rule}\n")).collect(),
         uses: uses.collect(),
-        ..of_agents(&api, &reports)
+        ..agent_coverage(&api, &reports)
     };
     Ok(Reply::json(&usage, api.layout(&call.params)))
 }
 
-/// Since when the counts are complete, and which agents are not ready.
-fn of_agents(api: &Api, reports: &[UsageReport]) -> Usage {
+/// Fills in the fields of a usage report that tell how complete it is: since when all agents have
+/// been counting, which agents sent no report, and which ones lack tokens.
+fn agent_coverage(api: &Api, reports: &[UsageReport]) -> Usage {
     let since_ms = reports.iter().map(|report| report.since_ms).max();
     let mut usage = Usage {
         complete_since: since_ms.map(GoTime::from_unix_ms).unwrap_or_default(),
@@ -181,16 +187,16 @@ fn of_agents(api: &Api, reports: &[UsageReport]) -> Usage {
             .entry(report.node.as_str().to_ascii_lowercase())
             .or_insert(report);
     }
-    for member in api
-        .membership
-        .lan
-        .members()
-        .iter()
-        .filter(|member| member.status != MemberStatus::Left)
-    {
+    for member in api.membership.lan.members().iter() {
+        if member.status == MemberStatus::Left {
+            continue;
+        }
         let node = member.name.to_string();
-        let report = reports_by_node.get(&node.to_ascii_lowercase());
-        match report.filter(|_| member.status == MemberStatus::Alive) {
+        if member.status != MemberStatus::Alive {
+            usage.silent_agents.push(node);
+            continue;
+        }
+        match reports_by_node.get(&node.to_ascii_lowercase()) {
             None => usage.silent_agents.push(node),
             Some(report) if report.missing_tokens.is_empty() => {}
             Some(report) => usage.missing_tokens.push(MissingTokens {
@@ -204,15 +210,11 @@ fn of_agents(api: &Api, reports: &[UsageReport]) -> Usage {
 
 fn explanation(api: &Api, rules: TokenRules, need: Need<'_>) -> Explanation {
     let rights = compiled(api, rules);
-    let accessor_id = rights.accessor().to_owned();
-    let description = String::new();
-    let allow = rights.allows(need);
-    let reason = rights.reason(need);
     Explanation {
-        accessor_id,
-        description,
-        allow,
-        reason,
+        accessor_id: rights.accessor().to_owned(),
+        description: String::new(),
+        allow: rights.allows(need),
+        reason: rights.reason(need),
     }
 }
 
@@ -240,7 +242,7 @@ async fn rules_of(api: &Api, caller: &Caller, accessor: &str) -> Result<TokenRul
         .rules_of(&token, &api.config.node.datacenter, allows))
 }
 
-fn asked<'a>(api: &Api, call: &'a Call) -> Result<Need<'a>, HttpError> {
+fn requested_permission<'a>(api: &Api, call: &'a Call) -> Result<Need<'a>, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let need = need(
         call.params.get("resource"),

@@ -13,14 +13,15 @@ use tribune_state::{Caller, query};
 
 use super::{merged, propose, rows};
 
-/// Anybody may send a login. A JWT with hundreds of groups fits.
+/// The size limit of a login request. It is small because logins need no token, but a JWT with
+/// hundreds of groups still fits.
 const LOGIN_BYTES_MAX: usize = 64 << 10;
 
 pub async fn login(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     run(&api, call, |sent| LoginStep::Bearer(sent.bearer_token)).await
 }
 
-/// The methods for single sign-on, which a login page offers before it has a token.
+/// Lists the auth methods for single sign-on. A login page needs them before it has a token.
 pub async fn methods(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let methods = lookup::ask(&api, &Caller::Anonymous, query::sign_on_methods()).await?;
@@ -28,36 +29,19 @@ pub async fn methods(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn begin(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    run(
-        &api,
-        call,
-        |wire::Login {
-             redirect_uri,
-             client_nonce,
-             ..
-         }| LoginStep::Begin {
-            redirect_uri,
-            client_nonce,
-        },
-    )
+    run(&api, call, |sent| LoginStep::Begin {
+        redirect_uri: sent.redirect_uri,
+        client_nonce: sent.client_nonce,
+    })
     .await
 }
 
 pub async fn finish(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    run(
-        &api,
-        call,
-        |wire::Login {
-             state,
-             code,
-             client_nonce,
-             ..
-         }| LoginStep::Finish {
-            state,
-            code,
-            client_nonce,
-        },
-    )
+    run(&api, call, |sent| LoginStep::Finish {
+        state: sent.state,
+        code: sent.code,
+        client_nonce: sent.client_nonce,
+    })
     .await
 }
 
@@ -80,8 +64,10 @@ async fn run(
             merged(Value::from(&*row), json!({ "IDPLogoutURL": logout_url }))
         }
         LoginOutcome::Page(url) => json!({ "AuthURL": url }),
-        LoginOutcome::Denied(why) => return Err(HttpError::new(StatusCode::FORBIDDEN, why)),
-        LoginOutcome::Failed(why) => return Err(HttpError::internal(why)),
+        LoginOutcome::Denied(message) => {
+            return Err(HttpError::new(StatusCode::FORBIDDEN, message));
+        }
+        LoginOutcome::Failed(message) => return Err(HttpError::internal(message)),
     };
     Ok(Reply::json(&shown, api.layout(&call.params)))
 }
@@ -99,8 +85,8 @@ pub async fn logout(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .pop()
         .ok_or(Denial::UnknownToken)?;
     if token.method().is_empty() {
-        let why = "Permission denied: the token was not created by a login";
-        return Err(HttpError::new(StatusCode::FORBIDDEN, why));
+        let message = "Permission denied: the token was not created by a login";
+        return Err(HttpError::new(StatusCode::FORBIDDEN, message));
     }
     propose(&api, AclCommand::Delete(AclKind::Token, token.id), write).await?;
     Ok(Reply::json(&true, api.layout(&call.params)))

@@ -1,5 +1,5 @@
-//! `/v1/acl/`: tokens, policies, roles, auth methods and binding rules, and what tells of
-//! permissions.
+//! `/v1/acl/`: tokens, policies, roles, auth methods and binding rules, and the endpoints that
+//! explain permissions.
 //!
 //! Source: recordings acl/*; Consul 2.1 documentation, "ACL HTTP API".
 
@@ -28,11 +28,12 @@ use tribune_http_server::reply::ErrorCause;
 use tribune_state::acl::{AclCommand, AclKind, AclQuery, AclRow, AclTables};
 use tribune_state::{Caller, Command, Outcome, Refusal, query};
 
-/// The longest policy, and so on. It has room for thousands of rules.
+/// The size limit of an ACL request body. It is large enough for a policy with thousands of rules.
 const BODY_BYTES_MAX: usize = 512 << 10;
 
 pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    // The caller may already send the secret that is to be made.
+    // The caller may already be sending the secret that this request is about to create. That token
+    // does not exist yet, so the write is made anonymously.
     let write = Write {
         caller: Caller::Anonymous,
         ..options::write(&call, &api.config)?
@@ -43,8 +44,11 @@ pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     } else {
         decode(&body, Unknown::Refuse).map_err(undecodable)?
     };
-    let secret = Some(sent.bootstrap_secret).filter(|secret| !secret.is_empty());
-    let secret = secret.unwrap_or_else(|| new_id().as_str().into());
+    let secret = if sent.bootstrap_secret.is_empty() {
+        new_id().as_str().into()
+    } else {
+        sent.bootstrap_secret
+    };
     let id = json!(secret);
     token_tasks::allow_bootstrap(&api.config, &*api.cluster).await;
     let command = AclCommand::Bootstrap {
@@ -52,12 +56,12 @@ pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         secret,
     };
     let mut outcome = propose(&api, command.clone(), write.clone()).await;
-    if !api.config.dev
-        && outcome
-            .as_ref()
-            .is_err_and(|it| it.status == StatusCode::FORBIDDEN)
-    {
-        // Another server may have a reset file that it has not read yet.
+    let is_forbidden = outcome
+        .as_ref()
+        .is_err_and(|error| error.status == StatusCode::FORBIDDEN);
+    if !api.config.dev && is_forbidden {
+        // Another server may have a bootstrap reset file that it has not read yet. Give it time
+        // to do so, and try once more.
         tokio::time::sleep(2 * token_tasks::REPORT_INTERVAL).await;
         outcome = propose(&api, command, write).await;
     }
@@ -77,7 +81,7 @@ pub async fn replication(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
         .await
     {
         Ok(CallOutcome::Replication(status)) => status,
-        // A server of an earlier version copies nothing.
+        // An older server does not replicate ACLs.
         Ok(_) | Err(ClusterError::UnknownRequest) => ReplicationStatus::default(),
         Err(error) => return Err(error.into()),
     };
@@ -124,8 +128,8 @@ pub async fn set_agent_token(api: Arc<Api>, call: Call) -> Result<Reply, HttpErr
 
 async fn propose(api: &Api, command: AclCommand, write: Write) -> Result<Outcome, HttpError> {
     match api.cluster.propose(Command::Acl(command), write).await? {
-        Outcome::Refused(why @ Refusal::Bootstrapped(_)) => {
-            Err(HttpError::new(StatusCode::FORBIDDEN, why.to_string()))
+        Outcome::Refused(refusal @ Refusal::Bootstrapped(_)) => {
+            Err(HttpError::new(StatusCode::FORBIDDEN, refusal.to_string()))
         }
         Outcome::Refused(Refusal::Level { .. }) if !api.cluster.contact().known_leader => {
             Err(ClusterError::NoLeader.into())
@@ -134,11 +138,12 @@ async fn propose(api: &Api, command: AclCommand, write: Write) -> Result<Outcome
             "access control is not ready: the cluster is still starting, or a server runs an \
              older version",
         )),
-        Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
+        Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
         outcome => Ok(outcome),
     }
 }
 
+/// Returns the row that an ACL command wrote as JSON, or `null` if it wrote none.
 fn written(outcome: Outcome) -> Value {
     if let Outcome::Acl(row) = outcome {
         Value::from(&*row)
@@ -147,7 +152,7 @@ fn written(outcome: Outcome) -> Value {
     }
 }
 
-/// The fields of two objects.
+/// Adds the fields of the JSON object `second` to the JSON object `first`.
 fn merged(mut first: Value, second: Value) -> Value {
     if let (Value::Object(first), Value::Object(second)) = (&mut first, second) {
         first.extend(second);
@@ -155,7 +160,7 @@ fn merged(mut first: Value, second: Value) -> Value {
     first
 }
 
-/// The rows of the newest state, without expired tokens.
+/// Reads the current ACL rows that match a query, leaving out expired tokens.
 async fn rows(api: &Api, caller: &Caller, which: AclQuery) -> Result<Vec<AclRow>, HttpError> {
     let rows = api
         .cluster
@@ -175,7 +180,7 @@ async fn find(
         .pop())
 }
 
-/// All policies and roles.
+/// Reads all policies and roles, which are the rows that a token can link to.
 async fn linked_rows(api: &Api, caller: &Caller) -> Result<AclTables, HttpError> {
     let mut tables = AclTables::default();
     for kind in [AclKind::Policy, AclKind::Role] {
@@ -186,17 +191,18 @@ async fn linked_rows(api: &Api, caller: &Caller) -> Result<AclTables, HttpError>
     Ok(tables)
 }
 
-/// The id in the path.
+/// Returns the id in the request's path. It must be a UUID, except for an auth method, whose id is
+/// its name.
 fn id_of(call: &Call, kind: AclKind) -> Result<String, HttpError> {
     let id = call.rest_or(&format!("Missing {} ID", kind.noun()))?;
     if kind == AclKind::Method || tribune_state::acl::is_uuid(&id) {
         return Ok(id);
     }
-    let why = format!(
+    let message = format!(
         "failed acl {} lookup: the ID is not a UUID of 36 characters",
         kind.noun()
     );
-    Err(HttpError::internal(why))
+    Err(HttpError::internal(message))
 }
 
 fn not_found(kind: AclKind) -> HttpError {

@@ -22,7 +22,7 @@ pub async fn one(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, Http
 
 pub async fn named(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
     let name = call.rest_or(&format!("Missing {} Name", kind.noun()))?;
-    // The Go client encodes the name twice.
+    // Consul's Go client percent-encodes the name twice, so decode it a second time.
     let name = percent_encoding::percent_decode_str(&name)
         .decode_utf8_lossy()
         .into_owned();
@@ -60,12 +60,16 @@ async fn read(api: &Api, call: &Call, kind: AclKind, which: AclQuery) -> Result<
         .put(Reply::json(&shown, api.layout(&call.params))))
 }
 
-/// A token with its policies and roles, and the defaults of this agent.
+/// Builds the JSON of a token together with its policies, its roles and this agent's ACL defaults.
 fn expanded(api: &Api, tables: &AclTables, token: &AclRow) -> Value {
     let mut policies = Vec::new();
     let mut roles = Vec::new();
     let mut seen = HashSet::new();
-    for grant in tables.all_grants(token).filter(|grant| seen.insert(*grant)) {
+    for grant in tables.all_grants(token) {
+        let is_new = seen.insert(grant);
+        if !is_new {
+            continue;
+        }
         if let Some(row) = tables.linked(grant) {
             let list = if row.kind() == AclKind::Role {
                 &mut roles
@@ -74,10 +78,10 @@ fn expanded(api: &Api, tables: &AclTables, token: &AclRow) -> Value {
             };
             list.push(Value::from(&**row));
         }
-        if let Some((template, name, _)) = grant.template() {
-            policies.extend(
-                Template::named(template).map(|found| super::templates::policy(found, name)),
-            );
+        if let Some((template, name, _)) = grant.template()
+            && let Some(template) = Template::named(template)
+        {
+            policies.push(super::templates::policy(template, name));
         }
     }
     let more = json!({
@@ -111,7 +115,7 @@ pub async fn list(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, Htt
     let wanted = unexpired(&rows).filter(|row| {
         given
             .iter()
-            .all(|name| has(row, name, call.params.get(name)))
+            .all(|name| matches_parameter(row, name, call.params.get(name)))
     });
     let layout = api.layout(&call.params);
     let reply = match kind {
@@ -121,7 +125,7 @@ pub async fn list(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, Htt
     Ok(api.meta(rows.shared(), &options).put(reply))
 }
 
-/// Converts and encodes one token at a time, so that only the text of the list takes memory.
+/// Serializes tokens by converting one at a time, so that only the JSON output takes memory.
 struct TokenList<'a>(Vec<&'a AclRow>);
 
 impl Serialize for TokenList<'_> {
@@ -130,26 +134,31 @@ impl Serialize for TokenList<'_> {
     }
 }
 
-fn has(row: &AclRow, parameter: &str, wanted: &str) -> bool {
-    let is_it = |grant: &Grant| match (grant, grant.template()) {
-        (Grant::Link { kind, id, .. }, _) => {
-            parameter == kind.noun() && id.eq_ignore_ascii_case(wanted)
-        }
-        (_, Some((SERVICE, name, _))) => {
-            parameter == "servicename" && name.eq_ignore_ascii_case(wanted)
-        }
-        _ => false,
-    };
-    (parameter == "authmethod" && row.method().eq_ignore_ascii_case(wanted))
-        || row.grants().iter().any(is_it)
+/// Returns whether a row passes the list filter `parameter=wanted`.
+fn matches_parameter(row: &AclRow, parameter: &str, wanted: &str) -> bool {
+    if parameter == "authmethod" && row.method().eq_ignore_ascii_case(wanted) {
+        return true;
+    }
+    row.grants()
+        .iter()
+        .any(|grant| match (grant, grant.template()) {
+            (Grant::Link { kind, id, .. }, _) => {
+                parameter == kind.noun() && id.eq_ignore_ascii_case(wanted)
+            }
+            (_, Some((SERVICE, name, _))) => {
+                parameter == "servicename" && name.eq_ignore_ascii_case(wanted)
+            }
+            _ => false,
+        })
 }
 
-/// A row in a list has no long fields.
+/// Builds the JSON of a row for a list, which leaves out the long fields `Config` and `Rules`.
 fn summary(row: &AclRow) -> Value {
     let mut shown = Value::from(row);
     if let Value::Object(fields) = &mut shown {
         fields.shift_remove("Config");
-        if fields.shift_remove("Rules").is_some() && !fields.contains_key("Datacenters") {
+        let had_rules = fields.shift_remove("Rules").is_some();
+        if had_rules && !fields.contains_key("Datacenters") {
             fields.shift_insert(3, "Datacenters".to_owned(), Value::Null);
         }
     }

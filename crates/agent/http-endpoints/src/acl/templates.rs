@@ -1,4 +1,4 @@
-//! Lists the templated policies, and shows what one gives for a name.
+//! Lists the templated policies, and previews the policy that a template yields for a name.
 
 use std::sync::Arc;
 
@@ -11,8 +11,10 @@ use tribune_state::acl::{AclRow, is_identity_name, to_hcl};
 
 const NAME_SCHEMA: &str =
     r#"{"type":"object","properties":{"name":{"type":"string"}},"required":["name"]}"#;
-/// The id of a preview is its rules in hexadecimal digits, and this. Source: recording cli/acl.
-const ID_END: &str = "6c62272e07bb014262b821756295c58d";
+/// The id of a previewed policy consists of its rules in hexadecimal, followed by this suffix.
+///
+/// Source: recording cli/acl.
+const ID_SUFFIX: &str = "6c62272e07bb014262b821756295c58d";
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let all: Value = TEMPLATES
@@ -50,7 +52,7 @@ pub(super) fn policy(template: &Template, name: &str) -> Value {
         .bytes()
         .map(|byte| format!("{byte:02x}"))
         .collect::<String>()
-        + ID_END;
+        + ID_SUFFIX;
     let description = format!(
         "synthetic policy generated from templated policy: {}",
         template.name

@@ -1,5 +1,5 @@
-//! Writes of tokens, policies, roles, auth methods and binding rules. This parses what needs a
-//! parser; the state checks the rest.
+//! Writes of tokens, policies, roles, auth methods and binding rules. This module validates the
+//! fields that need a parser, such as a policy's rules. The `state` crate validates the rest.
 
 use std::sync::Arc;
 
@@ -32,19 +32,16 @@ pub async fn create(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, H
         Details::Token(_) | Details::Method(_) => {}
         _ if row.id.is_empty() => {}
         _ => {
-            let why = format!("Cannot specify the ID when creating a new {}", kind.noun());
-            return Err(HttpError::bad(why));
+            let message = format!("Cannot specify the ID when creating a new {}", kind.noun());
+            return Err(HttpError::bad(message));
         }
     }
     if row.id.is_empty() {
         row.id = new_id();
     }
     let command = AclCommand::Create(parsed(&api, &call.caller, row).await?);
-    Ok(noted(
-        &api,
-        (&call.notes, &call.params),
-        propose(&api, command, write).await?,
-    ))
+    let outcome = propose(&api, command, write).await?;
+    Ok(audited_reply(&api, &call.notes, &call.params, outcome))
 }
 
 pub async fn update(api: Arc<Api>, mut call: Call, kind: AclKind) -> Result<Reply, HttpError> {
@@ -72,11 +69,8 @@ pub async fn update(api: Arc<Api>, mut call: Call, kind: AclKind) -> Result<Repl
         row.name.clone_from(&id);
     }
     let command = AclCommand::Update(parsed(&api, &call.caller, AclRow { id, ..row }).await?);
-    Ok(noted(
-        &api,
-        (&call.notes, &call.params),
-        propose(&api, command, write).await?,
-    ))
+    let outcome = propose(&api, command, write).await?;
+    Ok(audited_reply(&api, &call.notes, &call.params, outcome))
 }
 
 async fn clone(api: &Api, call: Call) -> Result<Reply, HttpError> {
@@ -98,25 +92,21 @@ async fn clone(api: &Api, call: Call) -> Result<Reply, HttpError> {
         row.description = sent.description;
     }
     let outcome = propose(api, AclCommand::Create(Box::new(row)), write).await?;
-    Ok(noted(api, (&call.notes, &call.params), outcome))
+    Ok(audited_reply(api, &call.notes, &call.params, outcome))
 }
 
 pub async fn delete(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
     let mut id = id_of(&call, kind)?;
-    // Some clients name a token by its secret.
+    // Some clients identify the token to delete by its secret instead of its accessor id.
     if kind == AclKind::Token
         && matches!(find(&api, &call.caller, kind, &id).await, Ok(None))
         && let Ok(found) = rows(&api, &id.as_str().into(), AclQuery::OwnToken).await
     {
         id = found.first().map_or(id, |token| token.id.clone());
     }
-    match propose(
-        &api,
-        AclCommand::Delete(kind, id.clone()),
-        options::write(&call, &api.config)?,
-    )
-    .await?
-    {
+    let command = AclCommand::Delete(kind, id.clone());
+    let write = options::write(&call, &api.config)?;
+    match propose(&api, command, write).await? {
         Outcome::Flag(true) => {
             call.notes.name(kind.noun(), &id);
             Ok(Reply::json(&true, api.layout(&call.params)))
@@ -128,8 +118,9 @@ pub async fn delete(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, H
     }
 }
 
-/// The reply with a written row. Only a stored id is sure to be no secret.
-fn noted(api: &Api, (notes, params): (&AuditNotes, &Params), outcome: Outcome) -> Reply {
+/// Replies with the written row, and records its id for the audit log. The id is taken from the
+/// stored row, because an id that the client sent could be a secret.
+fn audited_reply(api: &Api, notes: &AuditNotes, params: &Params, outcome: Outcome) -> Reply {
     if let Outcome::Acl(row) = &outcome {
         notes.name(
             row.kind().noun(),
@@ -162,17 +153,17 @@ async fn parsed(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<AclRo
                 .await?
                 .map(|old| old.details)
             {
-                keep(&mut method.kind, &old.kind, "Type field of an Auth Method")?;
+                keep_immutable(&mut method.kind, &old.kind, "Type field of an Auth Method")?;
             }
             if let Some(limit) = Method::of(&row).map_err(invalid)?.ignored_limit() {
-                let why =
+                let message =
                     format!("Invalid Auth Method: Config.{limit} has no effect with this type");
-                return Err(HttpError::internal(why));
+                return Err(HttpError::internal(message));
             }
         }
         Details::BindingRule(rule) => {
             if let Some(old) = find(api, caller, AclKind::BindingRule, &row.id).await? {
-                keep(
+                keep_immutable(
                     &mut rule.method,
                     old.method(),
                     "AuthMethod field of an Binding Rule",
@@ -190,11 +181,12 @@ async fn parsed(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<AclRo
 }
 
 /// Consul answers an invalid auth method or binding rule with the status 500.
-fn invalid(why: impl std::error::Error) -> HttpError {
-    HttpError::internal(why.to_string())
+fn invalid(error: impl std::error::Error) -> HttpError {
+    HttpError::internal(error.to_string())
 }
 
-fn keep(new: &mut String, old: &str, field: &str) -> Result<(), HttpError> {
+/// Carries an immutable field over from the stored row. Fails if the update gives it another value.
+fn keep_immutable(new: &mut String, old: &str, field: &str) -> Result<(), HttpError> {
     if !new.is_empty() && new != old {
         return Err(HttpError::internal(format!("the {field} is immutable")));
     }

@@ -1,5 +1,5 @@
-//! `/v1/agent/`: the commands for operators: reload, leave, join, force-leave. run.rs executes the
-//! first two.
+//! `/v1/agent/`: the operator commands reload, leave, join and force-leave. A reload and the
+//! shutdown after a leave are carried out by `run.rs` in the `agent` crate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use crate::operator;
 
 /// Leaves the cluster and the gossip pool, and stops the agent after the answer is sent.
 pub async fn leave(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
-    // It goes on if the client disconnects: an agent must not run on after a half of this.
+    // Leave in a separate task, which continues if the client disconnects. An agent must not keep
+    // running after it has only half left.
     let leaving = tokio::spawn(boxed(async move {
         api.cluster.leave().await;
         tokio::join!(api.membership.lan.leave(), api.membership.wan.leave());
@@ -34,7 +35,8 @@ pub async fn leave(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::done())
 }
 
-/// Answers once the new configuration is active, or with the reason why the old one still is.
+/// Reloads the configuration. Responds once the new one is active, or with the error that kept the
+/// old one in place.
 pub async fn reload(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
     let stopping = || HttpError::internal("agent is stopping");
     let (answer, answered) = oneshot::channel();
@@ -44,43 +46,46 @@ pub async fn reload(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
         .await
         .map_err(|_| stopping())?;
     let reloaded = answered.await.map_err(|_| stopping())?;
-    reloaded.map_err(|why| HttpError::internal(why.to_string()))?;
+    reloaded.map_err(|error| HttpError::internal(error.to_string()))?;
     Ok(Reply::done())
 }
 
-/// Joins the gossip pool of the named agent, with `wan` that of the servers of all datacenters.
+/// Joins the LAN gossip pool through the agent at the given address. With `wan`, joins the pool of
+/// the servers of all datacenters instead.
 ///
 /// Source: transcripts/agent/node.txt.
 pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.rest_text();
-    // A lookup blocks a thread. Registrations are saved by the other threads, and must not wait.
     let port = if call.params.has("wan") {
         SERF_WAN_PORT
     } else {
         SERF_PORT
     };
+    // Resolving the name blocks a thread. Use the threads for long work, so that the threads that
+    // save registrations do not have to wait.
     let reached = api
         .long_work
         .run(async move { reach(&name, port).await })
         .await?;
-    let failed = |why: String| HttpError::internal(messages::one_error(&why));
-    let address = reached.map_err(|why| failed(why.to_string()))?;
+    let failed = |message: String| HttpError::internal(messages::one_error(&message));
+    let address = reached.map_err(|error| failed(error.to_string()))?;
     let joined = if call.params.has("wan") {
         api.membership.wan.join(address).await
     } else {
         api.membership.lan.join(address).await
     };
-    joined.map_err(|why| {
+    joined.map_err(|error| {
         failed(messages::join_failed(
             &address.to_string(),
-            &why.to_string(),
+            &error.to_string(),
         ))
     })?;
     Ok(Reply::done())
 }
 
-/// Removes an agent that is gone from the gossip pool, and a server from the cluster too. One that
-/// runs stays. A lost node that this agent's pool does not list is removed from the catalog.
+/// Removes a failed agent from the gossip pool and, if it is a server, from the Raft cluster. An
+/// agent that is still running stays. A failed node that this agent's pool does not list is removed
+/// from the catalog.
 ///
 /// Source: transcripts/agent/node.txt; Consul 2.1 documentation, "Agent HTTP API".
 pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -98,7 +103,7 @@ pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
         .members()
         .into_iter()
         .find(|member| *member.name == *name);
-    if let Some(member) = member.filter(|_| !wan) {
+    if !wan && let Some(member) = member {
         if is_server(&member) {
             remove_server(&api, &call, &name).await?;
         }
@@ -106,9 +111,9 @@ pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
         left.map_err(|error| HttpError::internal(error.to_string()))?;
         return Ok(Reply::done());
     }
-    // Gossip does not name failed members to an agent that has started since.
+    // An agent that started after a member failed never learns of that member through gossip.
     if !wan && is_other_server(&api, &name).await {
-        // The leader removes its node too.
+        // The leader also removes the server's node from the catalog.
         remove_server(&api, &call, &name).await?;
         return Ok(Reply::done());
     }
@@ -119,19 +124,20 @@ pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     if has_left_wan {
         return Ok(Reply::done());
     }
-    // Consul searches the pool of all datacenters, and shows an empty name.
+    // When Consul searches the WAN pool, its error message shows an empty name.
     let shown = if wan { "" } else { name.as_str() };
     Err(HttpError::internal(messages::no_such_member(shown)))
 }
 
-/// True for a member of the cluster other than this agent.
+/// Returns whether `name` is a server of the cluster other than this agent.
 async fn is_other_server(api: &Api, name: &str) -> bool {
     let system = lookup::system(api).await;
     name != api.config.node.name.as_str()
         && system.is_ok_and(|system| system.servers.iter().any(|row| row.name.as_str() == name))
 }
 
-/// False if the catalog cannot be read, or the caller may not see the node.
+/// Returns whether a node's `serfHealth` check is critical. Returns false if the catalog cannot be
+/// read, or if the caller may not see the node.
 async fn is_lost(api: &Api, call: &Call, name: &str) -> bool {
     let checks = api
         .cluster
@@ -145,7 +151,8 @@ async fn is_lost(api: &Api, call: &Call, name: &str) -> bool {
     })
 }
 
-/// The leader keeps a server that runs, and needs a moment to notice that one has stopped.
+/// Asks the leader to remove a server. The leader refuses while it believes that the server is
+/// running, and needs a moment to notice a stop, so this retries for a few seconds.
 async fn remove_server(api: &Api, call: &Call, name: &str) -> Result<(), HttpError> {
     let Some(raft_id) = raft_id(&*lookup::system(api).await?, name) else {
         return Ok(());
@@ -156,15 +163,14 @@ async fn remove_server(api: &Api, call: &Call, name: &str) -> Result<(), HttpErr
         LeaveReason::Gone
     };
     let deadline = Instant::now() + STOP_NOTICED_TIME_MAX;
-    while matches!(
-        operator::let_leave(api, call, raft_id, reason).await?,
-        Outcome::Flag(false)
-    ) && Instant::now() < deadline
-        && is_other_server(api, name).await
-    {
+    loop {
+        let outcome = operator::let_leave(api, call, raft_id, reason).await?;
+        let is_kept = matches!(outcome, Outcome::Flag(false));
+        if !is_kept || Instant::now() >= deadline || !is_other_server(api, name).await {
+            return Ok(());
+        }
         sleep(STOP_POLL_INTERVAL).await;
     }
-    Ok(())
 }
 
 async fn remove_node(api: &Api, call: &Call, name: &str) -> Result<(), HttpError> {
@@ -179,13 +185,13 @@ async fn remove_node(api: &Api, call: &Call, name: &str) -> Result<(), HttpError
         .propose(command, options::write(call, &api.config)?)
         .await?
     {
-        Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
+        Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
         _ => Ok(()),
     }
 }
 
-/// The Raft id of a server that is or was in the cluster. The only server of a cluster may not be
-/// listed yet.
+/// Finds the Raft id of a current or former server by its name. The only server of a cluster may
+/// not be listed yet.
 fn raft_id(system: &SystemInfo, name: &str) -> Option<u64> {
     let left = system.left_servers.iter().map(|left| &left.server);
     let mut servers = system.servers.iter().map(|row| &**row).chain(left);
@@ -194,7 +200,8 @@ fn raft_id(system: &SystemInfo, name: &str) -> Option<u64> {
         .map(|row| row.raft_id)
 }
 
-/// The leader takes a server for stopped after three seconds of silence.
+/// How long to retry the removal of a server. The leader considers a server stopped after three
+/// seconds of silence.
 const STOP_NOTICED_TIME_MAX: Duration = Duration::from_secs(4);
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The default ports of gossip.

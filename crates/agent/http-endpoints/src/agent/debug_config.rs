@@ -15,12 +15,13 @@ use tribune_membership::self_registration::{Build, first_port, tagged_addresses}
 
 use super::revision;
 
-/// The settings at their defaults: tools read this map and expect every name.
+/// Every field of `DebugConfig` with its default value. Tools that read it expect all the fields.
 ///
 /// Source: transcripts/status/basic.txt.
 const DEFAULTS: &str = include_str!("debug_config.json");
 
-/// In the same form, the key of the configuration that each value comes from.
+/// Maps each field of `DebugConfig` to the configuration key that supplies its value. The JSON is
+/// nested in the same way as `DEFAULTS`.
 const KEYS: &str = include_str!("debug_config_keys.json");
 
 pub fn debug_config(api: &Api) -> Map<String, Value> {
@@ -40,14 +41,14 @@ pub fn debug_config(api: &Api) -> Map<String, Value> {
     let Value::Object(mut shown) = shown else {
         return Map::new();
     };
-    // Consul has no such name, so it appears only when it is set.
+    // Consul has no `ServeConsulAgents` field, so it appears only when it is enabled.
     if api.config.join.serves_consul_agents {
         shown.insert("ServeConsulAgents".to_owned(), true.into());
     }
     shown
 }
 
-/// Replaces defaults by the values of their keys.
+/// Replaces each default in `shown` with the value of the configuration key that `keys` maps it to.
 fn fill_in(shown: &mut Value, keys: &Value, config: &RuntimeConfig) {
     match keys {
         Value::String(key) => {
@@ -66,9 +67,10 @@ fn fill_in(shown: &mut Value, keys: &Value, config: &RuntimeConfig) {
     }
 }
 
+/// Values for `DebugConfig`, each with the JSON pointer of the field that it replaces.
 type Shown = Vec<(&'static str, Value)>;
 
-/// What the agent is.
+/// Returns the fields that describe the agent's identity, role and version.
 fn identity(api: &Api) -> Shown {
     let node = &api.config.node;
     let role = &api.config.role;
@@ -183,7 +185,7 @@ fn addresses(config: &RuntimeConfig) -> Shown {
     shown
 }
 
-/// Values with a form of their own.
+/// Returns the fields whose format in `DebugConfig` differs from that in the configuration.
 fn definitions(config: &RuntimeConfig) -> Shown {
     let declared = config.declared.expose();
     let services: Vec<_> = declared
@@ -191,7 +193,7 @@ fn definitions(config: &RuntimeConfig) -> Shown {
         .iter()
         .map(|service| &service.definition)
         .collect();
-    let filter = |sign: char| -> Value {
+    let prefixes = |sign: char| -> Value {
         config
             .telemetry
             .prefix_filter
@@ -215,7 +217,7 @@ fn definitions(config: &RuntimeConfig) -> Shown {
         .as_u64()
         .unwrap_or_default();
     let mut shown = vec![
-        ("/Checks", hidden(&declared.checks)),
+        ("/Checks", redacted(&declared.checks)),
         ("/DNSAltDomain", config.dns.alt_domain.as_str().into()),
         ("/DNSDomain", config.dns.domain.as_str().into()),
         (
@@ -223,17 +225,17 @@ fn definitions(config: &RuntimeConfig) -> Shown {
             (segment_mb << 20).into(),
         ),
         ("/RequestLimitsMode", mode.into()),
-        ("/Services", hidden(&services)),
+        ("/Services", redacted(&services)),
         ("/TLS/Domain", config.dns.domain.as_str().into()),
         ("/TLS/GRPC/CipherSuites", suites("grpc")),
         ("/TLS/HTTPS/CipherSuites", suites("https")),
         ("/TLS/InternalRPC/CipherSuites", suites("internal_rpc")),
-        ("/Telemetry/AllowedPrefixes", filter('+')),
+        ("/Telemetry/AllowedPrefixes", prefixes('+')),
         (
             "/UIConfig/ContentPath",
             config.ui.content_path.as_str().into(),
         ),
-        ("/Watches", hidden(config.watches.expose())),
+        ("/Watches", redacted(config.watches.expose())),
     ];
     for (path, key) in [
         ("/ConfigEntryBootstrap", "config_entries.bootstrap"),
@@ -243,16 +245,18 @@ fn definitions(config: &RuntimeConfig) -> Shown {
             "ui_config.metrics_proxy.add_headers",
         ),
     ] {
-        shown.extend(setting(&config.settings, key).map(|value| (path, value)));
+        if let Some(value) = setting(&config.settings, key) {
+            shown.push((path, value));
+        }
     }
     if config.settings.is_set("telemetry.prefix_filter") {
-        shown.push(("/Telemetry/BlockedPrefixes", filter('-')));
+        shown.push(("/Telemetry/BlockedPrefixes", prefixes('-')));
     }
     shown
 }
 
-/// Definitions without their secrets.
-fn hidden(definitions: &impl serde::Serialize) -> Value {
+/// Converts definitions of services, checks or watches to JSON, with their secrets hidden.
+fn redacted(definitions: &impl serde::Serialize) -> Value {
     let text = to_json(definitions, Layout::Compact);
     without_secrets(serde_json::from_slice(&text).unwrap_or_default())
 }

@@ -35,8 +35,8 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
 }
 
-/// Streams one summary at the end of each interval, until the client disconnects. A slow reader
-/// misses some.
+/// Streams a summary of the metrics at the end of each interval, until the client disconnects. A
+/// slow reader misses some summaries.
 pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
     let place = api.lifecycle.open_stream(call.transfer.client);

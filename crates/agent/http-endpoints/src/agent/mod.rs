@@ -1,5 +1,6 @@
-//! `/v1/agent/`: this agent and its gossip pool. Its own services and checks are in local.rs.
-//! Invariant: secrets never appear; settings of the operator replace the defaults.
+//! `/v1/agent/`: this agent and its gossip pool. The agent's own services and checks are handled in
+//! `services_and_checks.rs`.
+//! Invariant: responses never contain secrets, and show the operator's settings over the defaults.
 
 pub mod control;
 mod debug_config;
@@ -17,6 +18,7 @@ use tribune_api::catalog::TextMap;
 use tribune_api::coordinate::Coordinate;
 use tribune_api::version::CONSUL_VERSION;
 use tribune_api::{agent as wire, messages};
+use tribune_config::runtime::ListenAddress;
 use tribune_gossip::{Member, MemberStatus};
 use tribune_http_api::filter::{filter, matching};
 use tribune_http_api::meta::mark_filtered;
@@ -31,23 +33,35 @@ use tribune_state::filter::MEMBER;
 
 use self::debug_config::debug_config;
 
-/// The constant part of the statistics.
+/// The entries of `Stats` in `/v1/agent/self` that never change, as JSON.
 ///
 /// Source: transcripts/status/basic.txt.
 const STATS: &str = include_str!("stats.json");
 
-/// The commit of this program. Consul always has one in these fields.
+/// Returns the commit that this program was built from. Consul always reports a revision, so a
+/// build without one reports a placeholder.
 fn revision() -> String {
     let Build { revision, .. } = Build::of_process();
     if revision.is_empty() {
-        "tribune"
-    } else {
-        revision
+        return "tribune".to_owned();
     }
-    .to_owned()
+    revision.to_owned()
 }
 
-/// Nomad runs the image of the first one. The tests run that version too.
+/// Returns the first port among the gRPC addresses that this agent has opened, or -1 if there is
+/// none. Until the open addresses are known, all configured ones count.
+fn grpc_port(api: &Api, addresses: &[ListenAddress]) -> i32 {
+    let open = api.monitoring.grpc_addresses.get();
+    let addresses: Vec<_> = addresses
+        .iter()
+        .filter(|address| open.is_none_or(|open| open.contains(address)))
+        .cloned()
+        .collect();
+    first_port(&addresses).map_or(-1, i32::from)
+}
+
+/// The supported Envoy versions. Nomad runs the image of the first version in this list, which is
+/// also the one that our tests run.
 const ENVOY_VERSIONS: [&str; 4] = ["1.40.2", "1.39.0", "1.38.0", "1.37.0"];
 
 pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -56,15 +70,6 @@ pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let members = api.membership.lan.members();
     let own_member = members.iter().find(|member| *member.name == *node.name);
     let envoys = ENVOY_VERSIONS.map(str::to_owned).to_vec();
-    let is_open = |it: &&_| {
-        api.monitoring
-            .grpc_addresses
-            .get()
-            .is_none_or(|open| open.contains(it))
-    };
-    let port = |all: &[_]| {
-        first_port(&all.iter().filter(is_open).cloned().collect::<Vec<_>>()).map_or(-1, i32::from)
-    };
     let mut stats = stats(&api, &members);
     if let Some(cause) = api.why_no_leader().await {
         stats
@@ -91,17 +96,17 @@ pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         meta: node_meta(&api.config),
         xds: Some(wire::SelfXds {
             supported_proxies: [("envoy".to_owned(), envoys)].into_iter().collect_map(),
-            port: port(&network.grpc),
+            port: grpc_port(&api, &network.grpc),
             ports: wire::XdsPorts {
-                plaintext: port(&network.grpc),
-                tls: port(&network.grpc_tls),
+                plaintext: grpc_port(&api, &network.grpc),
+                tls: grpc_port(&api, &network.grpc_tls),
             },
         }),
     };
     Ok(Reply::json(&answer, api.layout(&call.params)))
 }
 
-/// What the load balancers of this agent do. Consul has no such route.
+/// Reports the status of this agent's load balancers. Consul has no such route.
 pub async fn load_balancers(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let balancers = &api.monitoring.load_balancers;
     let rows = if call.params.is_on("listeners") {
@@ -112,7 +117,7 @@ pub async fn load_balancers(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     Ok(Reply::json(&rows, api.layout(&call.params)))
 }
 
-/// The table of each front door of this agent. Consul has no such route.
+/// Returns the routing table of each of this agent's edge load balancers. Consul has no such route.
 pub async fn balancer_routes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(
         &api.monitoring.load_balancers.routes(&call.params)?,
@@ -120,7 +125,7 @@ pub async fn balancer_routes(api: Arc<Api>, call: Call) -> Result<Reply, HttpErr
     ))
 }
 
-/// What this agent's front doors would do with a request. Consul has no such route.
+/// Explains how this agent's edge load balancers would route a URL. Consul has no such route.
 pub async fn why_url(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(
         &api.monitoring.load_balancers.explain(&call.params)?,
@@ -147,12 +152,12 @@ fn member(known: &Member) -> wire::Member {
         delegate_max,
         delegate_cur,
     ] = known.versions;
-    // Programs see the tags that Consul's agents have.
+    // Hide Tribune's own gossip tags, so that clients see only the tags that Consul agents have.
     let tags = known
         .tags
         .iter()
         .filter(|(name, _)| !agents::is_own_tag(name));
-    // For them, a server is a server even if it does not offer itself to Consul's agents.
+    // Report the server role for every server, even one that hides that role from Consul agents.
     let is_server_role = |name| name == agents::ROLE && agents::is_server(known);
     let tags = tags.map(|(name, value)| {
         let value = if is_server_role(name) {
@@ -167,7 +172,7 @@ fn member(known: &Member) -> wire::Member {
         addr: known.address.ip().to_string(),
         port: known.address.port(),
         tags: tags.collect_map(),
-        // The numbers match serf's.
+        // The discriminants of `MemberStatus` are the status numbers that Serf uses.
         status: known.status as i64,
         protocol_min,
         protocol_max,
@@ -187,6 +192,7 @@ fn stats(api: &Api, members: &[Member]) -> BTreeMap<String, TextMap> {
             .or_default()
             .insert(name.to_owned(), value);
     };
+
     let checks = api.local.as_ref().map(Local::checks).unwrap_or_default();
     let services = api.local.as_ref().map(Local::services).unwrap_or_default();
     let of_kind = |kind: &str| checks.values().filter(|check| check.kind == kind).count();
@@ -194,12 +200,14 @@ fn stats(api: &Api, members: &[Member]) -> BTreeMap<String, TextMap> {
     put("agent", "check_ttls", of_kind("ttl").to_string());
     put("agent", "checks", checks.len().to_string());
     put("agent", "services", services.len().to_string());
+
     let (version, prerelease) = CONSUL_VERSION
         .split_once('-')
         .unwrap_or((CONSUL_VERSION, ""));
     put("build", "prerelease", prerelease.to_owned());
     put("build", "revision", revision());
     put("build", "version", version.to_owned());
+
     let status = api.cluster.status();
     let acl = if api.config.security.acl_enabled {
         "enabled"
@@ -215,6 +223,7 @@ fn stats(api: &Api, members: &[Member]) -> BTreeMap<String, TextMap> {
         status.leader.clone().unwrap_or_default(),
     );
     put("consul", "server", api.config.role.server.to_string());
+
     let contact_ms = if status.is_leader {
         0
     } else {
@@ -241,17 +250,14 @@ fn stats(api: &Api, members: &[Member]) -> BTreeMap<String, TextMap> {
         "num_peers",
         status.peers.len().saturating_sub(1).to_string(),
     );
-    put(
-        "raft",
-        "state",
-        if status.is_leader {
-            "Leader"
-        } else {
-            "Follower"
-        }
-        .to_owned(),
-    );
+    let raft_state = if status.is_leader {
+        "Leader"
+    } else {
+        "Follower"
+    };
+    put("raft", "state", raft_state.to_owned());
     put("raft", "term", status.term.to_string());
+
     let cpus = std::thread::available_parallelism()
         .map_or(1, std::num::NonZero::get)
         .to_string();
@@ -259,27 +265,28 @@ fn stats(api: &Api, members: &[Member]) -> BTreeMap<String, TextMap> {
     put("runtime", "cpu_count", cpus.clone());
     put("runtime", "max_procs", cpus);
     put("runtime", "os", std::env::consts::OS.to_owned());
+
     let encrypted = api.membership.lan.has_key() || !api.config.encrypt.expose().is_empty();
     for (pool, members) in [
         ("serf_lan", members),
         ("serf_wan", &api.membership.wan.members()),
     ] {
-        let with = |status| {
+        let count = |status| {
             members
                 .iter()
                 .filter(|member| member.status == status)
                 .count()
         };
         put(pool, "encrypted", encrypted.to_string());
-        put(pool, "failed", with(MemberStatus::Failed).to_string());
-        put(pool, "left", with(MemberStatus::Left).to_string());
+        put(pool, "failed", count(MemberStatus::Failed).to_string());
+        put(pool, "left", count(MemberStatus::Left).to_string());
         put(pool, "members", members.len().to_string());
     }
     stats
 }
 
-/// The members of the LAN pool or of the WAN pool. Segments belong to the Enterprise edition, so
-/// `_all` means the only one.
+/// Lists the members of the LAN or WAN gossip pool. Network segments are a feature of Consul
+/// Enterprise, so `segment=_all` selects just the default segment.
 ///
 /// Source: transcripts/agent/node.txt.
 pub async fn members(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {

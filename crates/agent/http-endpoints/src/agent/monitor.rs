@@ -22,7 +22,7 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let listening = api.monitoring.log.listen(level, call.params.has("logjson"));
     let listening = listening.ok_or(HttpError::busy(messages::TOO_MANY_STREAMS))?;
     let lines = stream::unfold((listening, place), |(mut listening, place)| async move {
-        // The order matters: lines from before the shutdown are still sent.
+        // Poll for log lines first, so that lines from before a shutdown are still sent.
         let line = tokio::select! {
             biased;
             line = listening.lines.recv() => line?,

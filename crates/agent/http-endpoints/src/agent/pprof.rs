@@ -1,5 +1,5 @@
-//! `/debug/pprof/`: profiles under the names that Go programs have for them.
-//! Invariant: no answer has a secret or stored data, only names and numbers.
+//! `/debug/pprof/`: profiles of the agent, under the names that Go programs use for them.
+//! Invariant: responses contain only names and numbers, never secrets or stored data.
 
 use std::io;
 use std::sync::Arc;
@@ -48,22 +48,16 @@ async fn answer(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .parse()
         .ok()
         .filter(|seconds| *seconds > 0);
-    let duration = |default| match Duration::from_secs(seconds.unwrap_or(default)) {
-        time if time <= PROFILE_TIME_MAX => Ok(time),
-        _ => Err(HttpError::bad(format!(
-            "a profile can last at most {PROFILE_TIME_MAX:?}"
-        ))),
-    };
     let profile = match call.rest.as_slice() {
         b"" => return Ok(Reply::text(StatusCode::OK, INDEX)),
         b"cmdline" => return Ok(Reply::text(StatusCode::OK, command_line())),
         b"trace" => {
             return Ok(Reply::json(
-                &threads::trace(duration(1)?).await?,
+                &threads::trace(profile_duration(seconds.unwrap_or(1))?).await?,
                 Layout::Compact,
             ));
         }
-        b"profile" => cpu::profile(duration(30)?).await?,
+        b"profile" => cpu::profile(profile_duration(seconds.unwrap_or(30))?).await?,
         b"heap" | b"allocs" => spawn_blocking(move || heap(&api))
             .await
             .map_err(io::Error::from)?,
@@ -75,6 +69,16 @@ async fn answer(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         "" | "0" => Reply::bytes(StatusCode::OK, binary, profile.encode()?),
         _ => Reply::text(StatusCode::OK, profile.text()),
     })
+}
+
+fn profile_duration(seconds: u64) -> Result<Duration, HttpError> {
+    let duration = Duration::from_secs(seconds);
+    if duration > PROFILE_TIME_MAX {
+        return Err(HttpError::bad(format!(
+            "a profile can last at most {PROFILE_TIME_MAX:?}"
+        )));
+    }
+    Ok(duration)
 }
 
 fn heap(api: &Api) -> Profile {
@@ -93,16 +97,20 @@ fn heap(api: &Api) -> Profile {
     }
 }
 
-/// Values may be keys and passwords.
+/// Returns the program, the subcommand and the names of the flags, separated by NUL bytes. The
+/// values of flags are left out, because they may be keys or passwords.
 fn command_line() -> String {
     let flags = tribune_config::flags::flags();
-    let words = std::env::args_os().enumerate().filter_map(|(at, word)| {
+    let mut words = Vec::new();
+    for (position, word) in std::env::args_os().enumerate() {
         let word = word.to_string_lossy();
-        let name = word.split('=').next()?;
+        let name = word.split_once('=').map_or(&*word, |(name, _)| name);
         let is_flag = flags
             .iter()
             .any(|flag| flag.name == name.trim_start_matches('-'));
-        (at < 2 || is_flag).then(|| name.to_owned())
-    });
-    words.collect::<Vec<_>>().join("\0")
+        if position < 2 || is_flag {
+            words.push(name.to_owned());
+        }
+    }
+    words.join("\0")
 }

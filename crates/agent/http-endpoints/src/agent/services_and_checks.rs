@@ -1,4 +1,4 @@
-//! `/v1/agent/`: this agent's own services and checks. `agent-core` has their rules.
+//! `/v1/agent/`: this agent's own services and checks. Their rules are in the `agent-core` crate.
 //! Invariant: nothing here needs the cluster, so an agent without a leader answers too.
 
 use std::sync::Arc;
@@ -36,13 +36,14 @@ use tribune_state::session::EndCause;
 
 use crate::mesh::proxy;
 
-/// A service with its checks is a few KiB; scripts and proxy settings may make it more.
+/// The size limit of a registration. A service with its checks takes a few KiB, but scripts and
+/// proxy settings can make it much larger.
 const BODY_BYTES_MAX: usize = 2 << 20;
 
 const CONTENT_HASH: HeaderName = HeaderName::from_static("x-consul-contenthash");
 pub const REASON: HeaderName = HeaderName::from_static("x-consul-reason");
 
-/// The agent's own services and checks, for a call that names no namespace or partition.
+/// Returns the agent's own services and checks. Fails if the call uses a namespace or partition.
 fn local<'a>(api: &'a Api, call: &Call) -> Result<&'a Local, HttpError> {
     options::refuse_tenancy(call)?;
     api.local
@@ -50,7 +51,8 @@ fn local<'a>(api: &'a Api, call: &Call) -> Result<&'a Local, HttpError> {
         .ok_or_else(|| HttpError::not_yet("the agent's own services and checks"))
 }
 
-/// With `consistent`, a change of the token counts at once, and not after `acl.token_ttl`.
+/// Refreshes the caller's cached permissions if the request has `consistent`, so that a change to
+/// the token takes effect at once instead of after `acl.token_ttl`.
 async fn renew_rights_if_asked(api: &Api, call: &Call) {
     if call.params.has("consistent") {
         api.mesh().renew_rights(&call.caller).await;
@@ -87,8 +89,8 @@ pub async fn checks(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(mark_filtered(reply, visible.is_filtered()))
 }
 
-/// Rows in the order of their ids. Each row is converted when it is printed: all at once would take
-/// more memory than their text.
+/// Serializes rows as a JSON object keyed by id. The function converts one row at a time, because
+/// converting all of them first would take more memory than the JSON itself.
 struct ById<R, F>(Vec<(String, Arc<R>)>, F);
 
 impl<R, T: Serialize, F: Fn(&R) -> T> Serialize for ById<R, F> {
@@ -97,7 +99,8 @@ impl<R, T: Serialize, F: Fn(&R) -> T> Serialize for ById<R, F> {
     }
 }
 
-/// One service. With the parameter `hash`, the answer waits until the service has another hash.
+/// Returns one local service. With the `hash` parameter, blocks until the service's content hash
+/// differs from it.
 pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let local = local(&api, &call)?;
     let id = call.rest_text();
@@ -116,7 +119,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let mut shown = agent_service(&found, &api.config.node.datacenter);
         let new_defaults = proxy::add_defaults(&api, &call.caller, &rights, &mut shown).await;
         let hash = content_hash(&shown);
-        let is_known = hash == call.params.get("hash");
+        let is_unchanged = hash == call.params.get("hash");
         let new_rights = Box::pin(access::rights_change(
             api.clone(),
             call.caller.clone(),
@@ -124,19 +127,21 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         ));
         let other_change =
             async { drop(futures_util::future::select(new_rights, new_defaults).await) };
-        if !is_known
-            || !api
+        if is_unchanged {
+            let has_changed = api
                 .lifecycle
                 .changed(deadline, &mut changes, other_change)
-                .await
-        {
-            let shown = AgentService {
-                content_hash: hash,
-                ..shown
-            };
-            let reply = Reply::json(&shown, api.layout(&call.params));
-            return Ok(reply.with_text(CONTENT_HASH, &shown.content_hash));
+                .await;
+            if has_changed {
+                continue;
+            }
         }
+        let shown = AgentService {
+            content_hash: hash,
+            ..shown
+        };
+        let reply = Reply::json(&shown, api.layout(&call.params));
+        return Ok(reply.with_text(CONTENT_HASH, &shown.content_hash));
     }
 }
 
@@ -159,7 +164,7 @@ pub async fn register_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
         definition,
         replace_existing_checks: replace,
     };
-    change(&api, (&call.caller, &call.notes), local, request).await?;
+    change(&api, &call.caller, &call.notes, local, request).await?;
     names::warn_of_service(&name, &tags.unwrap_or_default());
     if proxy_warnings.is_empty() {
         return Ok(Reply::done());
@@ -167,10 +172,11 @@ pub async fn register_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     Ok(access::with_warning(Reply::done(), &proxy_warnings))
 }
 
-/// Carries out the request, and answers without a body.
+/// Applies a change to the agent's services or checks, and returns an empty response.
 async fn change(
     api: &Api,
-    (caller, notes): (&Caller, &AuditNotes),
+    caller: &Caller,
+    notes: &AuditNotes,
     local: &Local,
     request: Request,
 ) -> Result<Reply, HttpError> {
@@ -189,7 +195,8 @@ async fn change(
     Ok(Reply::done())
 }
 
-/// The token that writes a registration to the catalog. The default one is not kept: it may change.
+/// Chooses the token with which a registration is synced to the catalog. The agent's default token
+/// may change, so it is not stored; the token in the request body, if any, is used instead.
 fn sync_token(api: &Api, caller: &Caller, in_body: &str) -> Caller {
     if *caller == api.security.access.default_token() {
         in_body.into()
@@ -200,11 +207,13 @@ fn sync_token(api: &Api, caller: &Caller, in_body: &str) -> Caller {
 
 pub async fn deregister_service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let id = call.rest_text().into();
+    let request = Request::DeregisterService(id);
     change(
         &api,
-        (&call.caller, &call.notes),
+        &call.caller,
+        &call.notes,
         local(&api, &call)?,
-        Request::DeregisterService(id),
+        request,
     )
     .await
 }
@@ -216,39 +225,36 @@ pub async fn register_check(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     check.token = sync_token(&api, &call.caller, &check.token)
         .expose()
         .to_owned();
-    change(
-        &api,
-        (&call.caller, &call.notes),
-        local,
-        Request::RegisterCheck(Box::new(check)),
-    )
-    .await
+    let request = Request::RegisterCheck(Box::new(check));
+    change(&api, &call.caller, &call.notes, local, request).await
 }
 
 pub async fn deregister_check(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let id = call.rest_text().into();
+    let request = Request::DeregisterCheck(id);
     change(
         &api,
-        (&call.caller, &call.notes),
+        &call.caller,
+        &call.notes,
         local(&api, &call)?,
-        Request::DeregisterCheck(id),
+        request,
     )
     .await
 }
 
 pub async fn pass(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    note(&api, &call, CheckStatus::Passing).await
+    set_ttl_status(&api, &call, CheckStatus::Passing).await
 }
 
 pub async fn warn(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    note(&api, &call, CheckStatus::Warning).await
+    set_ttl_status(&api, &call, CheckStatus::Warning).await
 }
 
 pub async fn fail(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    note(&api, &call, CheckStatus::Critical).await
+    set_ttl_status(&api, &call, CheckStatus::Critical).await
 }
 
-async fn note(api: &Api, call: &Call, status: CheckStatus) -> Result<Reply, HttpError> {
+async fn set_ttl_status(api: &Api, call: &Call, status: CheckStatus) -> Result<Reply, HttpError> {
     let check = call.rest_text().into();
     let output = call.params.get("note").to_owned();
     let request = Request::UpdateTtl(TtlUpdate {
@@ -256,7 +262,7 @@ async fn note(api: &Api, call: &Call, status: CheckStatus) -> Result<Reply, Http
         status,
         output,
     });
-    change(api, (&call.caller, &call.notes), local(api, call)?, request).await
+    change(api, &call.caller, &call.notes, local(api, call)?, request).await
 }
 
 pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -264,17 +270,12 @@ pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let check = call.rest_text().into();
     let CheckUpdate { status, output } = json_body(call.body, BODY_BYTES_MAX).await?;
     let status = status.as_str().into();
-    change(
-        &api,
-        (&call.caller, &call.notes),
-        local,
-        Request::UpdateTtl(TtlUpdate {
-            check,
-            status,
-            output,
-        }),
-    )
-    .await
+    let request = Request::UpdateTtl(TtlUpdate {
+        check,
+        status,
+        output,
+    });
+    change(&api, &call.caller, &call.notes, local, request).await
 }
 
 pub async fn maintain_node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -296,20 +297,17 @@ async fn maintain(
     let enable = enable(call)?;
     let reason = call.params.public("reason").to_owned();
     let token = sync_token(api, &call.caller, "");
-    change(
-        api,
-        (&call.caller, &call.notes),
-        local,
-        Request::Maintain {
-            service,
-            enable,
-            reason,
-            token,
-        },
-    )
-    .await
+    let request = Request::Maintain {
+        service,
+        enable,
+        reason,
+        token,
+    };
+    change(api, &call.caller, &call.notes, local, request).await
 }
 
+/// Parses the required `enable` parameter of a maintenance or drain request.
+///
 /// Source: transcripts/agent/maintenance.txt.
 pub fn enable(call: &Call) -> Result<bool, HttpError> {
     let text = call.params.find("enable");
@@ -341,8 +339,9 @@ pub async fn health_by_id(api: Arc<Api>, call: Call) -> Result<Reply, HttpError>
     ))
 }
 
-/// The health of all own instances of a service; the worst one determines the status. Each instance
-/// repeats the checks of the node, so the answer may be much longer than the registrations.
+/// Reports the health of all local instances of a service. The worst one determines the HTTP
+/// status. Each instance repeats the node's checks, so the response can be much larger than the
+/// registrations, and memory is reserved for it.
 pub async fn health_by_name(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let local = local(&api, &call)?;
     let name = call.rest_text();
@@ -372,7 +371,7 @@ pub async fn health_by_name(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     handle.make_answer(&transfer, bytes, work).await
 }
 
-/// The approximate bytes of a check in an answer: once as a value, once as text.
+/// Estimates the memory that one check takes in a response: once as a struct, and once as JSON.
 pub fn check_bytes(output: &str, notes: &str) -> usize {
     const OTHER_FIELDS_BYTES: usize = 512;
     2 * (OTHER_FIELDS_BYTES + output.len() + notes.len())
@@ -395,7 +394,7 @@ fn health(api: &Api, checks: &[Arc<CheckRow>], service: &ServiceRow) -> AgentSer
     }
 }
 
-/// The status of a check. Here, maintenance is a separate status.
+/// Returns the status of a check, reporting a maintenance check as `maintenance`.
 fn status_of(check: &CheckRow) -> &str {
     let id = check.id.as_str();
     if id == messages::NODE_MAINTENANCE_CHECK || id.starts_with(messages::SERVICE_MAINTENANCE_CHECK)
@@ -423,7 +422,8 @@ fn status_code(status: &str) -> StatusCode {
     }
 }
 
-/// A status or an error as a header. If the client accepts only text, it is also the body.
+/// Builds a health response. The status, or the message that the service was not found, goes into
+/// the `X-Consul-Reason` header. It also replaces the JSON body if the client asks for plain text.
 ///
 /// Source: recordings agent/service, random/agent1.
 fn print<T: Serialize>(api: &Api, call: &Call, status: Result<&str, String>, found: &T) -> Reply {

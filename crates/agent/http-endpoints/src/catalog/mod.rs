@@ -1,6 +1,6 @@
 //! `/v1/catalog/`: registered nodes and services, and the [`Read`] that the health endpoints also
 //! use.
-//! Invariant: an answer has the headers for its consistency and for the cache.
+//! Invariant: every response carries the headers that describe its consistency and caching.
 
 pub mod register;
 
@@ -36,11 +36,12 @@ use tribune_state::{Body, NodeName, Query, ServiceName};
 
 pub use self::register::{deregister, register};
 
-/// The JSON forms of an answer: for the catalog, and for health or a list with the same query.
+/// The slot in which a shared answer caches its JSON for a catalog endpoint. Health and list
+/// endpoints encode the answer to the same query differently, so they use another slot.
 const CATALOG_VIEW: usize = 0;
 pub const HEALTH_VIEW: usize = 1;
 const LIST_VIEW: usize = 1;
-/// Requests do not share this form.
+/// A slot number beyond those of a shared answer, for JSON that must not be cached.
 const UNSHARED_VIEW: usize = FORMS;
 
 const NODES: ReadSpec = ReadSpec {
@@ -64,7 +65,7 @@ const OF_NODE: ReadSpec = ReadSpec {
     near: false,
 };
 
-/// This datacenter first, and then the nearest.
+/// Lists the known datacenters: this one first, and then the others by distance.
 pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let revalidates = options::cached_age_max(&call.headers)?.is_some_and(|max| max.is_zero());
     let cached = if api.config.http.use_cache && call.params.has("cached") {
@@ -96,9 +97,9 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     instances(&api, &call, false).await
 }
 
-/// The endpoints of a service in the mesh.
+/// Lists the instances through which a service is reached in the mesh.
 pub async fn connect(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    // A caller without the right to the service learns nothing of its proxies.
+    // A caller who may not read the service must not learn about its proxies either.
     let rights = api
         .cluster
         .rights(call.caller.clone(), Consistency::Stale)
@@ -106,11 +107,11 @@ pub async fn connect(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if !call.rest.is_empty() && !rights.allows(Resource::Service.read(&*call.rest_text())) {
         let effective = Some(Options::parse(&call, &api.config)?.read.consistency);
         let nothing = Reply::json(&[(); 0], api.layout(&call.params));
-        return Ok(Meta {
+        let meta = Meta {
             effective,
             ..Meta::unread()
-        }
-        .put(nothing));
+        };
+        return Ok(meta.put(nothing));
     }
     instances(&api, &call, true).await
 }
@@ -124,7 +125,7 @@ async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, 
 /// The tags that the request requires.
 ///
 /// # Errors
-/// 400 for too many.
+/// 400 if there are too many tags.
 pub fn tags_of(call: &Call) -> Result<Vec<String>, HttpError> {
     limit_tags(call.params.all("tag").map(str::to_owned).collect())
 }
@@ -132,7 +133,7 @@ pub fn tags_of(call: &Call) -> Result<Vec<String>, HttpError> {
 /// The query for the instances that a path and its tags select.
 ///
 /// # Errors
-/// 400 without a name.
+/// 400 if the service name is missing, or if there are too many tags.
 pub fn service_read(call: &Call, connect: bool) -> Result<ServiceRead, HttpError> {
     let service = call.rest_or(messages::MISSING_SERVICE_NAME)?;
     Ok(ServiceRead {
@@ -182,21 +183,21 @@ fn node_name(call: &Call) -> Result<NodeName, HttpError> {
 /// The smallest step in which memory is reserved for a growing list.
 const RESERVED_BYTES_MIN: usize = 1 << 20;
 
-/// Longer lists are encoded on the threads for long work. This many rows take half a millisecond, a
-/// time that other requests can wait.
+/// Lists with more rows than this are encoded on the threads for long work. Encoding this many rows
+/// takes half a millisecond, which is an acceptable delay for other requests.
 const ROWS_QUICK_MAX: usize = 192;
 
-/// The parameters that an endpoint supports. It ignores the others, as in Consul.
+/// The query parameters that an endpoint supports. As in Consul, it ignores the others.
 #[derive(Clone, Copy)]
 pub struct ReadSpec {
-    /// The fields for `filter`; None if the endpoint ignores it.
+    /// The fields that the `filter` parameter can select, or `None` if the endpoint ignores it.
     pub filter: Option<&'static Model>,
     pub node_meta: bool,
     pub near: bool,
 }
 
 impl ReadSpec {
-    /// The query for these rows, with the parameters that the endpoint supports.
+    /// Builds the catalog query for `what`, with the parameters that the endpoint supports.
     fn query(
         self,
         api: &Api,
@@ -213,7 +214,7 @@ impl ReadSpec {
             has_meta: error.status == StatusCode::INTERNAL_SERVER_ERROR,
             ..error
         })?;
-        // Peers do not exist yet.
+        // Cluster peering is not supported, so a read from a peer finds nothing.
         let has_peer = !call.params.get("peer").is_empty();
         let mut query = CatalogQuery::from(if has_peer { Catalog::Nothing } else { what });
         query.filter = filter.flatten();
@@ -243,20 +244,20 @@ pub struct Read<'a, T> {
     pub options: Options,
     pub query: CatalogQuery,
     rows: fn(&Body) -> Option<&T>,
-    /// True if a Consul agent would answer it from its streaming cache.
+    /// True if a Consul agent would answer this read from its streaming cache.
     pub is_streamed: bool,
     cached: Cached,
-    /// True if the answer has the header of the consistency mode.
+    /// True if the response carries the header that reports the effective consistency mode.
     has_mode: bool,
     spec: ReadSpec,
 }
 
 impl<'a, T: Default> Read<'a, T> {
-    /// Reads the parameters of a call.
+    /// Prepares a read by parsing the query parameters of a call.
     ///
     /// # Errors
-    /// 400 for a mistake in them; 500 with the headers of a read for a refused filter or an unknown
-    /// datacenter.
+    /// 400 for an invalid parameter. 500, with the query metadata headers, for a rejected filter or
+    /// an unknown datacenter.
     pub fn begin(
         api: &'a Arc<Api>,
         call: &'a Call,
@@ -265,26 +266,24 @@ impl<'a, T: Default> Read<'a, T> {
     ) -> Result<Self, HttpError> {
         let options = Options::parse(call, &api.config)?;
         let query = spec.query(api, call, &options, what)?;
-        let is_streamed = false;
-        let cached = Cached::No;
         Ok(Read {
             api,
             call,
             options,
             query,
             rows,
-            is_streamed,
-            cached,
+            is_streamed: false,
+            cached: Cached::No,
             has_mode: true,
             spec,
         })
     }
 
-    /// For an endpoint that a Consul agent can answer from its cache.
+    /// Enables the cache headers, for an endpoint that a Consul agent can answer from its cache.
     #[must_use]
     pub fn from_agent_view(mut self) -> Self {
         if self.options.cached {
-            // A streaming cache is never too old.
+            // A streaming cache is always up to date, so the read never has to be revalidated.
             let read = (
                 self.spec.filter.map(|model| model.name),
                 &self.query,
@@ -295,7 +294,7 @@ impl<'a, T: Default> Read<'a, T> {
         self
     }
 
-    /// For an endpoint without the header of the consistency mode.
+    /// Omits the response header that reports the effective consistency mode.
     #[must_use]
     pub fn without_mode(self) -> Self {
         Read {
@@ -304,8 +303,8 @@ impl<'a, T: Default> Read<'a, T> {
         }
     }
 
-    /// The answer as a list of rows. A long one is encoded on the threads for long work, unless
-    /// another request has already encoded it.
+    /// Runs the query, and responds with a JSON list of its rows. A long list is encoded on the
+    /// threads for long work, unless another request has already encoded it.
     pub async fn list<R: Clone>(
         self,
         view: usize,
@@ -334,7 +333,7 @@ impl<'a, T: Default> Read<'a, T> {
         Ok(self.finish(&shared, reply))
     }
 
-    /// The answer as one value.
+    /// Runs the query, and responds with the JSON of the value that `render` builds from its rows.
     pub async fn one<J: serde::Serialize>(
         self,
         view: usize,
@@ -347,12 +346,14 @@ impl<'a, T: Default> Read<'a, T> {
         Ok(self.finish(&shared, reply))
     }
 
-    /// A read at a peer has asked for nothing, and has no rows.
+    /// Passes the answer's rows to `then`. A read from a cluster peer uses `Catalog::Nothing`,
+    /// whose answer has no rows of type `T`, so `then` gets an empty value.
     fn with_rows<U>(&self, shared: &SharedAnswer, then: impl FnOnce(&T) -> U) -> U {
         then((self.rows)(&shared.answer().body).unwrap_or(&T::default()))
     }
 
-    /// All endpoints have the same query for rows that never exist, but not the same empty answer.
+    /// Chooses the slot in which the JSON is cached. All endpoints share the answer to
+    /// `Catalog::Nothing`, but each encodes an empty result differently, so that is not cached.
     fn view(&self, view: usize) -> usize {
         if self.query.what == Catalog::Nothing {
             UNSHARED_VIEW
@@ -392,7 +393,7 @@ async fn ask(
     let is_of_service = matches!(topic, Some(FeedTopic::Service(_)));
     let has_copies = !api.config.role.server && !api.membership.is_remote;
     if error.lacks_leader && accepts_copy && is_of_service && has_copies {
-        // The lines below explain the missing leader, so the caller must not do that again.
+        // This function adds the reason why there is no leader, so the caller must not add it too.
         error.lacks_leader = false;
         let causes = match api.why_no_leader().await {
             Some(cause) => format!("{cause}. Also, {NO_COPY}"),
@@ -408,7 +409,7 @@ struct List {
     shared: Arc<SharedAnswer>,
     view: usize,
     layout: Layout,
-    /// Empty if the answer is already encoded in this form.
+    /// The rows to encode. Empty if the shared answer has already cached this encoding.
     pieces: Vec<Piece>,
 }
 
@@ -417,10 +418,10 @@ impl List {
         if self.is_quick() {
             return self.encode(api, transfer);
         }
-        let own_api = api.clone();
+        let task_api = api.clone();
         let transfer = transfer.clone();
         api.long_work
-            .run(async move { self.encode(&own_api, &transfer) })
+            .run(async move { self.encode(&task_api, &transfer) })
             .await?
     }
 
@@ -440,10 +441,10 @@ impl List {
             pieces,
         } = self;
         encode_with(&shared, view, layout, || {
-            // The length is unknown, so the memory is reserved while the list grows.
+            // The size of the JSON is not known in advance, so memory is reserved as it grows.
             let mut reservation = None;
             let mut reserved_bytes = ANSWER_BYTES_FREE;
-            let mut has_room = |bytes: usize| {
+            let mut try_reserve = |bytes: usize| {
                 if bytes <= reserved_bytes {
                     return true;
                 }
@@ -451,12 +452,13 @@ impl List {
                 let new = || api.budgets.answer_reservation(transfer);
                 reservation.get_or_insert_with(new).grow_to(reserved_bytes)
             };
-            // A server sends new rows with each answer.
-            let keeps = shared.contact().is_none() && pieces.len() >= fragments::PIECES_MIN;
+            // Caching the JSON of each row helps only if the same rows are used again. An answer
+            // that came from a remote server consists of new rows every time.
+            let should_cache = shared.contact().is_none() && pieces.len() >= fragments::PIECES_MIN;
             let list = api
                 .caches
                 .fragments
-                .list(pieces, layout, keeps, &mut has_room);
+                .list(pieces, layout, should_cache, &mut try_reserve);
             list.map(|list| (list, reservation))
                 .ok_or_else(|| HttpError::busy(ANSWERS_BUSY))
         })

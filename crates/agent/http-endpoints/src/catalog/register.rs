@@ -24,9 +24,9 @@ pub async fn register(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
     let body: CatalogRegistration = json_body(call.body, BODY_BYTES_MAX).await?;
     call.notes.name("node", &body.node);
-    body.service
-        .iter()
-        .for_each(|service| call.notes.name("service", &service.service));
+    if let Some(service) = &body.service {
+        call.notes.name("service", &service.service);
+    }
     let api = in_datacenter(api, &body.datacenter).await?;
     let command = checked_registration(&api, &call.caller, body).await?;
     let command = CatalogCommand::Register(Box::new(command));
@@ -64,20 +64,24 @@ async fn propose(
     let outcome = api.cluster.propose(Command::Catalog(command), write).await;
     ending.name_keys(api).await;
     match api.explain(outcome.map_err(HttpError::from)).await? {
-        Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
+        Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
         _ => Ok(Reply::flag(true, layout)),
     }
 }
 
-/// A registration ends sessions by a critical check, or if its id renames a node.
+/// Returns the nodes whose sessions a catalog command may invalidate. A registration can do so with
+/// a critical check, or with a node id, which may rename an existing node.
 fn end_cause(command: &CatalogCommand) -> Option<EndCause> {
     let node = match command {
         CatalogCommand::Register(register) => {
-            let fails = register
+            let has_critical_check = register
                 .checks
                 .iter()
                 .any(|check| check.status == CheckStatus::Critical);
-            (fails || !register.node.id.is_empty()).then_some(&register.node.node)?
+            if !has_critical_check && register.node.id.is_empty() {
+                return None;
+            }
+            &register.node.node
         }
         CatalogCommand::Deregister(deregister) => &deregister.node,
         CatalogCommand::Batch(_) => return Some(EndCause::Any),
@@ -85,7 +89,8 @@ fn end_cause(command: &CatalogCommand) -> Option<EndCause> {
     Some(EndCause::Nodes(vec![node.clone()]))
 }
 
-/// The body names the datacenter. The parameter is ignored, as in Consul.
+/// Returns the API of the datacenter given in the request body. As in Consul, these endpoints
+/// ignore the `dc` parameter.
 async fn in_datacenter(api: Arc<Api>, datacenter: &str) -> Result<Arc<Api>, HttpError> {
     let Some(name) = options::other_datacenter(datacenter, &api.config) else {
         return Ok(api);

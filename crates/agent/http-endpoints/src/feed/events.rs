@@ -1,6 +1,7 @@
 //! Writes the batches of the feed as server-sent events.
 //!
-//! Invariant: a reader that stops after any event misses nothing if it goes on from the last id.
+//! Invariant: a reader that disconnects after any event misses nothing if it resumes from the last
+//! event id.
 //! Source: HTML Living Standard, 9.2 "Server-sent events".
 
 use std::fmt::Write as _;
@@ -19,7 +20,7 @@ use tribune_http_api::feed_request::{Filters, Values, id};
 use tribune_state::feed::{Batch, Change, Position, ResetCause, Row};
 use tribune_state::filter::{Budget, FilterError};
 
-/// A part of a long batch ends after this size.
+/// A large batch is sent in parts. A part ends with the event that makes it reach this size.
 pub const PART_BYTES: usize = 64 << 10;
 
 /// The number of rows or changes in a batch.
@@ -30,44 +31,36 @@ pub fn count(batch: &Batch) -> usize {
         .map_or(batch.changes.len(), |(_, rows)| rows.len())
 }
 
-/// The events from a number on, and the number after them.
+/// Encodes one part of a batch, starting with the row or change at position `first`. Returns the
+/// bytes, and the position at which the next part starts.
 pub fn part(batch: &Batch, first: usize, values: Values, contact: Contact) -> (Vec<u8>, usize) {
     let mut out = Vec::new();
     let mut number = first;
-    if let Some((cause, _)) = batch.snapshot.as_ref().filter(|_| first == 0) {
+    if first == 0
+        && let Some((cause, _)) = &batch.snapshot
+    {
         reset(&mut out, *cause);
     }
     while number < count(batch) && out.len() < PART_BYTES {
         if let Some((_, rows)) = &batch.snapshot {
-            let index = batch.end.index;
-            let after = rows.get(number).cloned();
-            put_change(
-                &mut out,
-                &Change {
-                    index,
-                    place: 0,
-                    before: None,
-                    after,
-                },
-                None,
-                values,
-            );
+            let change = Change {
+                index: batch.end.index,
+                place: 0,
+                before: None,
+                after: rows.get(number).cloned(),
+            };
+            put_change(&mut out, &change, None, values);
         } else if let Some(change) = batch.changes.get(number) {
             let has_more = batch
                 .changes
                 .get(number + 1)
-                .is_some_and(|it| it.index == change.index);
-            let place = has_more.then_some(change.place);
-            put_change(
-                &mut out,
-                change,
-                Some(Position {
-                    index: change.index,
-                    place,
-                    ..batch.end
-                }),
-                values,
-            );
+                .is_some_and(|next| next.index == change.index);
+            let position = Position {
+                index: change.index,
+                place: has_more.then_some(change.place),
+                ..batch.end
+            };
+            put_change(&mut out, change, Some(position), values);
         }
         number += 1;
     }
@@ -83,7 +76,8 @@ pub fn bookmark(position: Position, contact: Contact) -> Vec<u8> {
     out
 }
 
-/// The end of a stream. A reader without the right to its rows is told to forget them.
+/// Encodes the error event that ends a stream. If permission was denied, a reset event comes first,
+/// which tells the reader to discard its rows.
 pub fn error(error: &HttpError) -> Vec<u8> {
     let mut out = Vec::new();
     if error.denial.is_some() {
@@ -97,32 +91,44 @@ pub fn error(error: &HttpError) -> Vec<u8> {
     out
 }
 
-/// The batch without the rows that do not pass.
+/// Returns a copy of the batch without the rows that the filters reject.
 ///
 /// # Errors
-/// If that takes too many steps.
+/// Fails if evaluating the filters takes too many steps.
 pub fn filtered(batch: &Batch, filters: &Filters) -> Result<Batch, HttpError> {
     let budget = Budget::default();
     let passes = |row: &Row| match row {
         Row::Entry(_) | Row::CaRoot(_) | Row::Key(_) => true,
-        Row::Instance(row) => filters.instances.iter().all(|it| it.matches(row, &budget)),
-        Row::Node(row) => filters.nodes.iter().all(|it| it.matches(row, &budget)),
-        Row::Check(row) => filters.checks.iter().all(|it| it.matches(row, &budget)),
+        Row::Instance(row) => filters
+            .instances
+            .iter()
+            .all(|filter| filter.matches(row, &budget)),
+        Row::Node(row) => filters
+            .nodes
+            .iter()
+            .all(|filter| filter.matches(row, &budget)),
+        Row::Check(row) => filters
+            .checks
+            .iter()
+            .all(|filter| filter.matches(row, &budget)),
     };
     let mut batch = batch.clone();
-    batch
-        .snapshot
-        .iter_mut()
-        .for_each(|(_, rows)| rows.retain(passes));
+    if let Some((_, rows)) = &mut batch.snapshot {
+        rows.retain(passes);
+    }
     batch.changes.retain_mut(|change| {
         change.before.take_if(|row| !passes(row));
         change.after.take_if(|row| !passes(row));
         change.before.is_some() || change.after.is_some()
     });
-    [&filters.instances, &filters.nodes, &filters.checks]
-        .into_iter()
-        .flatten()
-        .for_each(|it| it.unload());
+    for filter in filters
+        .instances
+        .iter()
+        .chain(&filters.nodes)
+        .chain(&filters.checks)
+    {
+        filter.unload();
+    }
     if budget.is_exceeded() {
         Err(FilterError::TooCostly.into())
     } else {
@@ -137,7 +143,8 @@ fn reset(out: &mut Vec<u8>, cause: ResetCause) {
         ResetCause::Rights => "rights",
         ResetCause::UnknownPosition => "unknown-position",
     };
-    // A reader that stops within the snapshot needs a new one.
+    // The event id is reset to 0, so that a reader that disconnects in the middle of the snapshot
+    // gets a new snapshot when it resumes.
     put(
         out,
         "reset",
@@ -161,7 +168,8 @@ fn put_position(out: &mut Vec<u8>, name: &str, position: Position, contact: Cont
     put(out, name, Some(&id(position)), &data);
 }
 
-/// A row of a snapshot has no position.
+/// Writes the event for one change. `position` becomes the event id, and is `None` for the rows of
+/// a snapshot.
 fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, values: Values) {
     let Some(row) = change.after.as_ref().or(change.before.as_ref()) else {
         return;
@@ -200,27 +208,27 @@ fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, va
         service: service.to_owned(),
         deleted: after.is_none(),
         more: position.is_none_or(|position| position.place.is_some()),
-        hash: after
-            .as_ref()
-            .filter(|_| values == Values::Hash)
-            .map(hash)
-            .unwrap_or_default(),
-        before: before.filter(|_| values == Values::Both),
-        after: after.filter(|_| values != Values::Hash),
+        hash: match &after {
+            Some(after) if values == Values::Hash => hash(after),
+            _ => String::new(),
+        },
+        before: if values == Values::Both { before } else { None },
+        after: if values == Values::Hash { None } else { after },
     };
     put(out, kind, position.map(id).as_deref(), &data);
 }
 
-/// Two keys that are not UTF-8 must not get one name.
+/// Converts a key to a string. Bytes that are not valid UTF-8 are percent-encoded, so that keys
+/// that differ only in such bytes get different names.
 fn key_name(key: &[u8]) -> String {
-    key.utf8_chunks().fold(String::new(), |mut name, chunk| {
+    let mut name = String::new();
+    for chunk in key.utf8_chunks() {
         name.push_str(chunk.valid());
-        chunk
-            .invalid()
-            .iter()
-            .for_each(|byte| _ = write!(name, "%{byte:02X}"));
-        name
-    })
+        for byte in chunk.invalid() {
+            let _ = write!(name, "%{byte:02X}");
+        }
+    }
+    name
 }
 
 fn put(out: &mut Vec<u8>, name: &str, id: Option<&str>, data: &impl Serialize) {
@@ -232,13 +240,14 @@ fn put(out: &mut Vec<u8>, name: &str, id: Option<&str>, data: &impl Serialize) {
 
 fn hash(row: &Json<'_>) -> String {
     let hash = digest(&SHA256, &to_json(row, Layout::Compact));
-    hash.as_ref().iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    let mut hex = String::new();
+    for byte in hash.as_ref() {
+        let _ = write!(hex, "{byte:02x}");
+    }
+    hex
 }
 
-/// A row in the form of the endpoint that lists it.
+/// Serializes a feed row in the same JSON format as the endpoint that lists such rows.
 struct Json<'a>(&'a Row);
 
 impl Serialize for Json<'_> {

@@ -1,7 +1,7 @@
 //! `/v1/feed`: the changes of some topics, as one stream of events.
 //!
-//! The connection asks for each part when it has sent the last one. So a slow reader holds one
-//! batch and nothing else; if it falls behind the journal, it gets a reset.
+//! The connection asks for the next part only after it has sent the previous one, so a slow reader
+//! holds just one batch in memory. If it falls behind the server's journal, it gets a reset event.
 
 mod events;
 
@@ -28,9 +28,10 @@ const TYPE_EVENTS: HeaderValue = HeaderValue::from_static("text/event-stream");
 /// Tells nginx to pass each event on at once.
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
-/// Readers share the events of a batch with at most so many bytes of rows.
+/// Readers share the encoded events of a batch if its rows take at most this many bytes.
 const SHARED_BYTES_MAX: usize = 16 << 10;
-/// A longer batch counts as this long: the state has most of its rows anyway.
+/// The most memory that is reserved for one batch. A larger batch shares most of its rows with the
+/// replicated state anyway.
 const COUNTED_BYTES_MAX: usize = 16 << 20;
 
 pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -46,11 +47,10 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     } = FeedRequest::parse(&api, &call)?;
     let after = match start {
         Start::Snapshot => None,
-        Start::Now => Some(
-            feed::read(&*api.cluster, FeedQuery::default(), read.clone())
-                .await?
-                .end,
-        ),
+        Start::Now => {
+            let latest = feed::read(&*api.cluster, FeedQuery::default(), read.clone()).await?;
+            Some(latest.end)
+        }
         Start::After(position) => Some(position),
     };
     let listen = |topic: &FeedTopic| {
@@ -96,7 +96,7 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .with_text(BUFFERING, "no"))
 }
 
-/// One stream.
+/// The state of one client's event stream.
 struct Feed {
     api: Arc<Api>,
     transfer: Arc<Transfer>,
@@ -108,13 +108,15 @@ struct Feed {
     _listening: Vec<Listening>,
 }
 
-/// A group runs on the threads of its first reader. So that joins when its connection asks, and
-/// not on the threads for long work.
+/// The source of a stream's batches. Readers of the same topics form a group, which runs on the
+/// threads of its first member. A reader therefore joins only when its connection asks for data,
+/// and not in the handler, which runs on the threads for long work.
 enum Reader {
     New(FeedQuery, Caller, ReaderStart),
     Joined(FeedReader),
 }
 
+/// The batch that is being sent: either already encoded, or encoded one part at a time.
 enum Sending {
     Whole(Bytes),
     Parts {
@@ -125,7 +127,7 @@ enum Sending {
 }
 
 impl Feed {
-    /// The next bytes; none if the agent stops.
+    /// Waits for the next bytes of the stream. Returns `None` when the agent is stopping.
     async fn next(&mut self) -> Result<Option<Bytes>, HttpError> {
         loop {
             if let Some(part) = self.next_part() {
@@ -163,21 +165,13 @@ impl Feed {
         let translates = self.api.translates_addresses();
         let is_short = bytes <= SHARED_BYTES_MAX;
         if self.filters.is_none() && shared.snapshot.is_none() && is_short && !translates {
-            let all = |_: &_| {
-                let mut all = Vec::new();
-                let mut next = 0;
-                while next < events::count(&shared) {
-                    let part = events::part(&shared, next, values, Default::default());
-                    all.extend(part.0);
-                    next = part.1;
-                }
-                all.into()
-            };
-            self.sending = Some(Sending::Whole(
-                shared.shared().encoded(values as usize, all),
-            ));
+            let bytes = shared.shared().encoded(values as usize, |_: &_| {
+                encode_whole(&shared, values).into()
+            });
+            self.sending = Some(Sending::Whole(bytes));
             return Ok(());
         }
+
         let bytes = bytes.min(COUNTED_BYTES_MAX);
         let mut memory = self
             .api
@@ -192,16 +186,11 @@ impl Feed {
             }
         };
         if translates {
-            let changed = batch
-                .changes
-                .iter_mut()
-                .flat_map(|it| [&mut it.before, &mut it.after]);
-            let listed = batch.snapshot.iter_mut().flat_map(|(_, rows)| rows);
-            changed.flatten().chain(listed).for_each(translate_row);
+            translate_addresses(&mut batch);
         }
-        memory
-            .iter_mut()
-            .for_each(|memory| memory.server_is_done(bytes));
+        if let Some(memory) = &mut memory {
+            memory.server_is_done(bytes);
+        }
         self.sending = Some(Sending::Parts {
             batch: Box::new(batch),
             next: 0,
@@ -231,5 +220,30 @@ impl Feed {
             }
         };
         (!part.is_empty()).then_some(part)
+    }
+}
+
+/// Encodes all events of a batch that contains no snapshot.
+fn encode_whole(batch: &Batch, values: Values) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    let mut next = 0;
+    while next < events::count(batch) {
+        let (part, after_part) = events::part(batch, next, values, Default::default());
+        encoded.extend(part);
+        next = after_part;
+    }
+    encoded
+}
+
+fn translate_addresses(batch: &mut Batch) {
+    for change in &mut batch.changes {
+        for row in change.before.iter_mut().chain(&mut change.after) {
+            translate_row(row);
+        }
+    }
+    if let Some((_, rows)) = &mut batch.snapshot {
+        for row in rows {
+            translate_row(row);
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! `?applied`: which nodes have the keys of a prefix, and who else follows them.
+//! `GET /v1/kv/<key>?applied`: which nodes have applied the keys under a prefix, and which other
+//! clients are watching those keys.
 
 use std::collections::HashMap;
 
@@ -13,9 +14,11 @@ use tribune_state::{Caller, Index, Key, NodeName, Rights, query};
 
 use super::common::{number, target};
 
-/// A node is current if it has the newest keys, those up to the index of `applied`, or the values
-/// of the staged rollout with the id `push`. `written` is the number of keys that changed at that
-/// index: they must not have been replaced.
+/// Reports whether each node that syncs the keys is up to date.
+///
+/// By default, a node needs the newest keys. With `applied=<index>` it needs the keys up to that
+/// index, and with `push=<id>` the values of that staged rollout. `written` is the number of keys
+/// that changed at the index, and is used to detect that some have been overwritten since.
 pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
     if call.params.is_on("failed") {
         return failed(api, call).await;
@@ -31,7 +34,7 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
         Some(id) => Goal::Rollout(Index(id)),
         None => Goal::Index(Index(index.unwrap_or(u64::MAX))),
     };
-    // An old state would take an old report for current.
+    // Never use a stale read: compared with outdated keys, an outdated report would look current.
     let read = Read {
         datacenter: options.read.datacenter.clone(),
         ..Read::of(&call.caller)
@@ -41,7 +44,8 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
         .read(query::followers(target.key.clone()), read.clone())
         .await?;
     let reports = reports(api, &target.key, &call.caller).await?;
-    // After the reports, so that none of them is newer than this count.
+    // Count the keys that are still intact after fetching the reports, so that no report is newer
+    // than the count.
     if let Some((index, keys)) = index.zip(number(call, "written")?) {
         match api
             .cluster
@@ -54,14 +58,21 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
     }
     let by_node: HashMap<_, _> = reports
         .iter()
-        .map(|it| (it.report.node.folded(), it))
+        .map(|held| (held.report.node.folded(), held))
         .collect();
     let nodes = followers
         .iter()
-        .filter(|it| !it.is_hidden())
-        .map(|it| progress(it, by_node.get(&it.node.folded()).copied(), goal));
+        .filter(|follower| !follower.is_hidden())
+        .map(|follower| {
+            progress(
+                follower,
+                by_node.get(&follower.node.folded()).copied(),
+                goal,
+            )
+        });
     let listeners = reports.iter().flat_map(|held| &held.report.listeners);
-    let listeners = listeners.filter(|it| it.follows(target.key.as_bytes(), target.is_prefix));
+    let listeners =
+        listeners.filter(|listener| listener.follows(target.key.as_bytes(), target.is_prefix));
     let shown = Applied {
         nodes: nodes.collect(),
         listeners: listeners.cloned().collect(),
@@ -72,7 +83,7 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
         .put(Reply::json(&shown, api.layout(&call.params))))
 }
 
-/// Only the nodes that report an error. This reads no keys, so a page can ask often.
+/// Lists only the nodes that report a sync error. This reads no keys, so the web UI can poll it.
 async fn failed(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     let mut reports = match api
         .cluster
@@ -84,26 +95,28 @@ async fn failed(api: &Api, call: &Call) -> Result<Reply, HttpError> {
         Err(error) => return Err(error.into()),
     };
     reports.retain_mut(|held| held.keep(&target(call).key, &RowFilter::new(&Rights::All)));
-    let node = |HeldReport { report, age_ms }| NodeProgress {
-        node: report.node.to_string(),
-        state: NodeState::Failed,
-        error: report
-            .syncs
-            .iter()
-            .take(1)
-            .map(|it| format!("{}: {}", it.name, it.error))
-            .collect(),
-        age_ms,
-        syncs: report.syncs.clone(),
-    };
     let shown = Applied {
-        nodes: reports.into_iter().map(node).collect(),
+        nodes: reports.into_iter().map(failed_node).collect(),
         ..Applied::default()
     };
     Ok(Reply::json(&shown, api.layout(&call.params)))
 }
 
-/// The reports that the leader has about a prefix.
+fn failed_node(HeldReport { report, age_ms }: HeldReport) -> NodeProgress {
+    let error = match report.syncs.first() {
+        Some(sync) => format!("{}: {}", sync.name, sync.error),
+        None => String::new(),
+    };
+    NodeProgress {
+        node: report.node.to_string(),
+        state: NodeState::Failed,
+        error,
+        age_ms,
+        syncs: report.syncs.clone(),
+    }
+}
+
+/// Fetches all of the nodes' sync reports about a prefix from the leader, page by page.
 pub(super) async fn reports(
     api: &Api,
     prefix: &Key,

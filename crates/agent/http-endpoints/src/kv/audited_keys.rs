@@ -1,5 +1,5 @@
-//! Names the keys that a write of a whole prefix changes, for the audit log. The outcome of such a
-//! write does not list them, so this compares the prefix before and after it.
+//! Lists, for the audit log, the keys that a write to a whole prefix changes. The outcome of such a
+//! write does not include them, so this module compares the prefix before and after the write.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,8 @@ pub(crate) struct ChangedKeys {
     notes: AuditNotes,
     caller: Caller,
     prefix: Key,
-    /// None without an audit log, or if the keys cannot be read.
+    /// The modify index of each key before the write. `None` if the audit log is off, or if the
+    /// keys could not be read.
     before: Option<BTreeMap<Key, Index>>,
 }
 
@@ -24,13 +25,10 @@ impl ChangedKeys {
         caller: &Caller,
         prefix: &Key,
     ) -> ChangedKeys {
-        let notes = notes.clone();
-        let caller = caller.clone();
-        let prefix = prefix.clone();
         let mut keys = ChangedKeys {
-            notes,
-            caller,
-            prefix,
+            notes: notes.clone(),
+            caller: caller.clone(),
+            prefix: prefix.clone(),
             before: None,
         };
         if api.security.audit.is_on() {
@@ -39,18 +37,22 @@ impl ChangedKeys {
         keys
     }
 
-    /// To be called after the write.
+    /// Adds the deleted and the modified keys to the audit notes. Call this after the write.
     pub async fn name(self, api: &Api) {
         let Some(before) = &self.before else { return };
         let Some(after) = Box::pin(self.indexes(api)).await else {
             return;
         };
-        let deleted = before.keys().filter(|key| !after.contains_key(*key));
-        deleted.for_each(|key| self.notes.name("delete key", &key.to_string()));
-        let written = after
-            .iter()
-            .filter(|(key, index)| before.get(*key) != Some(index));
-        written.for_each(|(key, _)| self.notes.name("set key", &key.to_string()));
+        for key in before.keys() {
+            if !after.contains_key(key) {
+                self.notes.name("delete key", &key.to_string());
+            }
+        }
+        for (key, index) in &after {
+            if before.get(key) != Some(index) {
+                self.notes.name("set key", &key.to_string());
+            }
+        }
     }
 
     async fn indexes(&self, api: &Api) -> Option<BTreeMap<Key, Index>> {

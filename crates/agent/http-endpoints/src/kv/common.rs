@@ -1,4 +1,4 @@
-//! What Tribune's own routes for keys share.
+//! Code shared by the KV routes that only Tribune has: history, undo, pushes and dry runs.
 
 use std::time::Duration;
 
@@ -19,25 +19,33 @@ use tribune_state::history::{KeyDiff, KeyOrPrefix, Trial};
 use tribune_state::{Command, Outcome, Refusal, query};
 
 const EARLIER_VERSION: &str = "a server runs an older version: upgrade all servers";
-/// How long the level may take to rise after the last server is upgraded.
+/// How long a write is retried while the cluster's level (the newest format that it may write) is
+/// too low. The level rises shortly after the last server is upgraded.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(5);
 const LEVEL_PAUSE: Duration = Duration::from_millis(100);
 
-/// The target of a write, unless `block_endpoints` has it below `/v1/kv/`.
+/// Returns the key or prefix that a write targets. Fails if the setting `block_endpoints` blocks
+/// the same key under `/v1/kv/`.
 pub(super) fn allowed_target(api: &Api, call: &Call) -> Result<KeyOrPrefix, HttpError> {
     let target = target(call);
-    refuse_blocked(api, &target.key.to_string()).map(|()| target)
+    refuse_blocked(api, &target.key.to_string())?;
+    Ok(target)
 }
 
 pub(super) fn refuse_blocked(api: &Api, key: &str) -> Result<(), HttpError> {
     access::refuse_blocked(api, &format!("/v1/kv/{key}"))
 }
 
-/// With `recurse` or a final slash, the path is a prefix.
+/// Returns the key or prefix in the request's path. The path is a prefix if it is empty, ends with
+/// a slash or comes with `recurse`, unless `recurse` is explicitly turned off.
 pub(super) fn target(call: &Call) -> KeyOrPrefix {
     let key = clean(&call.rest);
     let has_slash = key.last().is_none_or(|last| *last == b'/');
-    let is_prefix = !call.params.is_off("recurse") && (has_slash || call.params.has("recurse"));
+    let is_prefix = if call.params.is_off("recurse") {
+        false
+    } else {
+        has_slash || call.params.has("recurse")
+    };
     KeyOrPrefix {
         key: key.as_ref().into(),
         is_prefix,
@@ -45,27 +53,30 @@ pub(super) fn target(call: &Call) -> KeyOrPrefix {
 }
 
 pub(super) fn number(call: &Call, name: &str) -> Result<Option<u64>, HttpError> {
-    let parse = |text| {
-        parse_u64(text).ok_or_else(|| HttpError::bad(format!("{name} is not a number: {text:?}")))
+    let Some(text) = call.params.find(name) else {
+        return Ok(None);
     };
-    call.params.find(name).map(parse).transpose()
+    match parse_u64(text) {
+        Some(number) => Ok(Some(number)),
+        None => Err(HttpError::bad(format!("{name} is not a number: {text:?}"))),
+    }
 }
 
-/// In milliseconds.
+/// Parses an optional parameter as a non-negative Go duration, and returns it in milliseconds.
 pub(super) fn duration(call: &Call, name: &str) -> Result<Option<u64>, HttpError> {
-    let parse = |text: &str| {
-        let time = text.parse::<GoDuration>().ok().filter(|time| time.0 >= 0);
-        let invalid = || {
-            HttpError::bad(format!(
-                "{name} is not a duration such as 30s or 48h: {text:?}"
-            ))
-        };
-        time.map(|time| whole_ms(time.to_std())).ok_or_else(invalid)
+    let Some(text) = call.params.find(name) else {
+        return Ok(None);
     };
-    call.params.find(name).map(parse).transpose()
+    match text.parse::<GoDuration>() {
+        Ok(time) if time.0 >= 0 => Ok(Some(whole_ms(time.to_std()))),
+        _ => Err(HttpError::bad(format!(
+            "{name} is not a duration such as 30s or 48h: {text:?}"
+        ))),
+    }
 }
 
-/// JSON that may be long. `rows` are those that it shows.
+/// Responds with `shown` as JSON, which may be large. The memory to reserve for it is estimated
+/// from `rows`, the stored rows that `shown` was built from.
 pub(super) fn answer<'a, T: Serialize + Send + 'static>(
     api: &'a Api,
     call: &'a Call,
@@ -81,7 +92,8 @@ pub(super) fn answer<'a, T: Serialize + Send + 'static>(
     )
 }
 
-/// Writes a command of the history or of a push.
+/// Proposes a history or push command. Retries briefly if the cluster cannot write it yet, which
+/// happens just after an upgrade.
 pub(super) async fn propose(
     api: &Api,
     command: Command,
@@ -101,14 +113,15 @@ pub(super) async fn propose(
             Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => {
                 Err(HttpError::internal(EARLIER_VERSION))
             }
-            Ok(Outcome::Refused(why)) => Err(refused(why)),
+            Ok(Outcome::Refused(refusal)) => Err(refused(refusal)),
             Ok(_) => Err(ClusterError::UnknownRequest.into()),
             Err(error) => Err(error.into()),
         };
     }
 }
 
-/// What an undo or a push would change. A refusal is the error of the real call.
+/// Returns what an undo or a push would change. If the write would be refused, returns the error
+/// that the real request would get.
 pub(super) async fn try_out(
     api: &Api,
     trial: Trial,
@@ -135,21 +148,22 @@ pub(super) fn read_before(write: &Write) -> Read {
     }
 }
 
-pub(super) fn refused(why: Refusal) -> HttpError {
-    match why {
-        Refusal::Invalid(why) => HttpError::bad(name_root(&why)),
-        Refusal::Conflict(why) => HttpError::new(
+pub(super) fn refused(refusal: Refusal) -> HttpError {
+    match refusal {
+        Refusal::Invalid(message) => HttpError::bad(name_root(&message)),
+        Refusal::Conflict(message) => HttpError::new(
             StatusCode::CONFLICT,
-            format!("{}. Nothing was written", name_root(&why)),
+            format!("{}. Nothing was written", name_root(&message)),
         ),
-        why => HttpError::internal(why.to_string()),
+        refusal => HttpError::internal(refusal.to_string()),
     }
 }
 
-/// Writes the empty prefix as `"/"`, as the commands do. The servers cannot reword their refusals.
-pub(super) fn name_root(why: &str) -> String {
-    let words = why
+/// Replaces the empty prefix `""` in a message with `"/"`, as the command line writes it. Servers
+/// cannot do this, because their refusals are part of the state hash and must never be reworded.
+pub(super) fn name_root(message: &str) -> String {
+    let words = message
         .split(' ')
         .map(|word| if word == r#""""# { r#""/""# } else { word });
-    Vec::from_iter(words).join(" ")
+    words.collect::<Vec<_>>().join(" ")
 }

@@ -1,4 +1,5 @@
-//! `/v1/dry-run/kv/`: what a write of `/v1/kv/` would do. It needs the permissions of the write.
+//! `/v1/dry-run/kv/`: reports what a write to `/v1/kv/` would do, without performing it. A dry run
+//! needs the same permissions as the write.
 
 use std::sync::Arc;
 
@@ -42,26 +43,24 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .await?;
     let changes = match &*found {
         Ok(changes) => changes,
-        Err(why) => {
+        Err(message) => {
             return Ok(Reply::json(
                 &DryRun {
-                    refused: why.clone(),
+                    refused: message.clone(),
                     ..DryRun::default()
                 },
                 layout,
             ));
         }
     };
-    // Changes are in the order of their keys.
-    let first_from = |name: &[u8]| {
-        let first = changes.partition_point(|change| change.key.as_bytes() < name);
-        changes.get(first).map(|KeyDiff { key, .. }| key.as_bytes())
-    };
+
     let followers = api
         .cluster
         .read(query::followers(prefix.clone()), read)
         .await?;
-    let is_changed = |it: &Key| first_from(&it.0).is_some_and(|key| key.starts_with(&it.0));
+    let is_changed = |prefix: &Key| {
+        first_key_from(changes, &prefix.0).is_some_and(|key| key.starts_with(&prefix.0))
+    };
     let nodes = followers
         .iter()
         .filter(|follower| follower.prefixes.keys().any(is_changed));
@@ -70,7 +69,8 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .iter()
         .flat_map(|held| &held.report.listeners)
         .filter(|listener| {
-            first_from(listener.key.as_bytes()).is_some_and(|key| listener.follows(key, false))
+            first_key_from(changes, listener.key.as_bytes())
+                .is_some_and(|key| listener.follows(key, false))
         });
     let shown = DryRun {
         refused: String::new(),
@@ -85,4 +85,10 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         boxed(async move { Ok(Reply::json(&shown, layout)) }),
     )
     .await
+}
+
+/// Returns the first changed key that sorts at or after `start`. `changes` must be sorted by key.
+fn first_key_from<'a>(changes: &'a [KeyDiff], start: &[u8]) -> Option<&'a [u8]> {
+    let first = changes.partition_point(|change| change.key.as_bytes() < start);
+    changes.get(first).map(|change| change.key.as_bytes())
 }

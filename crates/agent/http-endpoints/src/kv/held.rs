@@ -1,7 +1,8 @@
-//! Tells the caller which locks a push, an undo or a partial restore leaves alone.
+//! Tells the caller which keys a push, an undo or a partial restore skipped because a session holds
+//! a lock on them.
 //!
-//! The outcome of a write cannot list them, because agents of earlier versions could not read it.
-//! So this asks the servers right after the write.
+//! The outcome of the write cannot list these keys, because older agents could not decode it. This
+//! module therefore asks the servers right after the write.
 
 use std::sync::Arc;
 
@@ -22,8 +23,8 @@ pub(super) struct WrittenAndHeld {
     pub held: Vec<String>,
 }
 
-/// In the order of their keys. A failed read must not fail a write that has succeeded, and servers
-/// of earlier versions do not know this one, so an error counts as no keys.
+/// Reads the locked keys under a prefix, sorted by key. An error yields an empty list: older
+/// servers do not support this query, and a failed read must not fail a write that has succeeded.
 pub(crate) async fn rows(api: &Api, prefix: &Key, read: Read) -> Vec<Arc<KvRow>> {
     let found = api.cluster.read(query::held_keys(prefix.clone()), read);
     found.await.map(|rows| rows.to_vec()).unwrap_or_default()

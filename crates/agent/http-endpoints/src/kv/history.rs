@@ -1,5 +1,7 @@
-//! The past of keys, undo, and the limits of the history. Writes have paths of their own: an agent
-//! of an earlier version would ignore a parameter, and write.
+//! The history of keys: old versions, diffs, undo, purge, and retention limits.
+//!
+//! The writes have their own paths instead of parameters of `/v1/kv/`, because an older agent would
+//! ignore an unknown parameter and perform an ordinary write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,10 +30,10 @@ use super::common::{answer, duration, number, target};
 use super::held::{self, WrittenAndHeld};
 
 const VERSIONS_DEFAULT: u64 = 100;
-/// The most bytes that a limit may allow.
+/// The largest value that the `bytes` retention limit may be set to.
 const LIMIT_BYTES_MAX: u64 = 1 << 40;
 
-/// `?history`: the versions, newest first.
+/// `?history`: lists the versions of a key or prefix, newest first.
 pub(super) async fn versions(
     api: &Api,
     call: &Call,
@@ -48,33 +50,31 @@ pub(super) async fn versions(
     let all = query::kv_versions(target(call), before, limit, has_values);
     let after = Index(number(call, "after")?.unwrap_or_default());
     let newer = query::kv_versions_after(target(call), after, limit, has_values);
-    let asks_newer = after.0 > 0 && !call.params.has("before");
-    let found = match api
-        .read(if asks_newer { newer } else { all.clone() }, options)
-        .await
-    {
-        Err(error) if asks_newer && error == ClusterError::UnknownRequest.into() => {
+    let wants_newer = after.0 > 0 && !call.params.has("before");
+    let query = if wants_newer { newer } else { all.clone() };
+    let found = match api.read(query, options).await {
+        // An older server cannot select the newer versions, so read all and filter them below.
+        Err(error) if wants_newer && error == ClusterError::UnknownRequest.into() => {
             api.read(all, options).await?
         }
         found => found?,
     };
     let shown: Vec<_> = found
         .iter()
-        .filter(|it| it.index > after)
+        .filter(|version| version.index > after)
         .map(version)
         .collect();
     let reply = answer(api, call, shown, &*found).await?;
     Ok(api.meta(found.shared(), options).put(reply))
 }
 
-fn version(
-    Version {
+fn version(version: &Version) -> KeyVersion {
+    let Version {
         key,
         index,
         made,
         value,
-    }: &Version,
-) -> KeyVersion {
+    } = version;
     let row = if let Before::Row(row) = value {
         pair(row)
     } else {
@@ -86,8 +86,13 @@ fn version(
         time: made
             .as_ref()
             .map(|(wall_ms, _)| GoTime::from_unix_ms(*wall_ms)),
-        author: made.iter().map(|(_, by)| by.author.to_string()).collect(),
-        reason: made.iter().map(|(_, by)| by.reason.as_str()).collect(),
+        author: made
+            .as_ref()
+            .map_or_else(String::new, |(_, by)| by.author.to_string()),
+        reason: made
+            .as_ref()
+            .map_or("", |(_, by)| by.reason.as_str())
+            .to_owned(),
         deleted: *value == Before::Absent,
         missing: *value == Before::Purged,
         flags: row.flags,
@@ -95,7 +100,7 @@ fn version(
     }
 }
 
-/// `?at=INDEX`: as a read at that index.
+/// `?at=INDEX`: reads a key or prefix as it was at that index.
 pub(super) async fn at(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
     super::refuse_conflicts(call, &["at", "keys"])?;
     let index = number(call, "at")?.ok_or(HttpError::bad("at needs an index"))?;
@@ -104,24 +109,20 @@ pub(super) async fn at(api: &Api, call: &Call, options: &Options) -> Result<Repl
         .await?;
     let rows = found
         .as_ref()
-        .map_err(|why| HttpError::bad(common::name_root(why)))?;
+        .map_err(|message| HttpError::bad(common::name_root(message)))?;
     let reply = match rows.as_slice() {
         [] => Reply::status(StatusCode::NOT_FOUND),
         [row] if call.params.has("raw") && !target(call).is_prefix => super::raw(row),
         rows => {
-            answer(
-                api,
-                call,
-                rows.iter().map(|it| pair(it)).collect::<Vec<_>>(),
-                &rows,
-            )
-            .await?
+            let pairs: Vec<_> = rows.iter().map(|row| pair(row)).collect();
+            answer(api, call, pairs, &rows).await?
         }
     };
     Ok(api.meta(found.shared(), options).put(reply))
 }
 
-/// `?diff=INDEX`: what has changed since then, or until `to`. Without an index: the last change.
+/// `?diff=INDEX`: shows what has changed since that index, up to the index `to` if given. Without
+/// an index, shows the last change.
 pub(super) async fn diff(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
     let has_index = !call.params.get("diff").is_empty();
     let from = if has_index {
@@ -135,14 +136,9 @@ pub(super) async fn diff(api: &Api, call: &Call, options: &Options) -> Result<Re
         .await?;
     let rows = found
         .as_ref()
-        .map_err(|why| HttpError::bad(common::name_root(why)))?;
-    let reply = answer(
-        api,
-        call,
-        rows.iter().map(key_diff).collect::<Vec<_>>(),
-        rows,
-    )
-    .await?;
+        .map_err(|message| HttpError::bad(common::name_root(message)))?;
+    let diffs: Vec<_> = rows.iter().map(key_diff).collect();
+    let reply = answer(api, call, diffs, rows).await?;
     Ok(api.meta(found.shared(), options).put(reply))
 }
 
@@ -156,7 +152,7 @@ pub(super) fn key_diff(history::KeyDiff { key, before, after }: &history::KeyDif
     }
 }
 
-/// Writes a key or a prefix as it was at `index`, or before its last change.
+/// Restores a key or prefix to its state at `index`, or to its state before its last change.
 pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let target = named_target(&api, &call)?;
     let index = number(&call, "index")?.map(Index);
@@ -189,7 +185,7 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     ))
 }
 
-/// What the undo would change.
+/// Reports what an undo would change, without performing it.
 pub async fn try_undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let index = number(&call, "index")?.map(Index);
     let cas = number(&call, "cas")?.map(Index);
@@ -198,28 +194,21 @@ pub async fn try_undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         index,
         cas,
     };
-    let changes =
-        common::try_out(&api, trial, &options::write_of_keys(&call, &api.config)?).await?;
-    answer(
-        &api,
-        &call,
-        changes.iter().map(key_diff).collect::<Vec<_>>(),
-        &changes,
-    )
-    .await
+    let write = options::write_of_keys(&call, &api.config)?;
+    let changes = common::try_out(&api, trial, &write).await?;
+    let diffs: Vec<_> = changes.iter().map(key_diff).collect();
+    answer(&api, &call, diffs, &changes).await
 }
 
-/// Forgets the old values of a key or a prefix.
+/// Erases the old values of a key or prefix from the history.
 pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let target = named_target(&api, &call)?;
     let write = options::write(&call, &api.config)?;
     let versions = query::kv_versions(target.clone(), Index(u64::MAX), VERSIONS_MAX, false);
-    let written = common::propose(
-        &api,
-        Command::History(HistoryCommand::Purge(target)),
-        &write,
-    )
-    .await?;
+    let command = Command::History(HistoryCommand::Purge(target));
+    let written = common::propose(&api, command, &write).await?;
+
+    // List the purged keys in the audit log.
     if api.security.audit.is_on()
         && let Ok(found) = api
             .cluster
@@ -231,8 +220,8 @@ pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
         let purged = found
             .iter()
-            .filter(|it| it.value == Before::Purged)
-            .map(|it| &it.key);
+            .filter(|version| version.value == Before::Purged)
+            .map(|version| &version.key);
         let mut keys: Vec<_> = purged.collect();
         keys.order();
         keys.dedup();
@@ -243,7 +232,8 @@ pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&written, api.layout(&call.params)))
 }
 
-/// The datacenters whose copies of a key or prefix lack the last purge or limit.
+/// Lists the datacenters whose copies of a key or prefix have not yet received the latest purge or
+/// retention limit.
 pub async fn unreached_copies(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let ask = ServerCall::Copies(Box::new(CopyCall::Unreached(
@@ -257,7 +247,8 @@ pub async fn unreached_copies(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     }
 }
 
-/// A write of all keys must say `recurse`: an empty variable in a script must not mean that.
+/// Returns the key or prefix to write. Targeting all keys requires an explicit `recurse`, so that
+/// an unset variable in a script cannot affect the whole store.
 fn named_target(api: &Api, call: &Call) -> Result<KeyOrPrefix, HttpError> {
     let target = common::allowed_target(api, call)?;
     if target.key.is_empty() && !call.params.is_on("recurse") {
@@ -267,39 +258,30 @@ fn named_target(api: &Api, call: &Call) -> Result<KeyOrPrefix, HttpError> {
     }
 }
 
-/// The limits of all prefixes that overlap that of the path.
+/// Lists the retention limits of all prefixes that overlap the prefix in the path.
 pub async fn limits(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let prefix = clean(&call.rest);
     let rules = api.read(query::history_rules(), &options).await?;
     let overlaps = |key: &Key| key.0.starts_with(&prefix) || prefix.starts_with(&key.0);
-    let shown =
-        rules
-            .iter()
-            .filter(|(rule, _)| overlaps(&rule.prefix))
-            .map(|(rule, used_bytes)| {
-                let Limits {
-                    changes: history,
-                    age_ms,
-                    bytes,
-                } = rule.limits;
-                let age = GoDuration::from(Duration::from_millis(age_ms)).to_string();
-                let prefix = rule.prefix.to_string();
-                HistoryLimits {
-                    prefix,
-                    history,
-                    age,
-                    bytes,
-                    used_bytes: *used_bytes,
-                }
-            });
-    Ok(Reply::json(
-        &shown.collect::<Vec<_>>(),
-        api.layout(&call.params),
-    ))
+    let mut shown = Vec::new();
+    for (rule, used_bytes) in rules.iter() {
+        if !overlaps(&rule.prefix) {
+            continue;
+        }
+        shown.push(HistoryLimits {
+            prefix: rule.prefix.to_string(),
+            history: rule.limits.changes,
+            age: GoDuration::from(Duration::from_millis(rule.limits.age_ms)).to_string(),
+            bytes: rule.limits.bytes,
+            used_bytes: *used_bytes,
+        });
+    }
+    Ok(Reply::json(&shown, api.layout(&call.params)))
 }
 
-/// `PUT` sets the limits of a prefix; those that it does not name stay. `DELETE` removes them.
+/// `PUT` sets the retention limits of a prefix, and keeps the current value of any limit that the
+/// request omits. `DELETE` removes the limits of the prefix.
 pub async fn limit(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::allowed_target(&api, &call)?.key;
     let mut limits = None;
@@ -320,22 +302,17 @@ pub async fn limit(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             ));
         }
         let has_history = rule.is_some_and(|(_, used_bytes)| *used_bytes > 0);
-        if prefix.is_empty()
-            && changes == Some(0)
-            && old.changes > 0
-            && has_history
-            && !call.params.is_on("all")
-        {
+        let erases_all_history =
+            prefix.is_empty() && changes == Some(0) && old.changes > 0 && has_history;
+        if erases_all_history && !call.params.is_on("all") {
             return Err(HttpError::bad(
                 "this erases the history of all keys: give a prefix, or -all (?all in the API)",
             ));
         }
-        let changes = changes.unwrap_or(old.changes);
-        let bytes = bytes.unwrap_or(old.bytes);
         limits = Some(Limits {
-            changes,
+            changes: changes.unwrap_or(old.changes),
             age_ms: age_ms.unwrap_or(old.age_ms),
-            bytes,
+            bytes: bytes.unwrap_or(old.bytes),
         });
     }
     let command = Command::History(HistoryCommand::Limit(prefix, limits));

@@ -1,5 +1,6 @@
-//! `/v1/kv/`: keys in, rows out. It does not know what a lock or a tombstone is.
-//! Invariant: a key is bytes; only its JSON form replaces what is not UTF-8.
+//! `/v1/kv/`: reads, writes and deletes keys. The rules for locks and tombstones are in the `state`
+//! crate.
+//! Invariant: a key is a byte string. Invalid UTF-8 is replaced only when a key is encoded as JSON.
 
 mod applied;
 pub mod audited_keys;
@@ -37,22 +38,22 @@ use crate::kv::audited_keys::ChangedKeys;
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     if OWN_READS.iter().any(|name| call.params.has(name)) {
-        return Box::pin(own_read(&api, &call, &options)).await;
+        return Box::pin(extended_read(&api, &call, &options)).await;
     }
     let key = Key::from(clean(&call.rest).as_ref());
     let keys = call.params.has("keys");
     let recurse = call.params.has("recurse");
-    let _listening = options.read.wait.and_then(|_| {
-        let key = key.clone();
-        let address = call.transfer.client;
-        let recurse = keys || recurse;
+    // While a blocking query waits, its client is reported as a listener on the key.
+    let _listening = if options.read.wait.is_some() {
         api.reports.listen(ListenerKey {
-            key,
-            address,
-            recurse,
+            key: key.clone(),
+            address: call.transfer.client,
+            recurse: keys || recurse,
             feed: false,
         })
-    });
+    } else {
+        None
+    };
     if keys {
         return names(&api, &call, &options, key).await;
     }
@@ -89,7 +90,8 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(meta.put(reply))
 }
 
-async fn own_read(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
+/// Handles the reads that Consul does not have: `?history`, `?at`, `?diff` and `?applied`.
+async fn extended_read(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
     refuse_conflicts(call, &OWN_READS)?;
     match OWN_READS.into_iter().find(|name| call.params.has(name)) {
         Some("history") => history::versions(api, call, options).await,
@@ -116,16 +118,16 @@ fn raw(row: &KvRow) -> Reply {
 }
 
 async fn names(api: &Api, call: &Call, options: &Options, prefix: Key) -> Result<Reply, HttpError> {
-    // Old clients misspell it, and Consul accepts that.
+    // Old clients misspell the parameter as `seperator`, and Consul accepts that.
     let separator = call
         .params
         .find("separator")
         .or_else(|| call.params.find("seperator"));
     let separator = separator.unwrap_or_default().as_bytes().to_vec();
-    let whole = prefix.is_empty();
+    let is_root = prefix.is_empty();
     let found = api.read(query::kv_keys(prefix, separator), options).await?;
     let meta = api.meta(found.shared(), options);
-    if found.is_empty() && !whole {
+    if found.is_empty() && !is_root {
         return Ok(meta.put(Reply::status(StatusCode::NOT_FOUND)));
     }
     let render = || found.iter().map(Key::to_string).collect::<Vec<_>>();
@@ -134,7 +136,8 @@ async fn names(api: &Api, call: &Call, options: &Options, prefix: Key) -> Result
 
 /// `PUT`: writes a key, optionally with a condition or a lock.
 ///
-/// Its future holds only what is parsed: the allocator is much slower above 1 KiB.
+/// The request is parsed before the future is created, which keeps the future small. Allocations
+/// above 1 KiB are much slower.
 pub fn put(api: Arc<Api>, call: Call) -> impl Future<Output = Result<Reply, HttpError>> {
     let parsed = Put::parse(&api, call);
     async move {
@@ -152,11 +155,12 @@ pub fn put(api: Arc<Api>, call: Call) -> impl Future<Output = Result<Reply, Http
         let command = Command::Kv(condition.command(KvSet { key, value, flags }));
         let proposed = api.cluster.propose(command, write);
         let reply = flag(proposed.await?, layout)?;
-        let Some(why) = complaint else {
+        let Some(complaint) = complaint else {
             return Ok(reply);
         };
         let warning = format!(
-            "KV key validation bypassed: {why}. Consider enabling key validation for security."
+            "KV key validation bypassed: {complaint}. Consider enabling key validation for \
+             security."
         );
         Ok(reply.with_text(WARNING, &warning))
     }
@@ -166,7 +170,7 @@ struct Put {
     key: Key,
     flags: u64,
     condition: Condition,
-    /// Why the key is invalid, if the configuration accepts it all the same.
+    /// Why the key is invalid. Set only when key validation is disabled, and becomes a warning.
     complaint: Option<&'static str>,
     write: Write,
     layout: Layout,
@@ -184,8 +188,10 @@ impl Put {
     fn parse(api: &Api, call: Call) -> Result<Put, HttpError> {
         let write = options::write_of_keys(&call, &api.config)?;
         let complaint = key_complaint(&call.rest);
-        if let Some(why) = complaint.filter(|_| !api.config.http.disable_kv_key_validation) {
-            return Err(HttpError::internal(why));
+        if !api.config.http.disable_kv_key_validation
+            && let Some(complaint) = complaint
+        {
+            return Err(HttpError::internal(complaint));
         }
         let key = Key::from(clean(&call.rest).as_ref());
         if key.is_empty() {
@@ -193,11 +199,15 @@ impl Put {
         }
         refuse_conflicts(&call, &["cas", "acquire", "release"])?;
         let flags = number(&call, "flags")?.unwrap_or_default();
-        let session = |name: &str| call.params.find(name).map(str::to_owned);
-        let condition = (number(&call, "cas")?.map(Condition::Index))
-            .or_else(|| session("acquire").map(Condition::Acquire))
-            .or_else(|| session("release").map(Condition::Release))
-            .unwrap_or(Condition::None);
+        let condition = if let Some(index) = number(&call, "cas")? {
+            Condition::Index(index)
+        } else if let Some(session) = call.params.find("acquire") {
+            Condition::Acquire(session.to_owned())
+        } else if let Some(session) = call.params.find("release") {
+            Condition::Release(session.to_owned())
+        } else {
+            Condition::None
+        };
         let layout = api.layout(&call.params);
         Ok(Put {
             key,
@@ -254,12 +264,14 @@ fn parse_delete(api: &Api, call: &Call) -> Result<(KvCommand, Write), HttpError>
     Ok((command, write))
 }
 
-/// The outcome of a conditional write as Consul prints it.
+/// Converts the outcome of a KV write to Consul's response: `true`, `false` or an error.
 fn flag(outcome: Outcome, layout: Layout) -> Result<Reply, HttpError> {
     match outcome {
         Outcome::Flag(done) => Ok(Reply::flag(done, layout)),
-        Outcome::Refused(why @ Refusal::Conflict(_)) => Err(common::refused(why)),
-        Outcome::Refused(why) => Err(HttpError::internal(format!("raft apply failed: {why}"))),
+        Outcome::Refused(refusal @ Refusal::Conflict(_)) => Err(common::refused(refusal)),
+        Outcome::Refused(refusal) => {
+            Err(HttpError::internal(format!("raft apply failed: {refusal}")))
+        }
         _ => Ok(Reply::flag(true, layout)),
     }
 }

@@ -1,5 +1,5 @@
-//! The routes of this node for programs that apply keys: the keys that it is to use, and the
-//! reports of what they have done.
+//! `/v1/agent/kv/` and `/v1/agent/sync`: routes for programs that apply keys on this node, such as
+//! `tribune sync`. They fetch the keys that the node should use, and report what they have applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,22 +22,24 @@ use tribune_state::{Index, Key, query};
 use super::common;
 use super::common::{answer, duration, number};
 
-/// The pause of a wait whose read has failed, and the wait for keys that a rollout has written.
+/// How long a blocking query pauses after a failed read of the rollouts, and how long a read waits
+/// for the keys that a rollout has just written.
 const PAUSE: Duration = Duration::from_secs(2);
-/// A status has two names, a hash and an error.
+/// The size limit of a sync status, which holds two names, a hash and an error message.
 const STATUS_BYTES_MAX: usize = 4 << 10;
 
-/// The keys of a prefix with the values of the rollouts that have selected this node. It waits
-/// until `index` or `steps` is old. The agent's own copy answers, so it needs no server.
+/// Returns the keys under a prefix, with the values of any staged rollouts that have reached this
+/// node. Blocks until the keys are newer than `index`, or the rollouts are newer than `steps`. The
+/// agent answers from its local copy, so this works without a server.
 pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::target(&call).key;
-    let asked = Options::parse(&call, &api.config)?.read;
+    let requested = Options::parse(&call, &api.config)?.read;
     common::refuse_blocked(&api, &prefix.to_string())?;
     let steps_after = Index(number(&call, "steps")?.unwrap_or_default().max(1));
     let read = |wait| Read {
         wait,
         consistency: Consistency::Stale,
-        ..asked.clone()
+        ..requested.clone()
     };
     let keys = |wait| api.cluster.read(query::kv_list(prefix.clone()), read(wait));
     let node = api.config.node.name.as_str();
@@ -45,15 +47,15 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         api.cluster
             .read(query::node_steps(prefix.clone(), node.into()), read(wait))
     };
-    if let Some(wait) = asked.wait {
+
+    if let Some(wait) = requested.wait {
         let steps = async {
-            if steps(Some(Wait {
+            let result = steps(Some(Wait {
                 index: steps_after,
                 ..wait
             }))
-            .await
-            .is_err()
-            {
+            .await;
+            if result.is_err() {
                 sleep(PAUSE.min(wait.max)).await;
             }
         };
@@ -63,7 +65,9 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             () = cluster_replaced(&api, call.params.get("cluster"), read(None)) => {}
         }
     }
-    // A list leaves out what the token may not read, and the node would delete its files.
+
+    // Require permission for the whole prefix. A list silently omits the keys that the token may
+    // not read, and the node would then delete their files.
     require_read(&api, &call, &prefix).await?;
     let (steps, proof) = tokio::join!(
         steps(None),
@@ -72,7 +76,8 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     );
     let (steps_index, steps) = match steps {
         Ok(found) => (found.shared().answer().index, NodeSteps::clone(&found)),
-        // The keys alone are never beyond the selection of a rollout.
+        // Ignoring the rollouts is safe: the stored keys never contain values that a rollout has
+        // not yet released to this node.
         Err(ClusterError::NoLeader | ClusterError::UnknownRequest) => Default::default(),
         Err(error) => return Err(error.into()),
     };
@@ -81,15 +86,18 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let found = rows.shared().answer();
     let origin = match proof {
         Err(ClusterError::UnknownRequest) => None,
+        // If no server can confirm the origin, its cluster id stays empty.
         proof => Some(proof.map(|proof| proof.of(&rows)).unwrap_or_default()),
     };
-    let (version, rows) = steps
-        .apply(found.index, &rows)
-        .filter(|_| found.at.0 > 0)
-        .ok_or(HttpError::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "this agent does not have the keys yet",
-        ))?;
+    let (version, rows) = match steps.apply(found.index, &rows) {
+        Some(applied) if found.at.0 > 0 => applied,
+        _ => {
+            return Err(HttpError::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "this agent does not have the keys yet",
+            ));
+        }
+    };
     let keys = rows.iter().map(|row| pair(row)).collect();
     let keys = NodeKeys {
         version,
@@ -99,29 +107,31 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     answer(&api, &call, NodeKeysWithOrigin { keys, origin }, &rows).await
 }
 
-/// Returns if the servers may have a cluster other than `known`, whose indexes mean nothing there.
+/// Completes when the agent may be using a cluster other than the one with the id `known`. This
+/// ends a blocking query, because indexes from one cluster are meaningless in another.
 async fn cluster_replaced(api: &Api, known: &str, read: Read) {
-    // The tags of this agent name the cluster that it uses.
+    // This agent's gossip tags identify its cluster, so a change of the tags may mean a new one.
     let own_tags = |members: &Members| {
         members
             .get(api.config.node.name.as_str())
-            .map(|it| it.tags.clone())
+            .map(|member| member.tags.clone())
     };
     let mut members = api.membership.lan.watch();
     let before = own_tags(&members.borrow());
-    let is_replaced = !known.is_empty()
-        && (api
-            .cluster
-            .read(query::system(), read)
+    if !known.is_empty() {
+        let system = api.cluster.read(query::system(), read).await;
+        if system.is_ok_and(|system| system.cluster_id.to_string() != known) {
+            return;
+        }
+        let have_tags_changed = members
+            .wait_for(|now| own_tags(now) != before)
             .await
-            .is_ok_and(|it| it.cluster_id.to_string() != known)
-            || members
-                .wait_for(|now| own_tags(now) != before)
-                .await
-                .is_ok());
-    if !is_replaced {
-        std::future::pending::<()>().await;
+            .is_ok();
+        if have_tags_changed {
+            return;
+        }
     }
+    std::future::pending::<()>().await;
 }
 
 async fn require_read(api: &Api, call: &Call, prefix: &Key) -> Result<(), HttpError> {
@@ -129,7 +139,7 @@ async fn require_read(api: &Api, call: &Call, prefix: &Key) -> Result<(), HttpEr
     if !api.config.security.acl_enabled || access::rights(api, &call.caller).await?.allows(need) {
         return Ok(());
     }
-    // The right may be newer than what this agent knows.
+    // The permission may have been granted after this agent cached the token, so ask a server.
     Ok(api
         .cluster
         .rights(call.caller.clone(), Consistency::Default)
@@ -137,7 +147,7 @@ async fn require_read(api: &Api, call: &Call, prefix: &Key) -> Result<(), HttpEr
         .require(need)?)
 }
 
-/// What the blocks and programs of this node have applied.
+/// Lists what this node's `sync` blocks and reporting programs have applied.
 pub async fn statuses(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let rights = access::rights(&api, &call.caller).await?;
     let mut all = api.reports.report(&api.config.node.name).syncs;
@@ -145,7 +155,7 @@ pub async fn statuses(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&all, api.layout(&call.params)))
 }
 
-/// Keeps the status of a program for `ttl`, at most 30 s. `ttl=0` removes it.
+/// Stores a program's sync status for `ttl`, but at most for 30 s. `ttl=0` removes the status.
 pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let time_max = 3 * REPORT_INTERVAL;
     let time = duration(&call, "ttl")?
@@ -154,19 +164,20 @@ pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let body = std::mem::replace(&mut call.body, RequestBody::Whole(Default::default()));
     let status: SyncStatus = json_body(body, 4 * STATUS_BYTES_MAX).await?;
     if status.name.is_empty() || tribune_state::codec::encoded_bytes(&status) > STATUS_BYTES_MAX {
-        let why = format!("a status needs a name, and can have at most {STATUS_BYTES_MAX} bytes");
-        return Err(HttpError::bad(why));
+        let message =
+            format!("a status needs a name, and can have at most {STATUS_BYTES_MAX} bytes");
+        return Err(HttpError::bad(message));
     }
     require_read(&api, &call, &status.prefix.as_str().into()).await?;
-    // A report can fail a staged rollout. So can a health check, which needs one of these
-    // permissions.
+    // A report can fail a staged rollout, just as a health check can. It therefore needs the same
+    // permission as a check: write access to a service or to this node.
     let rights = access::rights(&api, &call.caller).await?;
     if !rights.allows_any(Resource::Service, Access::Write) {
         rights.require(Resource::Node.write(&api.config.node.name))?;
     }
     if !api.reports.set_program(status, time) {
-        let why = format!("{PROGRAMS_MAX} programs already report to this agent");
-        return Err(HttpError::new(StatusCode::TOO_MANY_REQUESTS, why));
+        let message = format!("{PROGRAMS_MAX} programs already report to this agent");
+        return Err(HttpError::new(StatusCode::TOO_MANY_REQUESTS, message));
     }
     Ok(Reply::done())
 }

@@ -1,4 +1,5 @@
-//! `/v1/kv-push/`: writes many keys at one index, at once or in steps.
+//! `/v1/kv-push/`: writes many keys at one index, either for all nodes at once or as a staged
+//! rollout.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -31,20 +32,22 @@ use super::common;
 use super::common::{duration, number};
 use super::held::{self, WrittenAndHeld};
 
-/// The values in base64, and keys of 500 bytes.
+/// The size limit of a push request. It allows for the values in base64, and for keys of about 500
+/// bytes each.
 const BODY_BYTES_MAX: usize = PUSH_BYTES_MAX / 3 * 4 + PUSH_KEYS_MAX * 600;
-/// Longer than the usual interval of a health check.
+/// How long a rollout holds each step by default. It exceeds the usual interval of a health check.
 const HOLD_MS_DEFAULT: u64 = 15_000;
 const TIMEOUT_MS_DEFAULT: u64 = 120_000;
 const STEPS_MAX: usize = 20;
-/// The longest path of Linux. A much longer key could not be read: it would not fit in a request.
+/// The longest key in a push, equal to the longest path on Linux. A much longer key could never be
+/// read, because it would not fit in a request.
 const PUSH_KEY_BYTES_MAX: usize = 4 << 10;
 
 const NO_NODE: &str = "no running node matches and applies these keys: see `tribune kv applied`";
 const ALL_CRITICAL: &str = "already have a critical check, so a step would prove nothing. Repair \
                             one, or push without steps";
 
-/// A push, or its dry run.
+/// A parsed request for a push or its dry run.
 struct Push {
     prefix: Key,
     edits: Vec<Edit>,
@@ -65,11 +68,11 @@ impl Push {
             ));
         }
         let sent: Vec<KeyEdit> = json_body(call.body, BODY_BYTES_MAX).await?;
-        sent.iter().for_each(|it| {
-            call.notes
-                .name(if it.delete { "delete key" } else { "set key" }, &it.key)
-        });
-        let edits = edits(api, sent)?;
+        for edit in &sent {
+            let label = if edit.delete { "delete key" } else { "set key" };
+            call.notes.name(label, &edit.key);
+        }
+        let edits = validate_edits(api, sent)?;
         let plan = match steps {
             Some(steps) => Some(Arc::new(steps.plan(api, &write, &prefix, &edits).await?)),
             None => None,
@@ -84,7 +87,7 @@ impl Push {
     }
 }
 
-/// The names of the keys that the push would change.
+/// Lists the keys that a push would change, without performing it.
 pub async fn try_push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
     let Push {
@@ -94,29 +97,23 @@ pub async fn try_push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         write,
         ..
     } = Push::parse(&api, call).await?;
-    common::try_out(
-        &api,
-        Trial::Push {
-            prefix: prefix.clone(),
-            cas,
-        },
-        &write,
-    )
-    .await?;
+    let trial = Trial::Push {
+        prefix: prefix.clone(),
+        cas,
+    };
+    common::try_out(&api, trial, &write).await?;
     if !edits.is_empty() {
-        edits = changing(&api, &write, &prefix, edits).await?;
+        edits = effective_edits(&api, &write, &prefix, edits).await?;
     }
-    Ok(Reply::json(
-        &edits
-            .iter()
-            .map(|it| it.row.key_owned().to_string())
-            .collect::<Vec<_>>(),
-        layout,
-    ))
+    let keys: Vec<_> = edits
+        .iter()
+        .map(|edit| edit.row.key_owned().to_string())
+        .collect();
+    Ok(Reply::json(&keys, layout))
 }
 
-/// The edits that would change or add a key now.
-async fn changing(
+/// Keeps only the edits that would change the store now. Edits of locked keys are dropped.
+async fn effective_edits(
     api: &Api,
     write: &Write,
     prefix: &Key,
@@ -151,24 +148,34 @@ pub async fn push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     for command in push::commands(random_u64(), prefix.clone(), edits.clone(), plan) {
         written = common::propose(&api, Command::Push(command.with_cas(cas)), &write).await?;
     }
-    let is_whole = written.keys == edits.len() as u64;
-    let rows = if is_whole {
+
+    // If some keys were not written, find out which of them were skipped because of a lock.
+    let wrote_all = written.keys == edits.len() as u64;
+    let rows = if wrote_all {
         Vec::new()
     } else {
         held::rows(&api, &prefix, common::read_before(&write)).await
     };
-    let held = held::names(edits.iter().filter_map(|edit| {
-        let row = find(&rows, edit.row.key())?;
-        let is_same = (row.value(), row.flags()) == (edit.row.value(), edit.row.flags());
-        (edit.is_delete || !is_same).then_some(row)
-    }));
-    held.iter().for_each(|key| notes.name("keep held key", key));
+    let mut skipped = Vec::new();
+    for edit in &edits {
+        let Some(row) = find(&rows, edit.row.key()) else {
+            continue;
+        };
+        let is_same = row.value() == edit.row.value() && row.flags() == edit.row.flags();
+        if edit.is_delete || !is_same {
+            skipped.push(row);
+        }
+    }
+    let held = held::names(skipped);
+    for key in &held {
+        notes.name("keep held key", key);
+    }
     Ok(Reply::json(&WrittenAndHeld { written, held }, layout))
 }
 
-/// Refuses what `/v1/kv/` would refuse, or could not read.
-fn edits(api: &Api, sent: Vec<KeyEdit>) -> Result<Vec<Edit>, HttpError> {
-    let too_large = |text: String| HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text);
+/// Validates the edits of a push. Rejects keys that `/v1/kv/` would refuse to write, or could not
+/// read back.
+fn validate_edits(api: &Api, sent: Vec<KeyEdit>) -> Result<Vec<Edit>, HttpError> {
     let bytes: usize = sent.iter().map(|edit| edit.value.0.len()).sum();
     if sent.len() > PUSH_KEYS_MAX || bytes > PUSH_BYTES_MAX {
         let limits = format!("{PUSH_KEYS_MAX} keys and {PUSH_BYTES_MAX} bytes");
@@ -177,75 +184,94 @@ fn edits(api: &Api, sent: Vec<KeyEdit>) -> Result<Vec<Edit>, HttpError> {
             "the push has {have}: the limits are {limits}"
         )));
     }
-    let edit = |KeyEdit {
-                    key,
-                    value,
-                    flags,
-                    delete,
-                    index,
-                }| {
-        let name = key.as_bytes();
-        let bytes_max = api.config.limits.kv_value_bytes_max;
-        if key.is_empty() {
-            return Err(HttpError::bad(tribune_api::messages::MISSING_KEY));
+    sent.into_iter()
+        .map(|edit| validate_edit(api, edit))
+        .collect()
+}
+
+fn validate_edit(api: &Api, edit: KeyEdit) -> Result<Edit, HttpError> {
+    let KeyEdit {
+        key,
+        value,
+        flags,
+        delete,
+        index,
+    } = edit;
+    let name = key.as_bytes();
+    if key.is_empty() {
+        return Err(HttpError::bad(tribune_api::messages::MISSING_KEY));
+    }
+    common::refuse_blocked(api, &key)?;
+
+    // A key with an invalid name may still be deleted.
+    if !delete {
+        if let Some(complaint) = super::key_complaint(name) {
+            return Err(HttpError::bad(format!("{key:?}: {complaint}")));
         }
-        common::refuse_blocked(api, &key)?;
         let is_plain = *clean(name) == *name && !key.starts_with('/') && is_printable(name);
-        let complaint = super::key_complaint(name).or((!is_plain).then_some("invalid key name"));
-        if let Some(why) = complaint.filter(|_| !delete) {
-            return Err(HttpError::bad(format!("{key:?}: {why}")));
+        if !is_plain {
+            return Err(HttpError::bad(format!("{key:?}: invalid key name")));
         }
-        if name.len() > PUSH_KEY_BYTES_MAX && !delete {
-            let begin = key.chars().take(80).collect::<String>();
+        if name.len() > PUSH_KEY_BYTES_MAX {
+            let start = key.chars().take(80).collect::<String>();
             return Err(too_large(format!(
-                "the key {begin:?}... is longer than 4 KiB"
+                "the key {start:?}... is longer than 4 KiB"
             )));
         }
-        if value.0.len() > bytes_max {
-            let have = value.0.len();
-            return Err(too_large(format!(
-                "{key:?} has {have} bytes: the limit is {bytes_max}"
-            )));
-        }
-        let value = if delete { &[][..] } else { &value.0 };
-        let row = Arc::new(KvRow::new(
-            Tenancy::default(),
-            name,
-            value,
-            flags,
-            Lock::default(),
-            Index(0),
-        ));
-        Ok(Edit {
-            row,
-            is_delete: delete,
-            expected: index.map(Index),
-        })
-    };
-    sent.into_iter().map(edit).collect()
+    }
+
+    let bytes = value.0.len();
+    let bytes_max = api.config.limits.kv_value_bytes_max;
+    if bytes > bytes_max {
+        return Err(too_large(format!(
+            "{key:?} has {bytes} bytes: the limit is {bytes_max}"
+        )));
+    }
+
+    let value = if delete { &[][..] } else { &value.0 };
+    let row = KvRow::new(
+        Tenancy::default(),
+        name,
+        value,
+        flags,
+        Lock::default(),
+        Index(0),
+    );
+    Ok(Edit {
+        row: Arc::new(row),
+        is_delete: delete,
+        expected: index.map(Index),
+    })
+}
+
+fn too_large(message: String) -> HttpError {
+    HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, message)
 }
 
 /// The parameters of a staged rollout.
 struct Steps {
     filter: Option<Filter>,
-    /// Of the nodes that match the filter. The last step, for all nodes, is not among them.
+    /// For each step, the cumulative percentage of the nodes that match the filter. The final step,
+    /// which reaches all nodes, is not listed.
     percents: Vec<usize>,
     hold_ms: u64,
     timeout_ms: u64,
 }
 
 impl Steps {
-    /// None for a push at once.
+    /// Parses the parameters of a staged rollout. Returns `None` if the push is not staged.
     fn parse(call: &Call) -> Result<Option<Steps>, HttpError> {
         let to = call.params.find("to");
         let percent = call.params.find("percent");
         let hold_ms = duration(call, "hold")?;
         let timeout_ms = duration(call, "timeout")?;
         if to.is_none() && percent.is_none() {
-            let why = "hold and timeout are for a staged rollout: give to or percent";
-            return hold_ms
-                .or(timeout_ms)
-                .map_or(Ok(None), |_| Err(HttpError::bad(why)));
+            if hold_ms.is_some() || timeout_ms.is_some() {
+                return Err(HttpError::bad(
+                    "hold and timeout are for a staged rollout: give to or percent",
+                ));
+            }
+            return Ok(None);
         }
         if to.is_some_and(|text| text.trim().is_empty()) {
             return Err(HttpError::bad(
@@ -263,11 +289,14 @@ impl Steps {
                 && all.len() <= STEPS_MAX
                 && all.iter().all(|percent| (1..=100).contains(percent))
         };
-        let why =
+        let message =
             "percent must be a list of at most 20 increasing numbers up to 100, such as 10,50,100";
         let percents = percents.collect::<Option<_>>().filter(is_valid);
-        let mut percents = percents.ok_or(HttpError::bad(why))?;
-        percents.retain(|percent| filter.is_some() || *percent < 100);
+        let mut percents = percents.ok_or(HttpError::bad(message))?;
+        // Without a filter, 100 percent means all nodes, which is the implicit final step.
+        if filter.is_none() {
+            percents.retain(|percent| *percent < 100);
+        }
         let hold_ms = hold_ms.unwrap_or(HOLD_MS_DEFAULT);
         let timeout_ms = timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
         Ok(Some(Steps {
@@ -278,8 +307,8 @@ impl Steps {
         }))
     }
 
-    /// Selects among the nodes that apply a changed key, in the order of their names. One that has
-    /// a critical check already could not show that the push is bad.
+    /// Assigns the nodes that apply a changed key to steps, in the order of their names. Nodes that
+    /// already have a critical check are left out, because they could not reveal a bad push.
     async fn plan(
         self,
         api: &Api,
@@ -288,13 +317,14 @@ impl Steps {
         edits: &[Edit],
     ) -> Result<RolloutPlan, HttpError> {
         let read = common::read_before(write);
-        let changed = changing(api, write, prefix, edits.to_vec()).await?;
+        let changed = effective_edits(api, write, prefix, edits.to_vec()).await?;
         let mut changed: Vec<&[u8]> = changed.iter().map(|edit| edit.row.key()).collect();
         changed.order();
-        let concerns = |prefix: &Key| {
+        let contains_change = |prefix: &Key| {
             let first = changed.get(changed.partition_point(|key| *key < prefix.as_bytes()));
             first.is_some_and(|key| key.starts_with(&prefix.0))
         };
+
         let query = Query::Catalog(CatalogQuery {
             filter: self.filter,
             ..Catalog::Nodes.into()
@@ -314,33 +344,47 @@ impl Steps {
             .read(query::followers(prefix.clone()), read)
             .await?;
         if followers.iter().any(Follower::is_hidden) {
-            let why = "a staged rollout needs to read all nodes that apply these keys, and their \
-                       prefixes";
-            return Err(HttpError::new(StatusCode::FORBIDDEN, why));
+            let message = "a staged rollout needs to read all nodes that apply these keys, and \
+                           their prefixes";
+            return Err(HttpError::new(StatusCode::FORBIDDEN, message));
         }
-        let nodes = followers.iter().filter(|it| {
-            !it.is_down && it.prefixes.keys().any(concerns) && matching.contains(&it.node.folded())
+
+        let nodes = followers.iter().filter(|follower| {
+            !follower.is_down
+                && follower.prefixes.keys().any(contains_change)
+                && matching.contains(&follower.node.folded())
         });
-        let (critical, healthy): (Vec<_>, Vec<_>) = nodes.partition(|it| it.is_critical);
-        let nodes: Vec<_> = healthy.iter().map(|it| it.node.folded()).collect();
-        if nodes.is_empty() && !changed.is_empty() {
-            return Err(HttpError::bad(
-                critical.first().map_or(NO_NODE.to_owned(), |it| {
-                    format!("{} and all other selected nodes {ALL_CRITICAL}", it.node)
-                }),
-            ));
-        }
-        let mut steps = Vec::new();
-        let mut taken = 0;
-        for count in self
-            .percents
+        let (critical, healthy): (Vec<_>, Vec<_>) =
+            nodes.partition(|follower| follower.is_critical);
+        let nodes: Vec<_> = healthy
             .iter()
-            .map(|percent| (nodes.len() * percent).div_ceil(100))
-        {
-            if count > taken {
-                steps.push(nodes.iter().take(count).skip(taken).cloned().collect_set());
+            .map(|follower| follower.node.folded())
+            .collect();
+        if nodes.is_empty() && !changed.is_empty() {
+            let message = match critical.first() {
+                Some(first) => {
+                    format!("{} and all other selected nodes {ALL_CRITICAL}", first.node)
+                }
+                None => NO_NODE.to_owned(),
+            };
+            return Err(HttpError::bad(message));
+        }
+
+        let mut steps = Vec::new();
+        let mut assigned = 0;
+        for percent in &self.percents {
+            let count = (nodes.len() * percent).div_ceil(100);
+            if count > assigned {
+                steps.push(
+                    nodes
+                        .iter()
+                        .take(count)
+                        .skip(assigned)
+                        .cloned()
+                        .collect_set(),
+                );
             }
-            taken = count;
+            assigned = count;
         }
         Ok(RolloutPlan {
             steps,
@@ -350,7 +394,7 @@ impl Steps {
     }
 }
 
-/// The staged rollouts that overlap a prefix, the newest first. It can wait for a change.
+/// Lists the staged rollouts that overlap a prefix, newest first. Supports blocking queries.
 pub async fn rollouts(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let found = api
@@ -382,7 +426,11 @@ fn shown(rollout: &Rollout) -> wire::Rollout {
             Some(End { error, .. }) if error.is_empty() => RolloutState::Done,
             Some(_) => RolloutState::Failed,
         },
-        error: rollout.end.iter().map(|end| end.error.as_str()).collect(),
+        error: rollout
+            .end
+            .as_ref()
+            .map_or("", |end| end.error.as_str())
+            .to_owned(),
     }
 }
 

@@ -1,6 +1,8 @@
 //! The built-in CA: its roots, its settings, and the certificates of services.
 //!
-//! Invariant: a key that a server has made never leaves the state. Source: recording connect/ca.
+//! Invariant: a private key that a server has generated never leaves the replicated state.
+//!
+//! Source: recording connect/ca.
 
 use std::sync::Arc;
 
@@ -49,7 +51,7 @@ pub async fn roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     api.mesh()
         .require_enabled()
-        .map_err(|why| HttpError::from(why).with_meta())?;
+        .map_err(|error| HttpError::from(error).with_meta())?;
     let is_pem = match call.params.get("pem") {
         "" => false,
         text => parse_bool(text).ok_or_else(|| HttpError::bad(messages::PEM_NOT_BOOLEAN))?,
@@ -68,7 +70,8 @@ pub async fn roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(meta.put(Reply::json(&roots, api.layout(&call.params))))
 }
 
-/// The same roots, also while no server answers.
+/// Returns the CA roots through the agent's cache, so that a client agent can answer even while no
+/// server is reachable.
 pub async fn agent_roots(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let mut options = Options::parse(&call, &api.config)?;
     options::own_datacenter(&call.params, &api.config)?;
@@ -123,9 +126,10 @@ pub async fn configure(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
     api.mesh()
         .call(&call.caller, MeshCall::SetCaConfig(sorted_json(sent)))
         .await?;
-    Ok(warning
-        .iter()
-        .fold(Reply::done(), |reply, why| access::with_warning(reply, why)))
+    match warning {
+        Some(warning) => Ok(access::with_warning(Reply::done(), &warning)),
+        None => Ok(Reply::done()),
+    }
 }
 
 fn sorted_json(sent: CaConfiguration) -> Secret<String> {
@@ -147,8 +151,8 @@ pub async fn leaf(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             change,
             ..
         } = leaves::current(&control, &call.caller, &service, &[]).await?;
-        let is_over = Instant::now() >= until || api.lifecycle.ending.is_cancelled();
-        if is_over || is_new || wait.is_none_or(|wait| wait.index.0 != leaf.index) {
+        let is_wait_over = Instant::now() >= until || api.lifecycle.ending.is_cancelled();
+        if is_wait_over || is_new || wait.is_none_or(|wait| wait.index.0 != leaf.index) {
             break (leaf, is_new);
         }
         tokio::select! {
@@ -169,12 +173,9 @@ pub async fn leaf(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         modify_index: leaf.index,
     };
     let cached = if is_new { Cached::Miss } else { Cached::Hit };
-    Ok(cached.put(
-        Meta {
-            index: leaf.index,
-            ..Meta::default()
-        }
-        .put(reply(&api, &call, &shown)),
-        0,
-    ))
+    let meta = Meta {
+        index: leaf.index,
+        ..Meta::default()
+    };
+    Ok(cached.put(meta.put(reply(&api, &call, &shown)), 0))
 }

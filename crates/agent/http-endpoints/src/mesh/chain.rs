@@ -53,7 +53,8 @@ pub async fn read(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     found.reply(&Response { chain })
 }
 
-/// Unknown keys are ignored, as in Consul.
+/// Reads the overrides for the discovery chain from the body of a `POST`. As in Consul, unknown
+/// fields are ignored.
 async fn overrides(call: &mut Call) -> Result<ChainOverrides, HttpError> {
     if call.method != Method::POST {
         return Ok(ChainOverrides::default());

@@ -1,4 +1,4 @@
-//! `/v1/config`: configuration entries, and what they say about exports and virtual addresses.
+//! `/v1/config`: configuration entries, and the exported services and virtual IPs that they define.
 //!
 //! Source: recordings config_entry/, random/config_entry*.
 
@@ -31,18 +31,15 @@ pub async fn put(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let name = format!("{}/{}", entry.kind(), entry.name());
     let json = entry.to_row().json;
     let related_kind = warnings::related_kind(&entry);
-    // It may take a hundred times as much memory as its JSON, and many writes may wait.
+    // A decoded entry can take a hundred times the memory of its JSON, and many writes may be
+    // queued, so free it before waiting.
     drop(entry);
-    if !write(
-        &api,
-        &call,
-        EntryWrite::Put {
-            json: json.clone(),
-            cas: cas(&call)?,
-        },
-    )
-    .await?
-    {
+    let put = EntryWrite::Put {
+        json: json.clone(),
+        cas: cas(&call)?,
+    };
+    let is_written = write(&api, &call, put).await?;
+    if !is_written {
         return Ok(reply(&api, &call, &false));
     }
     let warnings = warnings_of(&api, &call, json.expose(), related_kind).await;
@@ -51,7 +48,7 @@ pub async fn put(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
 
 pub(super) async fn sent_entry(call: &mut Call) -> Result<Entry, HttpError> {
     let entry = Entry::decode(&body(call, UNDECODABLE).await?);
-    let entry = entry.map_err(|why| HttpError::bad(format!("{UNDECODABLE}: {why}")))?;
+    let entry = entry.map_err(|error| HttpError::bad(format!("{UNDECODABLE}: {error}")))?;
     call.notes.name(entry.kind(), entry.name());
     if let Entry::BoundApiGateway(_) = entry {
         return Err(HttpError::new(
@@ -71,7 +68,7 @@ pub(super) async fn warnings_of(
     let mut rows = Vec::new();
     if let Some(kind) = related_kind {
         let list = query::entries(EntryQuery::List(kind.to_owned()));
-        // The entry is written, so a failure here costs only the warning.
+        // Ignore a failed read: it only costs a warning, and must not fail the request.
         rows = lookup::ask(api, &call.caller, list)
             .await
             .map(|rows| rows.to_vec())
@@ -83,23 +80,27 @@ pub(super) async fn warnings_of(
     let related = rows
         .iter()
         .filter_map(|row| Entry::parse(row.json.expose()).ok());
-    let hidden = related_kind.and_then(|_| warnings::of_hidden_protocols(&entry, related));
+    let hidden = if related_kind.is_some() {
+        warnings::of_hidden_protocols(&entry, related)
+    } else {
+        None
+    };
     warnings::for_writer(&entry)
         .into_iter()
         .chain(hidden)
         .collect()
 }
 
-pub(super) fn warn(reply: Reply, entry: &str, why: &str) -> Reply {
-    if why.is_empty() {
+pub(super) fn warn(reply: Reply, entry: &str, warning: &str) -> Reply {
+    if warning.is_empty() {
         return reply;
     }
     tracing::warn!(
         entry,
-        why,
+        why = warning,
         "a configuration entry asks for something that Tribune does not do"
     );
-    access::with_warning(reply, why)
+    access::with_warning(reply, warning)
 }
 
 pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -116,11 +117,12 @@ pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = name.to_owned();
     let cas = cas(&call)?;
     let is_deleted = write(&api, &call, EntryWrite::Delete { kind, name, cas }).await?;
-    Ok(reply(
-        &api,
-        &call,
-        &cas.map_or(json!({}), |_| is_deleted.into()),
-    ))
+    let response = if cas.is_some() {
+        json!(is_deleted)
+    } else {
+        json!({})
+    };
+    Ok(reply(&api, &call, &response))
 }
 
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -131,15 +133,11 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         return list(&api, &call, &path).await;
     };
     check_kind(kind, HttpError::internal)?;
-    let found = Entries::read(
-        &api,
-        &call,
-        EntryQuery::Get {
-            kind: kind.to_owned(),
-            name: name.to_owned(),
-        },
-    )
-    .await?;
+    let which = EntryQuery::Get {
+        kind: kind.to_owned(),
+        name: name.to_owned(),
+    };
+    let found = Entries::read(&api, &call, which).await?;
     match found.rows.first().map(|row| entry::shown(row)) {
         Some(shown) => found.reply(&shown),
         None => Ok(found.meta.put(Reply::text(
@@ -174,7 +172,7 @@ async fn list(api: &Api, call: &Call, kind: &str) -> Result<Reply, HttpError> {
 fn check_kind(kind: &str, error: fn(String) -> HttpError) -> Result<(), HttpError> {
     Entry::empty(kind)
         .map(drop)
-        .map_err(|why| error(why.to_string()))
+        .map_err(|cause| error(cause.to_string()))
 }
 
 pub(super) fn cas(call: &Call) -> Result<Option<u64>, HttpError> {
@@ -205,7 +203,7 @@ pub async fn exported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpE
     )
 }
 
-/// The services of other clusters: none, since there are no peerings.
+/// Lists the services imported from cluster peers. The list is empty, as peering is not supported.
 pub async fn imported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let shared = api.ask(tribune_state::Query::System, &options).await?;
@@ -246,14 +244,9 @@ pub async fn assign_addresses(api: Arc<Api>, mut call: Call) -> Result<Reply, Ht
             "{text:?} is not an IP address"
         )));
     }
-    if lookup::ask(
-        &api,
-        &call.caller,
-        query::virtual_address(service.as_str().into()),
-    )
-    .await?
-    .is_none()
-    {
+    let query = query::virtual_address(service.as_str().into());
+    let has_virtual_address = lookup::ask(&api, &call.caller, query).await?.is_some();
+    if !has_virtual_address {
         return Ok(reply(&api, &call, &AssignmentResult::default()));
     }
     let write = MeshCall::Write(EntryWrite::Addresses(service.clone(), addresses));
@@ -272,6 +265,6 @@ pub async fn assign_addresses(api: Arc<Api>, mut call: Call) -> Result<Reply, Ht
         found: true,
         unassigned_from: (!others.is_empty()).then_some(others),
     };
-    let why = "these addresses have no effect: Tribune has no transparent proxy";
-    Ok(warn(reply(&api, &call, &result), &service, why))
+    let warning = "these addresses have no effect: Tribune has no transparent proxy";
+    Ok(warn(reply(&api, &call, &result), &service, warning))
 }

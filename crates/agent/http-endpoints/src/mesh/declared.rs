@@ -1,4 +1,6 @@
-//! The pairs of services that the plans of proxies lead to, whether or not anybody has called.
+//! Computes which services are configured to call which others, whether or not any call has been
+//! made. These "declared" pairs are derived from the plans (listeners, routes and targets) of the
+//! proxies.
 
 use std::collections::BTreeSet;
 
@@ -15,19 +17,21 @@ use tribune_state::ServiceName;
 use tribune_state::catalog::{Instance, Neighbourhood, ServiceRow};
 use tribune_state::listing::is_sidecar;
 
-/// The memory of a pair in all its forms, without its names.
+/// The estimated memory for all copies of one pair while a response is built, excluding its names.
 pub(super) const PAIR_BYTES: usize = 512;
 
+/// A calling service and the service that it calls.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Pair {
     pub destination: String,
     pub source: String,
-    /// That of the destination; empty for the own one.
+    /// The datacenter of the destination, or an empty string for the local datacenter.
     pub datacenter: String,
 }
 
 impl Pair {
-    /// A destination in another datacenter is another service.
+    /// Returns whether the destination is `service` in the local datacenter. A service with the
+    /// same name in another datacenter does not count.
     pub fn leads_to(&self, service: &str) -> bool {
         self.datacenter.is_empty() && self.destination.eq_ignore_ascii_case(service)
     }
@@ -40,11 +44,12 @@ impl Pair {
 #[derive(Default)]
 pub(super) struct Declared {
     pub pairs: SortedSet<Pair>,
-    /// By source: the pairs with other destinations that its calls for the selected service make.
+    /// For each caller of the selected service, the pairs that result when its calls are routed to
+    /// other destinations.
     pub via: SortedMap<String, SortedSet<Pair>>,
 }
 
-/// What the plans of a datacenter are made of.
+/// The data from which the plans of a datacenter's proxies are built.
 pub(super) struct Declarations<'a> {
     pub entries: &'a EntryTables,
     pub catalog: &'a [Instance],
@@ -52,7 +57,7 @@ pub(super) struct Declarations<'a> {
 }
 
 impl Declarations<'_> {
-    /// All pairs, or those with one service at either end.
+    /// Computes the declared pairs: all of them, or only those with `service` at either end.
     pub fn pairs(
         &self,
         service: Option<&str>,
@@ -92,20 +97,26 @@ impl Declarations<'_> {
                         callee.datacenter.to_lowercase()
                     },
                 };
-                let is_routed = |own: &str| {
-                    // An upstream that names another datacenter asks for another service.
-                    let asks_here = is_local || asks_locally(&proxy, own, self.datacenter);
-                    asks_here && callee.asked_for.eq_ignore_ascii_case(own) && !pair.leads_to(own)
-                };
                 let bytes = PAIR_BYTES + 2 * (callee.service.len() + proxy.service.len());
-                if service.is_some_and(is_routed) {
+                let is_rerouted = service.is_some_and(|selected| {
+                    // An upstream in another datacenter is a different service.
+                    let asks_here = is_local || asks_locally(&proxy, selected, self.datacenter);
+                    asks_here
+                        && callee.asked_for.eq_ignore_ascii_case(selected)
+                        && !pair.leads_to(selected)
+                });
+                if is_rerouted {
                     memory.add(bytes)?;
                     let targets = declared.via.entry(pair.source.clone()).or_default();
                     targets.insert(pair.clone());
                 }
-                let is_wanted = service.is_none_or(|own| pair.is_from(own) || pair.leads_to(own));
-                if is_wanted && declared.pairs.insert(pair) {
-                    memory.add(bytes)?;
+                let is_wanted = service
+                    .is_none_or(|selected| pair.is_from(selected) || pair.leads_to(selected));
+                if is_wanted {
+                    let is_new = declared.pairs.insert(pair);
+                    if is_new {
+                        memory.add(bytes)?;
+                    }
                 }
             }
         }
@@ -124,7 +135,8 @@ impl Declarations<'_> {
         )
     }
 
-    /// The sidecars that can make a call of, or to, the service.
+    /// Returns the sidecars with upstreams. With a selection, returns only those that can call the
+    /// selected service or make calls on its behalf.
     fn sidecars(&self, selection: Option<&Selection<'_>>) -> impl Iterator<Item = Registration> {
         let is_involved = move |proxy: &Registration| {
             let related = plan::related_services(&proxy.proxy);
@@ -140,8 +152,8 @@ impl Declarations<'_> {
             .filter(is_involved)
     }
 
-    /// The ingress gateways that are the service, or can call it. A gateway counts as soon as it
-    /// has an entry.
+    /// Returns the ingress gateways. With a selection, returns only those that are the selected
+    /// service or can call it. A gateway needs only a configuration entry, not a running instance.
     fn gateways(&self, selection: Option<&Selection<'_>>) -> impl Iterator<Item = Registration> {
         let mut rows = self.entries.list(kind::INGRESS);
         if let Some(selection) = selection {
@@ -167,15 +179,15 @@ impl Declarations<'_> {
     }
 }
 
-/// The part of the catalog from which the pairs of a service follow. None for the whole catalog,
-/// which a gateway with a wildcard needs.
+/// Returns the part of the catalog that is needed to compute the pairs of a service. `None` means
+/// the whole catalog, which is needed for an ingress gateway with a wildcard.
 pub(super) fn needed_for(entries: &EntryTables, service: &str) -> Option<Neighbourhood> {
     let mut gateways = entries.list(kind::INGRESS).into_iter();
     if gateways.any(|row| row.name.eq_ignore_ascii_case(service) && row.links_to(WILDCARD)) {
         return None;
     }
-    let ways = Selection::new(entries, service).ways;
-    let services = ways.into_iter().map(ServiceName::from).collect_set();
+    let names = Selection::new(entries, service).entry_points;
+    let services = names.into_iter().map(ServiceName::from).collect_set();
     Some(Neighbourhood {
         services,
         has_callers: true,
@@ -185,8 +197,8 @@ pub(super) fn needed_for(entries: &EntryTables, service: &str) -> Option<Neighbo
 /// One service, and the services through which a call can reach it.
 struct Selection<'a> {
     service: &'a str,
-    /// The service and all whose chains may lead to it, in lower case.
-    ways: BTreeSet<String>,
+    /// The lowercase names of the service and of all services whose discovery chains may reach it.
+    entry_points: BTreeSet<String>,
 }
 
 impl<'a> Selection<'a> {
@@ -194,27 +206,30 @@ impl<'a> Selection<'a> {
         let names = with_dependants(entries, service);
         Selection {
             service,
-            ways: names.iter().map(|name| name.to_ascii_lowercase()).collect(),
+            entry_points: names.iter().map(|name| name.to_ascii_lowercase()).collect(),
         }
     }
 
     fn is_reached_through(&self, name: &str) -> bool {
-        self.ways.contains(&name.to_ascii_lowercase())
+        self.entry_points.contains(&name.to_ascii_lowercase())
     }
 }
 
-/// True unless all upstreams of a proxy for this service name another datacenter.
+/// Returns whether a proxy has an upstream for `service` in the local datacenter. Gateways always
+/// count as local.
 fn asks_locally(proxy: &Registration, service: &str, datacenter: &str) -> bool {
-    let mut upstreams = proxy.proxy.upstreams.iter().flatten();
-    proxy.kind != ProxyKind::Sidecar
-        || upstreams.any(|upstream| {
-            let named = &upstream.datacenter;
-            upstream.destination_name.eq_ignore_ascii_case(service)
-                && (named.is_empty() || named.eq_ignore_ascii_case(datacenter))
-        })
+    if proxy.kind != ProxyKind::Sidecar {
+        return true;
+    }
+    proxy.proxy.upstreams.iter().flatten().any(|upstream| {
+        let is_local =
+            upstream.datacenter.is_empty() || upstream.datacenter.eq_ignore_ascii_case(datacenter);
+        is_local && upstream.destination_name.eq_ignore_ascii_case(service)
+    })
 }
 
-/// Decoding the settings of every sidecar would take most of the time in a large catalog.
+/// Checks cheaply whether a sidecar may have upstreams, by searching its raw JSON. Decoding the
+/// settings of every sidecar would dominate the time of a request in a large catalog.
 fn may_have_upstreams(row: &ServiceRow) -> bool {
     row.other.0.contains("\"DestinationName\"")
 }

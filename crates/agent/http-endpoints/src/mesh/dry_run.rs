@@ -1,5 +1,6 @@
-//! `/v1/dry-run/config`: what a write of `/v1/config` would do. It needs the permissions of the
-//! write. A server checks the entry, since it may depend on others that the token cannot read.
+//! `/v1/dry-run/config`: reports what a write to `/v1/config` would do. It needs the same
+//! permissions as the write. A server validates the entry, because the entry may depend on other
+//! entries that the token cannot read.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ const CAS_FAILED: &str = "the entry does not have the index that cas names";
 struct EntryDryRun {
     /// Why the write would fail; empty if it would succeed.
     refused: String,
-    /// As the servers would store it, with its defaults.
+    /// The entry as the servers would store it, with its defaults filled in.
     entry: Option<Box<RawValue>>,
     warnings: Vec<String>,
 }
@@ -32,20 +33,10 @@ struct EntryDryRun {
 pub async fn run(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/config")?;
     options::refuse_tenancy(&call)?;
-    let refusal = |call: &Call, refused: String| {
-        Ok(reply(
-            &api,
-            call,
-            &EntryDryRun {
-                refused,
-                ..EntryDryRun::default()
-            },
-        ))
-    };
     let (json, related_kind) = match sent_entry(&mut call).await {
         Ok(entry) => (entry.to_row().json, warnings::related_kind(&entry)),
-        Err(why) if why.status == StatusCode::BAD_REQUEST => {
-            return refusal(&call, why.text.to_string());
+        Err(error) if error.status == StatusCode::BAD_REQUEST => {
+            return Ok(refusal(&api, &call, error.text.to_string()));
         }
         Err(error) => return Err(error),
     };
@@ -57,11 +48,12 @@ pub async fn run(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     };
     match api.mesh().call(&call.caller, MeshCall::DryRun(write)).await {
         Ok(MeshOutcome::Written(_)) => {}
-        Ok(_) => return refusal(&call, CAS_FAILED.to_owned()),
-        Err(ControlError::Failed(why)) => return refusal(&call, why),
+        Ok(_) => return Ok(refusal(&api, &call, CAS_FAILED.to_owned())),
+        Err(ControlError::Failed(message)) => return Ok(refusal(&api, &call, message)),
         Err(ControlError::OldServers) => {
-            let why = "the servers run an earlier version, which checks an entry only in a write";
-            return Err(HttpError::new(StatusCode::NOT_IMPLEMENTED, why));
+            let message =
+                "the servers run an earlier version, which checks an entry only in a write";
+            return Err(HttpError::new(StatusCode::NOT_IMPLEMENTED, message));
         }
         Err(error) => return Err(error.into()),
     }
@@ -70,4 +62,13 @@ pub async fn run(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
         warnings: warnings_of(&api, &call, json.expose(), related_kind).await,
         entry: RawValue::from_string(json.expose().clone()).ok(),
     })
+}
+
+/// Builds the response of a dry run whose write would fail for the given reason.
+fn refusal(api: &Api, call: &Call, reason: String) -> Reply {
+    let dry_run = EntryDryRun {
+        refused: reason,
+        ..EntryDryRun::default()
+    };
+    reply(api, call, &dry_run)
 }

@@ -20,14 +20,15 @@ use tribune_state::query;
 use super::Entries;
 use crate::internal_ui::summaries;
 
-/// The filter is ignored, as in Consul.
+/// Lists the services that a gateway is linked to. As in Consul, the `filter` parameter is ignored.
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (mut found, links) = links(&api, &call).await?;
     found.meta.effective = Some(Options::parse(&call, &api.config)?.read.consistency);
     found.reply(&links)
 }
 
-/// Consul's summary has other fields here than in the list of services.
+/// The summary of a service that is linked to a gateway. In Consul, its fields differ from those of
+/// a summary in `/v1/internal/ui/services`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct LinkedSummary {
@@ -87,7 +88,7 @@ pub async fn summary(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
     let mut shown = Vec::new();
     for summary in summaries(&catalog, datacenter) {
-        let Some(own) = links_by_service.get(summary.name.as_str()) else {
+        let Some(service_links) = links_by_service.get(summary.name.as_str()) else {
             continue;
         };
         let address = |link: &&GatewayService| {
@@ -96,7 +97,7 @@ pub async fn summary(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
                 summary.name, link.port
             )
         };
-        let addresses: Vec<_> = own
+        let addresses: Vec<_> = service_links
             .iter()
             .filter(|link| link.port != 0)
             .map(address)
@@ -115,15 +116,16 @@ pub async fn intentions(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if !destinations.is_empty() {
         destinations.insert(WILDCARD.to_owned());
     }
-    let is_linked = |own: &Intention| destinations.contains(&own.entry.name.to_ascii_lowercase());
+    let is_linked =
+        |intention: &Intention| destinations.contains(&intention.entry.name.to_ascii_lowercase());
     found.reply_with(|rows, memory| {
         let linked = rows.iter().flat_map(Intention::of_row).filter(is_linked);
         memory.list(linked.map(|intention| (intention.rank(), intention.shown())))
     })
 }
 
-/// An empty list has the index 1, as in the recording internal/ui. A client that goes on to wait
-/// gets the real one, or it would never block.
+/// Reads a gateway's links for a UI endpoint. An empty list has index 1, as in the recording
+/// internal/ui. A request with `index` gets the real index, or its client could never block.
 async fn links_for_ui(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewayService>), HttpError> {
     let (mut found, links) = links(api, call).await?;
     if links.is_empty() && call.params.find("index").is_none() {
@@ -132,7 +134,8 @@ async fn links_for_ui(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewaySer
     Ok((found, links))
 }
 
-/// All entries, and the links of the gateway in the path.
+/// Returns all configuration entries, and the links between the gateway in the path and its
+/// services.
 async fn links(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewayService>), HttpError> {
     let name = call.rest_or(messages::MISSING_GATEWAY_NAME)?;
     let mut found = Entries::read(api, call, EntryQuery::List(String::new())).await?;
@@ -142,7 +145,7 @@ async fn links(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewayService>),
         catalog = Some(lookup::ask(api, &call.caller, query::all_instances()).await?);
     }
     let catalog = catalog.as_deref().map_or(&[][..], Vec::as_slice);
-    let mut take = |bytes| found.memory.add(bytes);
-    let links = linked_services(&rights, &found.rows, catalog, &name, &mut take)?;
+    let mut reserve = |bytes| found.memory.add(bytes);
+    let links = linked_services(&rights, &found.rows, catalog, &name, &mut reserve)?;
     Ok((found, links))
 }

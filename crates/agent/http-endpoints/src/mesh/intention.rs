@@ -1,4 +1,5 @@
-//! `/v1/connect/intentions` in both forms, by names and by id, and the agent's `authorize`.
+//! `/v1/connect/intentions`, where an intention is addressed by its source and destination or by
+//! its legacy id, and `/v1/agent/connect/authorize`.
 //!
 //! Source: recordings intention/basic, agent/node.
 
@@ -65,7 +66,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let all = rows
             .iter()
             .flat_map(Intention::of_row)
-            .map(|own| (own.rank(), own.shown()));
+            .map(|intention| (intention.rank(), intention.shown()));
         with_matching(
             filter,
             all,
@@ -82,14 +83,8 @@ pub async fn create(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
             "ID must be empty when creating a new intention",
         ));
     }
-    change(
-        &api,
-        &call,
-        IntentionWrite::Put,
-        sent,
-        &random_uuid().to_string(),
-    )
-    .await
+    let id = random_uuid().to_string();
+    change(&api, &call, IntentionWrite::Put, sent, &id).await
 }
 
 pub async fn by_id(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
@@ -123,7 +118,7 @@ pub async fn by_id(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn exact(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
-    let [source, destination] = pair(&call)?;
+    let (source, destination) = source_and_destination(&call)?;
     let peer = call
         .params
         .get("source")
@@ -133,10 +128,10 @@ pub async fn exact(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
         .to_owned();
     let (write, mut sent) = match call.method {
         Method::GET => {
-            let is_wanted = |own: &Intention| {
-                own.source.name == source
-                    && own.source.peer == peer
-                    && own.entry.name.eq_ignore_ascii_case(&destination)
+            let is_wanted = |intention: &Intention| {
+                intention.source.name == source
+                    && intention.source.peer == peer
+                    && intention.entry.name.eq_ignore_ascii_case(&destination)
             };
             return one(&api, &call, &json!(source).to_string(), &is_wanted).await;
         }
@@ -151,7 +146,8 @@ pub async fn exact(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     change(&api, &call, write, sent, "").await
 }
 
-/// Only the entries whose JSON contains `hint` are parsed.
+/// Responds with the first intention that `is_wanted` accepts. To save time, only the entries whose
+/// JSON contains `hint` are parsed.
 async fn one(
     api: &Api,
     call: &Call,
@@ -171,7 +167,8 @@ async fn one(
     found.reply(&intention.shown())
 }
 
-/// The id is empty in the form by names.
+/// Writes or deletes an intention. `id` is empty if the request addresses the intention by its
+/// source and destination.
 async fn change(
     api: &Api,
     call: &Call,
@@ -201,7 +198,8 @@ async fn change(
         ));
     }
     let json = codec::encode(&sent).to_string();
-    // It takes much more memory than its JSON, and many writes may wait.
+    // The decoded intention takes much more memory than its JSON, and many writes may be queued,
+    // so free it before waiting.
     drop(sent);
     write(api, call, EntryWrite::Intention(kind, json)).await?;
     let done = if id.is_empty() || kind == IntentionWrite::Delete {
@@ -227,7 +225,7 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let services = call
         .params
         .all("name")
-        .map(|name| service("name", name))
+        .map(|name| service_name("name", name))
         .collect::<Result<Vec<_>, _>>()?;
     if services.len() > NAMES_MAX {
         return Err(HttpError::bad(format!(
@@ -240,14 +238,15 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     let mut found = Entries::read(&api, &call, which).await?;
     found.meta.effective = Some(Options::parse(&call, &api.config)?.read.consistency);
-    let is_match = |own: &Intention, name: &str| {
+    let is_match = |intention: &Intention, name: &str| {
         if by_source {
-            own.is_from(name)
+            intention.is_from(name)
         } else {
-            own.is_to(name)
+            intention.is_to(name)
         }
     };
-    // The answer has an entry once for each name that matches it.
+
+    // The query returns an entry once for each name that matches it, so remove the duplicates.
     found.rows.order_by_cached_key(|row| row.key());
     found.rows.dedup_by_key(|row| row.key());
     let mut names = Vec::<(&str, &String)>::new();
@@ -256,6 +255,7 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             names.push((given, name));
         }
     }
+
     let mut all = Vec::new();
     let layout = api.layout(&call.params);
     for intention in found.rows.iter().flat_map(Intention::of_row) {
@@ -266,17 +266,19 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         if count > 0 {
             let shown = intention.shown();
             let decoded = size_of::<(Intention, ApiIntention)>() + intention.source.heap_bytes();
-            // Both are in lists that may be half empty.
+            // Count twice the size, because the decoded intention and its JSON are each kept in a
+            // growing vector that may be half empty.
             found
                 .memory
                 .add(2 * (decoded + count * to_json(&[[&shown]], layout).len()))?;
             all.push((intention, shown));
         }
     }
-    all.order_by_cached_key(|(own, _)| own.rank());
+    all.order_by_cached_key(|(intention, _)| intention.rank());
+
     let matches_of = |name: &str| {
         all.iter()
-            .filter(|(own, _)| is_match(own, name))
+            .filter(|(intention, _)| is_match(intention, name))
             .map(|(_, shown)| shown)
             .collect::<Vec<_>>()
     };
@@ -288,7 +290,7 @@ pub async fn matches(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     ))
 }
 
-/// A map in the order of the request.
+/// The intentions that match each name, serialized as a JSON object in the order of the request.
 struct Matches<'a>(Vec<(&'a str, Vec<&'a ApiIntention>)>);
 
 impl Serialize for Matches<'_> {
@@ -299,7 +301,7 @@ impl Serialize for Matches<'_> {
 
 pub async fn check(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     require_enabled(&api)?;
-    let [source, destination] = pair(&call)?;
+    let (source, destination) = source_and_destination(&call)?;
     let source_type = call.params.get("source-type");
     if !["", "consul"].contains(&source_type) {
         return Err(HttpError::internal(format!(
@@ -325,12 +327,13 @@ struct AuthorizeRequest {
     target: String,
     #[serde(rename = "ClientCertURI")]
     client_cert_uri: String,
-    /// No certificate is ever revoked.
+    /// The serial number is accepted but ignored, because certificates are never revoked.
     #[serde(rename = "ClientCertSerial")]
     _client_cert_serial: String,
 }
 
-/// The caller has verified the certificate, so only the name of its service counts here.
+/// Decides whether a client may connect to a service. The caller has already verified the client's
+/// certificate, so only the service name in the certificate's URI matters here.
 pub async fn authorize(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let sent: AuthorizeRequest = sent(&mut call).await?;
     let target = &*sent.target;
@@ -343,17 +346,15 @@ pub async fn authorize(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
     access::rights(&api, &call.caller)
         .await?
         .require(Resource::Service.write(target))?;
-    require_enabled(&api).map_err(|why| {
-        HttpError::internal(format!("failed getting intention match: {}", why.text))
+    require_enabled(&api).map_err(|error| {
+        HttpError::internal(format!("failed getting intention match: {}", error.text))
     })?;
     let rows = lookup::ask(&api, &call.caller, query::entries(of_destination(target))).await?;
-    let (is_authorized, reason) = match Intention::find(
-        &EntryTables::of(&rows),
-        intention::Call {
-            source: &client.service,
-            destination: target,
-        },
-    ) {
+    let connection = intention::Call {
+        source: &client.service,
+        destination: target,
+    };
+    let (is_authorized, reason) = match Intention::find(&EntryTables::of(&rows), connection) {
         Some(intention) => (intention.allows(), intention.reason()),
         None => (
             api.mesh().allows_by_default().await?,
@@ -364,14 +365,8 @@ pub async fn authorize(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
         .caches
         .reads
         .note(&(&of_destination(target), &call.caller), false);
-    Ok(cached.put(
-        reply(
-            &api,
-            &call,
-            &json!({ "Authorized": is_authorized, "Reason": reason }),
-        ),
-        0,
-    ))
+    let response = json!({ "Authorized": is_authorized, "Reason": reason });
+    Ok(cached.put(reply(&api, &call, &response), 0))
 }
 
 fn of_destination(name: &str) -> EntryQuery {
@@ -381,13 +376,13 @@ fn of_destination(name: &str) -> EntryQuery {
     }
 }
 
-fn pair(call: &Call) -> Result<[String; 2], HttpError> {
+fn source_and_destination(call: &Call) -> Result<(String, String), HttpError> {
     let source = required(call, "source")?;
     let destination = required(call, "destination")?;
-    Ok([
-        service("source", source)?,
-        service("destination", destination)?,
-    ])
+    Ok((
+        service_name("source", source)?,
+        service_name("destination", destination)?,
+    ))
 }
 
 fn required<'a>(call: &'a Call, name: &str) -> Result<&'a str, HttpError> {
@@ -396,8 +391,9 @@ fn required<'a>(call: &'a Call, name: &str) -> Result<&'a str, HttpError> {
         .ok_or_else(|| HttpError::internal(format!("required query parameter '{name}' not set")))
 }
 
-/// The name after a partition and a namespace, which mean nothing here.
-fn service(parameter: &str, text: &str) -> Result<String, HttpError> {
+/// Extracts the service name from `[partition/][namespace/]name`. Tribune has neither partitions
+/// nor namespaces, so they are ignored.
+fn service_name(parameter: &str, text: &str) -> Result<String, HttpError> {
     if text.matches('/').count() > 2 {
         return Err(HttpError::internal(format!(
             "{parameter} {text:?} is invalid: input can contain at most two '/'"
@@ -406,10 +402,12 @@ fn service(parameter: &str, text: &str) -> Result<String, HttpError> {
     Ok(text.rsplit('/').next().unwrap_or_default().to_owned())
 }
 
-/// One for another namespace must not apply to this one's service of the same name.
+/// Decodes the intention in the request body. An intention for another namespace or partition is
+/// rejected, because it would otherwise apply to the service of the same name in the default one.
 async fn sent_intention(call: &mut Call) -> Result<ApiIntention, HttpError> {
     let json = body(call, DECODE_FAILED).await?;
-    let refused = |why: String| Err(HttpError::bad(format!("{DECODE_FAILED}: json: {why}")));
+    let refused =
+        |message: String| Err(HttpError::bad(format!("{DECODE_FAILED}: json: {message}")));
     if !json.is_object() && !json.is_null() {
         return refused("the body is not an object".to_owned());
     }

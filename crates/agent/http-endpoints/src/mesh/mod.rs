@@ -1,4 +1,4 @@
-//! The routes of the service mesh, and the reads and writes of entries that they share.
+//! The routes of the service mesh, and their shared code to read and write configuration entries.
 
 pub mod ca;
 pub mod chain;
@@ -35,21 +35,22 @@ use tribune_mesh_rules::write::EntryWrite;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::query;
 
-/// The start of the error for a body that cannot be read.
+/// The start of the error message for a request body that cannot be decoded.
 const DECODE_FAILED: &str = "Request decode failed";
-/// Twice the largest entry, which may be sent with indentation.
+/// The size limit of a request body: twice the largest entry, to allow for indented JSON.
 const BODY_BYTES_MAX: usize = 1 << 20;
-/// More than the largest entry of intentions has. Each value may take half a kilobyte once decoded.
+/// The most JSON values in a request body. Each may take half a kilobyte once decoded. The largest
+/// valid `service-intentions` entry has fewer values than this.
 const VALUES_MAX: usize = 50_000;
-/// A write waits for its turn with so many copies of its JSON.
+/// How many copies of its JSON a queued write keeps in memory.
 const WRITE_COPIES: usize = 4;
 
-/// The entries of an answer, and its headers.
+/// The configuration entries that a read returned, with the metadata for the response's headers.
 struct Entries {
     rows: Vec<Arc<EntryRow>>,
     meta: Meta,
     cached: Cached,
-    /// For all that the request makes of them.
+    /// Accounts for the memory of the rows, and of everything that the request builds from them.
     memory: AnswerMemory,
 }
 
@@ -71,7 +72,7 @@ impl Entries {
                 .await
                 .map_err(HttpError::with_meta)?;
             let mut memory = AnswerMemory::new(api, call);
-            // A server shares the rows with its state.
+            // On a server, the rows are shared with the replicated state and take no extra memory.
             let is_copy = !api.config.role.server || api.membership.is_remote;
             let bytes =
                 |row: &Arc<EntryRow>| size_of_val(row) + if is_copy { row.bytes() } else { 0 };
@@ -90,14 +91,13 @@ impl Entries {
         self.reply_with(|_, memory| memory.json(value))
     }
 
-    /// Adds the headers to a response that is made of the rows.
+    /// Lets `make` build a response from the rows, and adds the query and cache headers to it.
     fn reply_with(
         self,
         make: impl FnOnce(&[Arc<EntryRow>], AnswerMemory) -> Result<Reply, HttpError>,
     ) -> Result<Reply, HttpError> {
-        Ok(self
-            .cached
-            .put(self.meta.put(make(&self.rows, self.memory)?), 0))
+        let reply = make(&self.rows, self.memory)?;
+        Ok(self.cached.put(self.meta.put(reply), 0))
     }
 }
 
@@ -105,7 +105,8 @@ fn reply(api: &Api, call: &Call, value: &impl Serialize) -> Reply {
     Reply::json(value, api.layout(&call.params))
 }
 
-/// False if the `cas` of the write does not hold. The primary datacenter carries it out.
+/// Writes a configuration entry, which is done by the primary datacenter. Returns false if the
+/// write's `cas` index does not match.
 async fn write(api: &Api, call: &Call, write: EntryWrite) -> Result<bool, HttpError> {
     options::refuse_tenancy(call)?;
     let mut memory = AnswerMemory::new(api, call);
@@ -121,28 +122,29 @@ async fn write(api: &Api, call: &Call, write: EntryWrite) -> Result<bool, HttpEr
     else {
         return Ok(false);
     };
-    keys.iter().for_each(|key| {
+    for key in &keys {
         call.notes
-            .name("changed", &format!("{}/{}", key.kind, key.name))
-    });
+            .name("changed", &format!("{}/{}", key.kind, key.name));
+    }
     Ok(true)
 }
 
-/// The JSON of a request. An error begins with `prefix`.
+/// Reads the request body as JSON. The message of a parse error starts with `prefix`.
 fn body(call: &mut Call, prefix: &'static str) -> BoxFuture<'static, Result<Value, HttpError>> {
     let body = std::mem::replace(&mut call.body, RequestBody::Whole(Default::default()));
     Box::pin(async move {
         let json = body.read(BODY_BYTES_MAX, too_large).await?;
         if size::count_values(&json) > VALUES_MAX {
-            let why = format!("the body has more than {VALUES_MAX} values, {OVER_LIMIT}");
-            return Err(HttpError::bad(why));
+            let message = format!("the body has more than {VALUES_MAX} values, {OVER_LIMIT}");
+            return Err(HttpError::bad(message));
         }
-        parse(&json).map_err(|why| HttpError::bad(format!("{prefix}: {why}")))
+        parse(&json).map_err(|error| HttpError::bad(format!("{prefix}: {error}")))
     })
 }
 
-/// The body as a struct, whose names match in any case. It may have no others.
+/// Decodes the request body into a struct. Field names are case-insensitive, and unknown fields are
+/// rejected.
 async fn sent<T: DeserializeOwned + Default>(call: &mut Call) -> Result<T, HttpError> {
     from_value(body(call, DECODE_FAILED).await?, Unknown::Refuse)
-        .map_err(|why| HttpError::bad(format!("{DECODE_FAILED}: {why}")))
+        .map_err(|error| HttpError::bad(format!("{DECODE_FAILED}: {error}")))
 }

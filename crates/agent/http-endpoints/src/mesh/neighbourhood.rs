@@ -1,7 +1,7 @@
-//! Reads the part of the catalog that the page of one service needs, so that its cost follows the
-//! neighbours of that service. It waits for no change.
+//! Reads only the part of the catalog that is needed to show one service, so that the cost depends
+//! on the number of its neighbours and not on the size of the catalog. These reads never block.
 //!
-//! Invariant: a part may have more instances than were asked for, but never fewer.
+//! Invariant: a part may contain more instances than were asked for, but never fewer.
 
 use tribune_cluster::shared_answer::Rows;
 use tribune_cluster::{ClusterError, Read};
@@ -17,13 +17,14 @@ pub(super) struct CatalogPart {
 }
 
 impl CatalogPart {
-    /// Without a neighbourhood, this reads all instances.
+    /// Reads the instances in the `wanted` neighbourhood. Reads all instances if `wanted` is
+    /// `None`, or if the server is too old to support the query.
     pub async fn read(
         api: &Api,
         wanted: Option<Neighbourhood>,
         options: &Options,
     ) -> Result<CatalogPart, HttpError> {
-        let at_once = Options {
+        let non_blocking = Options {
             read: Read {
                 wait: None,
                 ..options.read.clone()
@@ -31,7 +32,7 @@ impl CatalogPart {
             ..*options
         };
         if let Some(part) = wanted.map(query::neighbourhood) {
-            match api.read(part, &at_once).await {
+            match api.read(part, &non_blocking).await {
                 Err(error) if may_be_earlier_server(&error) => {}
                 answer => {
                     return Ok(CatalogPart {
@@ -41,14 +42,15 @@ impl CatalogPart {
                 }
             }
         }
-        let instances = api.read(query::all_instances(), &at_once).await?;
+        let instances = api.read(query::all_instances(), &non_blocking).await?;
         Ok(CatalogPart {
             instances,
             is_whole: true,
         })
     }
 
-    /// The part with these services and their sidecars. The whole catalog is not read again.
+    /// Reads the part of the catalog with the given services and their sidecars. If `self` already
+    /// holds the whole catalog, it is reused.
     pub async fn with_services(
         &self,
         api: &Api,
@@ -62,15 +64,11 @@ impl CatalogPart {
             });
         }
         let services = names.into_iter().map(ServiceName::from).collect_set();
-        CatalogPart::read(
-            api,
-            Some(Neighbourhood {
-                services,
-                has_callers: false,
-            }),
-            options,
-        )
-        .await
+        let wanted = Neighbourhood {
+            services,
+            has_callers: false,
+        };
+        CatalogPart::read(api, Some(wanted), options).await
     }
 
     /// True if access control has left instances out.
@@ -79,7 +77,8 @@ impl CatalogPart {
     }
 }
 
-/// A follower with a stalled disk reports `AnswerTooLong` if its leader cannot decode the query.
+/// Returns whether an error may mean that a server is too old for the query. That includes
+/// `AnswerTooLong`: a follower with a stalled disk reports it if its leader cannot decode a query.
 fn may_be_earlier_server(error: &HttpError) -> bool {
     [ClusterError::UnknownRequest, ClusterError::AnswerTooLong]
         .map(HttpError::from)

@@ -29,12 +29,13 @@ use tribune_state::{Caller, Rights, query};
 use super::{DECODE_FAILED, body};
 
 const TYPE_LINES: HeaderValue = HeaderValue::from_static("application/x-ndjson");
-/// A registration is shown without its defaults if no server answers in this time.
+/// A proxy's registration is shown without the central defaults if no server answers in this time.
 const DEFAULTS_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// One update in each line. The parameter `id` names the proxy, or `service` describes it.
-/// `format` is the newest one of plans that the proxy knows, and `running` says that it has had an
-/// earlier stream.
+/// Streams configuration updates to a proxy, as one JSON object per line.
+///
+/// The parameter `id` selects a registered proxy, or `service` describes one as JSON. `format` is
+/// the newest plan format that the proxy understands, and `running` means that it is reconnecting.
 pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/agent/connect/ca/leaf/")?;
     let format = call.params.get("format").parse().unwrap_or(1);
@@ -59,7 +60,8 @@ pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::streaming(TYPE_LINES, lines))
 }
 
-/// For a proxy that has no token of its own.
+/// Returns a function that yields the agent's current default token, for a proxy that has no token
+/// of its own.
 pub fn default_token(api: &Api) -> CurrentToken {
     let access = api.security.access.clone();
     Arc::new(move || access.default_token())
@@ -88,39 +90,33 @@ pub async fn xds_clients(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
 
 pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let report = Report::deserialize(&body(&mut call, DECODE_FAILED).await?);
-    accept(
-        api,
-        call.caller,
-        report.map_err(|why| HttpError::bad(why.to_string()))?,
-    )
-    .await?;
+    let report = report.map_err(|error| HttpError::bad(error.to_string()))?;
+    accept(api, call.caller, report).await?;
     Ok(Reply::done())
 }
 
-/// Passes the report of a proxy on.
+/// Handles a report from a proxy: records it on this agent, or forwards it to the leader.
 ///
 /// # Errors
-/// If the caller may not speak for its services, or there is no leader.
+/// Fails if the caller may not report for the proxy's services, or if there is no leader.
 pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), HttpError>> {
     boxed(async move {
         match (report, &api.local) {
             (Report::Listening(id), Some(local)) => {
+                let rights = access::rights(&api, &caller).await?;
                 local
-                    .request_with(
-                        Request::ProbeNow(id.into()),
-                        access::rights(&api, &caller).await?,
-                    )
+                    .request_with(Request::ProbeNow(id.into()), rights)
                     .await?;
             }
-            (Report::Calls(service, sources), _) => drop(
+            (Report::Calls(service, sources), _) => {
                 api.cluster
                     .signal(Signal::ReportTraffic(service, sources), caller)
-                    .await?,
-            ),
+                    .await?;
+            }
             (Report::Traffic(calls), _) => report_calls(&api, caller, calls).await?,
             (Report::Applied(version), _) => api.caches.mesh.roster.confirm(version, None),
-            (Report::AppliedInPart(version, why), _) => {
-                api.caches.mesh.roster.confirm(version, Some(&why))
+            (Report::AppliedInPart(version, reason), _) => {
+                api.caches.mesh.roster.confirm(version, Some(&reason))
             }
             (Report::Alive(version), _) => api.caches.mesh.roster.note_alive(version),
             (Report::Listening(_), None) => {}
@@ -129,7 +125,8 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
     })
 }
 
-/// While a server runs an earlier version, the leader takes only the counts.
+/// Sends a proxy's call statistics to the leader. While a server runs an older version, falls back
+/// to a report that contains only the counts.
 async fn report_calls(
     api: &Api,
     caller: Caller,
@@ -154,7 +151,8 @@ async fn report_calls(
     }
 }
 
-/// Merges the central defaults into a proxy's registration. The task ends when they may change.
+/// Merges the central defaults from configuration entries into a proxy's registration. The returned
+/// task completes when those defaults may have changed.
 pub(crate) async fn add_defaults(
     api: &Api,
     caller: &Caller,

@@ -1,5 +1,7 @@
-//! Exported services in the form of Consul's experimental resource API. Each is a configuration
-//! entry of a kind that no list shows. Source: the requests of the Go client 1.35.
+//! Exported services in the format of Consul's experimental resource API. Each resource is stored
+//! as a configuration entry of a kind that is hidden from lists.
+//!
+//! Source: the requests of the Go client 1.35.
 
 use std::sync::Arc;
 
@@ -65,13 +67,14 @@ pub async fn exported_services(api: Arc<Api>, mut call: Call) -> Result<Reply, H
             })
         }
     };
-    if let Some(change) = change
-        && !write(&api, &call, change).await?
-    {
-        return Err(HttpError::new(
-            StatusCode::CONFLICT,
-            "the resource has another version",
-        ));
+    if let Some(change) = change {
+        let is_written = write(&api, &call, change).await?;
+        if !is_written {
+            return Err(HttpError::new(
+                StatusCode::CONFLICT,
+                "the resource has another version",
+            ));
+        }
     }
     if call.method == Method::DELETE {
         return Ok(reply(&api, &call, &json!({})));

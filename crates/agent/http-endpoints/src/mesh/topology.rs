@@ -1,8 +1,8 @@
-//! `/v1/internal/ui/service-topology/<name>`: the services of this datacenter that a service is set
-//! up to call, and those that are set up to call it.
+//! `/v1/internal/ui/service-topology/<name>`: the services in this datacenter that a service is
+//! configured to call, and those that are configured to call it.
 //!
-//! Source: transcripts/internal/ui.txt, which has only a service without neighbours. Each neighbour
-//! has the recorded form of `ui/services`.
+//! Source: transcripts/internal/ui.txt, which records only a service without neighbours. Each
+//! neighbour uses the format that was recorded for `ui/services`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,7 +36,8 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     }
     let options = Options::parse(&call, &api.config)?;
     let all_entries = query::entries(EntryQuery::List(String::new()));
-    // No node has the empty name, so this reads only the index of the whole catalog.
+    // No node has an empty name, so the node query returns no rows. Its purpose is to get, and to
+    // block on, the index of the whole catalog.
     let Both {
         first: whole,
         second: rows,
@@ -58,22 +59,24 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
         datacenter,
     };
     let pairs = declarations.pairs(Some(&name), &mut memory)?.pairs;
-    let mut ends = vec![&*name];
-    ends.extend(
-        pairs
-            .iter()
-            .flat_map(|pair| [&*pair.source, &*pair.destination]),
-    );
-    let neighbours = callers.with_services(&api, ends, &options).await?;
-    // Without servers, a client agent answers from copies of different ages.
+
+    let mut names = vec![&*name];
+    for pair in pairs.iter() {
+        names.push(&pair.source);
+        names.push(&pair.destination);
+    }
+    let neighbours = callers.with_services(&api, names, &options).await?;
+
+    // Without servers, a client agent answers from copies of different ages. Report the oldest.
     for part in [&callers, &neighbours] {
-        let own = api.meta(part.instances.shared(), &options);
-        meta.last_contact_ms = meta.last_contact_ms.max(own.last_contact_ms);
-        if own.index < whole.shared().answer().index.0 {
-            meta.index = meta.index.min(own.index);
+        let part_meta = api.meta(part.instances.shared(), &options);
+        meta.last_contact_ms = meta.last_contact_ms.max(part_meta.last_contact_ms);
+        if part_meta.index < whole.shared().answer().index.0 {
+            meta.index = meta.index.min(part_meta.index);
         }
     }
     meta.is_filtered = callers.is_filtered() || neighbours.is_filtered();
+
     let outgoing = pairs
         .iter()
         .filter(|pair| pair.is_from(&name) && pair.datacenter.is_empty());
@@ -85,7 +88,7 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
         protocol: protocol.unwrap_or_default().to_string(),
         transparent_proxy: summarize(vec![&name])
             .iter()
-            .any(|own| own.transparent_proxy),
+            .any(|summary| summary.transparent_proxy),
         upstreams: summarize(outgoing.map(|pair| &*pair.destination).collect()),
         downstreams: summarize(incoming.map(|pair| &*pair.source).collect()),
         filtered_by_acls: meta.is_filtered,

@@ -1,5 +1,5 @@
-//! `/v1/connect/traffic`: who calls whom, how those calls go, and which intention decides. Consul
-//! has no such route.
+//! `/v1/connect/traffic`: which services call which others, how those calls fare, and which
+//! intention applies to them. Consul has no such route.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -34,23 +34,28 @@ use super::declared::{Declarations, PAIR_BYTES, Pair, needed_for};
 use super::neighbourhood::CatalogPart;
 use crate::folded_health::FoldedHealth;
 
-/// The memory of a point of a history in all its forms, without its JSON.
+/// The estimated memory for all copies of one data point in a call history, excluding its JSON.
 const POINT_BYTES: usize = 128;
 
+/// What is known about one pair of a calling and a called service.
 #[derive(Default)]
 struct Evidence {
     calls: PairCalls,
     is_declared: bool,
-    /// Known only while its calls fail.
+    /// True if the destination speaks plain TCP. Computed only while the pair's calls are failing.
     is_tcp: bool,
 }
 
-/// The pairs that proxies have seen, and the ones that the plans of proxies lead to.
+/// Lists the pairs of services between which proxies have seen calls, and the pairs that are
+/// configured as upstreams or routes.
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     api.mesh().require_enabled()?;
     let service = call.params.find("service").filter(|name| !name.is_empty());
     let rights = access::rights(&api, &call.caller).await?;
-    service.map_or(Ok(()), |name| rights.require(Resource::Service.read(name)))?;
+    if let Some(name) = service {
+        rights.require(Resource::Service.read(name))?;
+    }
+
     let mut all = Entries::read(&api, &call, EntryQuery::List(String::new())).await?;
     let entries = &EntryTables::of(&all.rows);
     let datacenter = &api.config.node.datacenter;
@@ -70,6 +75,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     for pair in declared.pairs {
         pairs.entry(pair).or_default().is_declared = true;
     }
+
     let Reported { list, span } = reported(&api, &call.caller, service).await?;
     for calls in list.pairs {
         let points = calls.hour.as_ref().map_or(0, |hour| hour.points.len());
@@ -81,6 +87,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         };
         pairs.entry(pair).or_default().calls = calls;
     }
+
     let filter = RowFilter::new(&rights);
     pairs.retain(|Pair { destination, .. }, _| {
         destination == WILDCARD || filter.shows(Resource::Intention, destination)
@@ -94,10 +101,12 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let hides_instances = callers.is_filtered() || neighbours.is_filtered();
     let catalog = neighbours.instances;
     let is_filtered = filter.is_filtered() || list.is_filtered || hides_instances;
-    // Proxies and the leader count under a wildcard what they have no room for.
+
+    // When proxies or the leader track too many pairs, they count the rest under a wildcard.
     let uncounted =
         pairs.remove_if(|pair, _| pair.source == WILDCARD || pair.destination == WILDCARD);
     let incomplete: Vec<_> = uncounted.map(|(pair, _)| pair.destination).collect();
+
     let mut destinations: Vec<_> = pairs.keys().map(|pair| pair.destination.clone()).collect();
     destinations.dedup();
     let intentions = EntryQuery::Intentions {
@@ -113,13 +122,13 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         hides_instances,
     );
     if service.is_some() && span.is_some() {
-        // A pair that is only declared has an hour without calls.
+        // A pair that is configured but has seen no calls gets an empty history.
         for evidence in pairs.values_mut() {
             evidence.calls.hour.get_or_insert_default();
         }
     }
     mark_tcp(&mut pairs, entries, &catalog);
-    let pairs = judged(pairs, &EntryTables::of(&found.rows), default_action);
+    let pairs = with_verdicts(pairs, &EntryTables::of(&found.rows), default_action);
     let reply = all.memory.json(&Traffic {
         default_action,
         pairs,
@@ -135,41 +144,39 @@ fn routed_callers(
     via: SortedMap<String, SortedSet<Pair>>,
     filter: &RowFilter<'_>,
 ) -> Vec<RoutedCaller> {
-    let shows = |name: &String| filter.shows(Resource::Service, name);
-    let callers = via
-        .into_iter()
-        .filter(|(source, _)| shows(source))
-        .map(|(source, pairs)| {
-            let mut targets = Vec::new();
-            let mut remote_targets = Vec::new();
-            for pair in pairs.into_iter().filter(|pair| shows(&pair.destination)) {
-                let Pair {
-                    destination: service,
-                    datacenter,
-                    ..
-                } = pair;
-                if datacenter.is_empty() {
-                    targets.push(service);
-                } else {
-                    remote_targets.push(RemoteTarget {
-                        service,
-                        datacenter,
-                    });
-                }
+    let mut callers = Vec::new();
+    for (source, pairs) in via {
+        if !filter.shows(Resource::Service, &source) {
+            continue;
+        }
+        let mut targets = Vec::new();
+        let mut remote_targets = Vec::new();
+        for pair in pairs {
+            if !filter.shows(Resource::Service, &pair.destination) {
+                continue;
             }
-            RoutedCaller {
-                source,
-                targets,
-                remote_targets,
+            if pair.datacenter.is_empty() {
+                targets.push(pair.destination);
+            } else {
+                remote_targets.push(RemoteTarget {
+                    service: pair.destination,
+                    datacenter: pair.datacenter,
+                });
             }
+        }
+        callers.push(RoutedCaller {
+            source,
+            targets,
+            remote_targets,
         });
-    callers.collect()
+    }
+    callers
 }
 
-/// What the leader knows.
+/// The call statistics that proxies have reported to the leader.
 struct Reported {
     list: PairList,
-    /// None if a server runs an earlier version.
+    /// The time span of the call histories. `None` if a server is too old to keep histories.
     span: Option<HistorySpan>,
 }
 
@@ -200,7 +207,7 @@ async fn reported(
             });
             return Ok(Reported { list: *list, span });
         }
-        // A server runs an earlier version.
+        // A server runs an older version, so fall back to the plain counts below.
         Ok(_) | Err(ClusterError::UnknownRequest) => {}
         Err(error) => return Err(error),
     }
@@ -208,7 +215,8 @@ async fn reported(
     if let SignalOutcome::Traffic(seen) =
         api.cluster.signal(Signal::Traffic, caller.clone()).await?
     {
-        let is_wanted = |name: &str| service.is_none_or(|own| own.eq_ignore_ascii_case(name));
+        let is_wanted =
+            |name: &str| service.is_none_or(|selected| selected.eq_ignore_ascii_case(name));
         let wanted = seen
             .into_iter()
             .filter(|(to, from, _)| is_wanted(to) || is_wanted(from));
@@ -243,11 +251,12 @@ fn of_counts((destination, source, calls): (String, String, Calls)) -> PairCalls
 #[derive(Default)]
 struct Registered<'a> {
     instances: Vec<&'a Instance>,
-    /// Its sidecars, or the instances of a gateway.
+    /// The service's sidecars or, if the service is a gateway, its own instances.
     proxies: Vec<&'a Instance>,
 }
 
-/// The registered services of the pairs, under the names that the pairs have for them.
+/// Describes each registered service that appears in a pair, keyed by the name as the pair spells
+/// it.
 fn services(
     pairs: &SortedMap<Pair, Evidence>,
     catalog: &[Instance],
@@ -267,8 +276,8 @@ fn services(
         .collect();
     for instance in catalog {
         let row = &instance.service;
-        if let Some(own) = registered.get_mut(row.service.folded().as_str()) {
-            own.instances.push(instance);
+        if let Some(service) = registered.get_mut(row.service.folded().as_str()) {
+            service.instances.push(instance);
         }
         let served = if is_sidecar(row) {
             &row.proxy_destination
@@ -276,11 +285,12 @@ fn services(
             &row.service
         };
         if !row.kind.is_empty()
-            && let Some(own) = registered.get_mut(served.folded().as_str())
+            && let Some(service) = registered.get_mut(served.folded().as_str())
         {
-            own.proxies.push(instance);
+            service.proxies.push(instance);
         }
     }
+
     let health = FoldedHealth::new(catalog);
     let received = pairs
         .iter()
@@ -288,30 +298,34 @@ fn services(
     let counted: HashSet<&str> = received
         .map(|(pair, _)| pair.destination.as_str())
         .collect();
-    let describe = |name: &str| {
-        let Registered { instances, proxies } = registered.get(&name.to_lowercase())?;
-        let kind = instances.first()?.service.kind.to_string();
+
+    let mut services = Vec::new();
+    for name in names {
+        let Some(Registered { instances, proxies }) = registered.get(&name.to_lowercase()) else {
+            continue;
+        };
+        let Some(first) = instances.first() else {
+            continue;
+        };
         let mut counts = HealthCounts::default();
-        instances
-            .iter()
-            .for_each(|instance| counts.add(health.of(instance)));
+        for instance in instances {
+            counts.add(health.of(instance));
+        }
         let reporting = announcements.reporting(proxies, hides_instances);
         let is_counted = match reporting {
             Some(Reporting::Complete) => true,
             Some(Reporting::Silent) => false,
             Some(Reporting::Partial) | None => counted.contains(name),
         };
-        Some((
-            name.to_owned(),
-            TrafficService {
-                status: counts.overall(),
-                kind,
-                is_counted,
-                reporting,
-            },
-        ))
-    };
-    names.into_iter().filter_map(describe).collect_map()
+        let service = TrafficService {
+            status: counts.overall(),
+            kind: first.service.kind.to_string(),
+            is_counted,
+            reporting,
+        };
+        services.push((name.to_owned(), service));
+    }
+    services.into_iter().collect_map()
 }
 
 fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalog: &[Instance]) {
@@ -348,20 +362,20 @@ fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalo
     }
 }
 
-fn judged(
+/// Builds the response's rows, adding to each pair the intention that applies to it.
+fn with_verdicts(
     pairs: SortedMap<Pair, Evidence>,
     entries: &EntryTables,
     default: Verdict,
 ) -> Vec<TrafficPair> {
     let mut intentions = IntentionIndex::new(entries);
-    let judge = |(
-        Pair {
+    let mut rows = Vec::new();
+    for (pair, evidence) in pairs {
+        let Pair {
             destination,
             source,
             datacenter,
-        },
-        evidence,
-    )| {
+        } = pair;
         let Evidence {
             calls,
             is_declared,
@@ -385,7 +399,7 @@ fn judged(
                 cause: cause.text().to_owned(),
             })
         });
-        TrafficPair {
+        rows.push(TrafficPair {
             source,
             destination,
             datacenter,
@@ -396,9 +410,9 @@ fn judged(
             intention: intention.map(Intention::name).unwrap_or_default(),
             failure,
             history: calls.hour.map(|hour| history(*hour)),
-        }
-    };
-    pairs.into_iter().map(judge).collect()
+        });
+    }
+    rows
 }
 
 fn history(CallHistory { total, points }: CallHistory) -> PairHistory {

@@ -28,7 +28,8 @@ use super::members;
 /// The limit of a request body: the settings are a few numbers and two tags.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
-/// The settings. The configured values are shown until the cluster has its own.
+/// Returns the autopilot settings. Until the cluster has stored any, this shows the values from the
+/// agent's configuration.
 ///
 /// Source: transcripts status/basic, status/paths.
 pub async fn configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -42,19 +43,22 @@ pub async fn configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError
     Ok(Reply::json(&to_wire(row), api.layout(&call.params)))
 }
 
-/// Replaces the settings; with `cas`, only if their last change has that index. A field that is
-/// absent gets the default.
+/// Replaces the autopilot settings. With `cas`, does so only if their modify index matches. An
+/// absent field gets its default value.
 ///
 /// Source: transcripts status/basic, status/paths.
 pub async fn configure(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
     let layout = api.layout(&call.params);
-    let cas = match call.params.find("cas").map(|text| (text, parse_u64(text))) {
-        Some((text, None)) => {
-            let why = messages::not_a_u64(text);
-            return Err(HttpError::bad(format!("Error parsing cas value: {why}")));
+    let cas = match call.params.find("cas") {
+        None => None,
+        Some(text) => {
+            let Some(index) = parse_u64(text) else {
+                let error = messages::not_a_u64(text);
+                return Err(HttpError::bad(format!("Error parsing cas value: {error}")));
+            };
+            Some(Index(index))
         }
-        cas => cas.and_then(|(_, index)| index).map(Index),
     };
     let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
     let settings: wire::AutopilotConfiguration = decode(&body, Unknown::Refuse)
@@ -66,7 +70,7 @@ pub async fn configure(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let command = Command::System(SystemCommand::Autopilot(Box::new(set)));
     match api.cluster.propose(command, write).await? {
         Outcome::Flag(is_done) => Ok(Reply::json(&is_done, layout)),
-        Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
+        Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
         other => Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
     }
 }
@@ -91,7 +95,7 @@ fn to_wire(row: AutopilotRow) -> wire::AutopilotConfiguration {
     }
 }
 
-/// The settings of the configuration, which a new cluster gets.
+/// Returns the autopilot settings that a new cluster starts with, taken from the configuration.
 pub fn first_settings(config: &AutopilotConfig) -> AutopilotSettings {
     AutopilotSettings {
         cleanup_dead_servers: config.cleanup_dead_servers,
@@ -144,13 +148,14 @@ pub async fn health(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(reply)
 }
 
-/// The same with the role of each server. The status is always 200.
+/// Reports the health and the Raft role of each server. Unlike `health`, this responds with status
+/// 200 even if a server is unhealthy.
 ///
 /// Source: transcripts/status/paths.txt.
 pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let mut members = members(&api, &call, false).await?;
-    // The leader is the first of the voters.
+    // Sort the leader first, so that it also comes first in the list of voters.
     members.order_by_key(|member| !member.is_leader);
     let id = |member: &MemberStatus| member.server.node_id.to_string();
     let voters = members
@@ -177,10 +182,12 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let meta = node
             .and_then(|(node, _)| node.meta.as_ref())
             .map(Into::into);
-        let status = match (member.is_leader, member.is_voter) {
-            (true, _) => "leader",
-            (false, true) => "voter",
-            (false, false) => "non-voter",
+        let status = if member.is_leader {
+            "leader"
+        } else if member.is_voter {
+            "voter"
+        } else {
+            "non-voter"
         };
         wire::ServerState {
             id: id(member),
@@ -220,7 +227,8 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&answer, api.layout(&call.params)))
 }
 
-/// The release of a server; one that the pool does not know has that of this one.
+/// Returns the version in a server's gossip tags. If the gossip pool does not know the server,
+/// returns this agent's version.
 fn version(api: &Api, member: &MemberStatus) -> String {
     let members = api.membership.agents();
     let found = members
@@ -233,7 +241,7 @@ fn version(api: &Api, member: &MemberStatus) -> String {
         .to_owned()
 }
 
-/// The number of voters that may fail now.
+/// Returns how many more voters can fail without the cluster losing its quorum.
 pub fn failure_tolerance(members: &[MemberStatus]) -> u64 {
     let voters = members.iter().filter(|member| member.is_voter);
     let healthy = voters
@@ -243,11 +251,11 @@ pub fn failure_tolerance(members: &[MemberStatus]) -> u64 {
     healthy.saturating_sub(voters.count() / 2 + 1) as u64
 }
 
-/// Why servers are not healthy.
+/// The facts that are needed to explain why a server is unhealthy.
 struct Reasons {
-    /// The disks of the servers, by the ids of their nodes.
+    /// The health of each agent's disk, by node id.
     disks: HashMap<String, DiskHealth>,
-    /// The last entry of the leader.
+    /// The highest log index that any server has, which is the leader's last entry.
     last: u64,
 }
 
@@ -267,12 +275,16 @@ impl Reasons {
         self.disks.get(&member.server.node_id.to_string()).copied()
     }
 
-    /// Empty for a healthy server.
+    /// Explains why a server is unhealthy. Returns an empty string for a healthy server.
     fn of(&self, member: &MemberStatus) -> String {
+        if member.stable_ms.is_some() {
+            return String::new();
+        }
+        if !member.is_alive {
+            return "it does not answer: check its machine and network".to_owned();
+        }
         let missing = self.last.saturating_sub(member.last);
         match self.disk(member) {
-            _ if member.stable_ms.is_some() => String::new(),
-            _ if !member.is_alive => "it does not answer: check its machine and network".to_owned(),
             Some(DiskHealth::Full) => "its disk is full: free some space".to_owned(),
             Some(DiskHealth::Unwritable) => {
                 "its data directory cannot be written: see its log".to_owned()

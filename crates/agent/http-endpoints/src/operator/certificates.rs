@@ -1,4 +1,4 @@
-//! `/v1/operator/certificates`: when the certificates of this agent end, and the rotation of the
+//! `/v1/operator/certificates`: when this agent's certificates expire, and the rotation of the
 //! built-in CA. Consul has no such routes.
 
 use std::sync::Arc;
@@ -28,17 +28,17 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let roots = roots
             .iter()
             .flat_map(|root| CertificateInfo::parse_pem(root.root_cert.as_bytes()));
-        let usage = "auto_encrypt";
-        let is_ca = true;
         used.extend(roots.map(|info| UsedCertificate {
-            usage,
-            is_ca,
+            usage: "auto_encrypt",
+            is_ca: true,
             file: String::new(),
             info,
         }));
     }
     let mut others = api.membership.lan.members();
-    others.retain(|it| it.status != MemberStatus::Left && *it.name != *api.config.node.name);
+    others.retain(|member| {
+        member.status != MemberStatus::Left && *member.name != *api.config.node.name
+    });
     let expiring = others.iter().filter_map(|member| {
         Some((
             member.name.to_string(),
@@ -79,7 +79,7 @@ pub async fn rotate(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .call(ServerCall::RotateRoot, call.caller)
         .await?
     {
-        CallOutcome::Failed(why) => Err(HttpError::internal(why)),
+        CallOutcome::Failed(message) => Err(HttpError::internal(message)),
         _ => Ok(Reply::done()),
     }
 }

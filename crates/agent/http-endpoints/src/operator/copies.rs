@@ -1,5 +1,6 @@
-//! `/v1/operator/copies` and `/v1/operator/promote/`: where a datacenter's copies differ from their
-//! sources, and the move of the primary. Consul has no such routes.
+//! `/v1/operator/copies` shows and resolves differences between the data that a datacenter has
+//! replicated and its source. `/v1/operator/promote/` makes another datacenter the primary. Consul
+//! has no such routes.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use tribune_cluster::server_call::{
 use tribune_http_api::{Api, Call, HttpError, options};
 use tribune_http_server::Reply;
 
-/// Enough for thousands of names.
+/// The size limit of a request to settle differences, which is enough for thousands of names.
 const BODY_BYTES_MAX: usize = 512 << 10;
 
 pub async fn differences(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -27,7 +28,8 @@ pub async fn differences(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     reply(outcome, api.layout(&call.params))
 }
 
-/// The response has the differences that were settled.
+/// Resolves differences between this datacenter's copies and their sources, and responds with the
+/// differences that were resolved.
 pub async fn settle(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let too_large = |_, _| "the body is too large: settle fewer names at once".to_owned();
@@ -48,12 +50,13 @@ fn server_call(call: CopyCall) -> ServerCall {
 fn reply(outcome: Result<CallOutcome, ClusterError>, layout: Layout) -> Result<Reply, HttpError> {
     match outcome? {
         CallOutcome::Copies(CopyOutcome::Differences(all)) => Ok(Reply::json(&all, layout)),
-        CallOutcome::Failed(why) => Err(HttpError::bad(why)),
+        CallOutcome::Failed(message) => Err(HttpError::bad(message)),
         _ => Err(ClusterError::UnknownRequest.into()),
     }
 }
 
-/// 409 if it is refused, or has not ended in time.
+/// Makes a datacenter the primary. Responds with 409 if the promotion is refused, or does not
+/// finish in time.
 pub async fn promote(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     run_promotion(&api, call, false).await
 }
@@ -79,22 +82,24 @@ async fn run_promotion(api: &Api, call: Call, is_dry_run: bool) -> Result<Reply,
             return Err(HttpError::bad(format!("there is no datacenter {name:?}")));
         }
         Err(PromotionError::Cluster(
-            why @ (ClusterError::NoLeader | ClusterError::LeadershipLost),
+            error @ (ClusterError::NoLeader | ClusterError::LeadershipLost),
         )) => {
             return Err(HttpError::internal(format!(
-                "{name} has not answered ({why}): see `tribune operator datacenters`"
+                "{name} has not answered ({error}): see `tribune operator datacenters`"
             )));
         }
         Err(PromotionError::Cluster(error)) => return Err(error.into()),
-        report => report.map_err(|why| HttpError::new(StatusCode::CONFLICT, why.to_string()))?,
+        report => {
+            report.map_err(|error| HttpError::new(StatusCode::CONFLICT, error.to_string()))?
+        }
     };
     if is_dry_run || report.is_done {
         return Ok(Reply::json(&report, api.layout(&call.params)));
     }
-    let why = if options.is_forced || report.obstacles.is_empty() {
+    let message = if options.is_forced || report.obstacles.is_empty() {
         format!("{name} has not taken over yet: see the log of its leader")
     } else {
         format!("{}. Nothing was changed", report.obstacles.join("; "))
     };
-    Err(HttpError::new(StatusCode::CONFLICT, why))
+    Err(HttpError::new(StatusCode::CONFLICT, message))
 }

@@ -10,7 +10,7 @@ use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_http_api::{Api, Call, HttpError, options};
 use tribune_http_server::Reply;
 
-/// This agent's datacenter first, and then the nearest.
+/// Reports the status of each datacenter: this agent's own first, and then the others by distance.
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let federation = api
         .membership
@@ -19,24 +19,32 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .ok_or(ClusterError::UnknownRequest)?;
     let caller = &call.caller;
     let prefix = call.params.get("prefix");
-    let reports = federation.ask_all(|it, _| async move {
-        it.call(ServerCall::Report(prefix.to_owned()), caller.clone())
+    let reports = federation.ask_all(|cluster, _| async move {
+        cluster
+            .call(ServerCall::Report(prefix.to_owned()), caller.clone())
             .await
     });
     let reports = reports.await;
     let pool = federation.datacenters().await;
     let conflicts = federation.name_conflicts().await;
-    let home = pool.iter().find(|it| it.is_named(federation.home()));
-    let is_cut_off = !api.config.role.server && reports.first().is_some_and(|(_, it)| it.is_err());
-    let status = |(name, outcome): (String, _)| {
-        let found = pool.iter().find(|it| it.is_named(&name));
-        let servers = found.iter().flat_map(|it| &it.servers);
+    let home = pool
+        .iter()
+        .find(|datacenter| datacenter.is_named(federation.home()));
+    // A client agent reaches other datacenters only through its own servers, whose report is first.
+    let is_cut_off =
+        !api.config.role.server && reports.first().is_some_and(|(_, outcome)| outcome.is_err());
+
+    let mut statuses = Vec::new();
+    for (name, outcome) in reports {
+        let found = pool.iter().find(|datacenter| datacenter.is_named(&name));
+        let servers = found.iter().flat_map(|datacenter| &datacenter.servers);
         let conflict = conflicts
             .iter()
-            .find(|it| it.is_about(&name))
+            .find(|conflict| conflict.is_about(&name))
             .map(ToString::to_string);
         let (report, error) = match outcome {
-            // The report of one cluster would pass for that of the whole datacenter.
+            // Several clusters use this datacenter's name. The report of one of them would be
+            // mistaken for that of the whole datacenter, so show the conflict instead.
             _ if conflict.is_some() => (None, conflict.as_deref().unwrap_or_default()),
             Ok(CallOutcome::Report(report)) => (Some(report), ""),
             Ok(_) | Err(ClusterError::UnknownRequest) => (None, "it runs an earlier version"),
@@ -46,22 +54,20 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             ),
             Err(_) => (None, NO_SERVER_ANSWERS),
         };
-        let other = found.filter(|_| name != federation.home());
-        DatacenterStatus {
+        let round_trip_ms = match (found, home) {
+            (Some(other), Some(home)) if name != federation.home() => other.round_trip_ms(home),
+            _ => None,
+        };
+        statuses.push(DatacenterStatus {
             servers: servers.clone().count(),
             alive_servers: servers.filter(|server| server.is_alive).count(),
-            round_trip_ms: other
-                .zip(home)
-                .and_then(|(other, home)| other.round_trip_ms(home)),
+            round_trip_ms,
             error: error.to_owned(),
             report,
             name,
-        }
-    };
-    Ok(Reply::json(
-        &reports.into_iter().map(status).collect::<Vec<_>>(),
-        api.layout(&call.params),
-    ))
+        });
+    }
+    Ok(Reply::json(&statuses, api.layout(&call.params)))
 }
 
 pub async fn test(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -82,15 +88,9 @@ pub async fn test(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn remove(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    match api
-        .cluster
-        .call(
-            ServerCall::RemoveDatacenter(name(&api, &call)?),
-            call.caller,
-        )
-        .await?
-    {
-        CallOutcome::Failed(why) => Err(HttpError::bad(why)),
+    let request = ServerCall::RemoveDatacenter(name(&api, &call)?);
+    match api.cluster.call(request, call.caller).await? {
+        CallOutcome::Failed(message) => Err(HttpError::bad(message)),
         _ => Ok(Reply::done()),
     }
 }

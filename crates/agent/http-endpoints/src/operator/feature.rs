@@ -23,10 +23,10 @@ use tribune_state::{Command, Index, Outcome, query};
 /// The limit of a request body, which has one field.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
-/// Present while the cluster has no gates yet.
+/// The response header that is set while the cluster has not initialized its feature gates.
 const UNINITIALIZED: HeaderName = HeaderName::from_static("x-consul-feature-gates-uninitialized");
 
-/// All gates.
+/// Lists all feature gates.
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let (meta, gates) = gates(&api, &options).await?;
@@ -41,7 +41,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(reply)
 }
 
-/// One gate.
+/// Returns the feature gate whose name is in the path.
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let name = name(&call)?;
@@ -50,7 +50,8 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(meta.put(Reply::json(&gate, api.layout(&call.params))))
 }
 
-/// Sets a gate; with `cas` other than 0, only if the last change of any gate has that index.
+/// Enables or disables a feature gate. A non-zero `cas` must equal the index of the last change to
+/// any gate.
 pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
     let layout = api.layout(&call.params);
@@ -72,12 +73,12 @@ pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let set = FeatureGatesSet {
         gates: [(name.clone(), change.enabled)].into_iter().collect_map(),
         source: GateSource::Operator,
-        cas: Some(Index(cas)).filter(|cas| cas.0 > 0),
+        cas: if cas > 0 { Some(Index(cas)) } else { None },
     };
     let command = Command::System(SystemCommand::FeatureGates(Box::new(set)));
     let applied = match api.cluster.propose(command, write).await? {
         Outcome::Flag(is_done) => is_done,
-        Outcome::Refused(why) => return Err(HttpError::internal(why.to_string())),
+        Outcome::Refused(refusal) => return Err(HttpError::internal(refusal.to_string())),
         other => return Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
     };
     let gates = gates(&api, &options).await?.1.ok_or_else(uninitialized)?;
@@ -90,7 +91,7 @@ pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     ))
 }
 
-/// The name at the end of the path.
+/// Returns the name of the feature gate at the end of the path. Fails if there is no such gate.
 fn name(call: &Call) -> Result<String, HttpError> {
     let name = call.rest_or("the path must end with the name of a feature gate")?;
     if is_known(&name) {
@@ -102,8 +103,8 @@ fn name(call: &Call) -> Result<String, HttpError> {
 }
 
 fn uninitialized() -> HttpError {
-    let why = "there are no feature gates until all servers have version 2.1: try again later";
-    HttpError::new(StatusCode::SERVICE_UNAVAILABLE, why)
+    let message = "there are no feature gates until all servers have version 2.1: try again later";
+    HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
 async fn gates(api: &Api, options: &Options) -> Result<(Meta, Option<FeatureGates>), HttpError> {
@@ -111,7 +112,8 @@ async fn gates(api: &Api, options: &Options) -> Result<(Meta, Option<FeatureGate
     Ok((api.meta(gates.shared(), options), gates.clone()))
 }
 
-/// A gate with its state. The cluster only has gates if all servers are new enough for them.
+/// Describes a feature gate and its state. Every gate is `eligible`, because a cluster has gates
+/// only once all of its servers support them.
 fn shown(name: &str, gates: &FeatureGates) -> FeatureGate {
     let setting = gates.gates.get(name);
     let is_enabled = setting.is_some_and(|setting| setting.is_enabled);

@@ -1,8 +1,9 @@
-//! `/v1/operator/keyring`: lists and changes the keys of gossip. A server of each datacenter asks
-//! its pools.
+//! `/v1/operator/keyring`: lists and changes the gossip encryption keys. In each datacenter, one
+//! server carries the request out in its gossip pools.
 //!
-//! Invariant: a key is used or removed only if every datacenter has just said that it can follow.
-//! One that misses the change cannot talk to the others.
+//! Invariant: a key is made primary or removed only after every datacenter has confirmed that it
+//! can apply the change. A datacenter that missed it could no longer talk to the others.
+//!
 //! Source: recordings status/basic, status/paths, and recordings of Consul 1.8.7.
 
 use std::collections::BTreeMap;
@@ -46,8 +47,8 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let relay_factor = relay_factor(&call.params)?;
     let is_local_only = local_only(&call.params, action)?;
     let datacenter = &api.config.node.datacenter;
-    let key = decode_base64(change.key.expose()).map_err(|why| {
-        let error = |is_wan| format!("{} error: {why}", pool_name(is_wan, datacenter));
+    let key = decode_base64(change.key.expose()).map_err(|cause| {
+        let error = |is_wan| format!("{} error: {cause}", pool_name(is_wan, datacenter));
         failure(&[true, false].map(error), None)
     })?;
     let request = KeyringRequest {
@@ -56,6 +57,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         relay_factor,
         is_local_only,
     };
+
     let all = if is_local_only {
         Vec::new()
     } else {
@@ -70,6 +72,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if needs_all {
         check_all(&api, &all, &request, &call.caller).await?;
     }
+
     let outcomes = carry_out(&api, &others, &request, &call.caller).await?;
     let errors: Vec<_> = outcomes.iter().flat_map(PoolOutcome::errors).collect();
     if !errors.is_empty() {
@@ -78,27 +81,30 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .filter_map(PoolOutcome::change)
             .collect::<Vec<_>>()
             .join(", ");
-        let partly = format!("The change was made in {changed}. Repeat it to reach the rest.");
-        let is_partly = action != KeyAction::List && !changed.is_empty();
-        return Err(failure(
-            &errors,
-            is_partly
-                .then_some(&*partly)
-                .or(needs_all.then_some(UNCHANGED)),
-        ));
+        let conclusion = if action != KeyAction::List && !changed.is_empty() {
+            Some(format!(
+                "The change was made in {changed}. Repeat it to reach the rest."
+            ))
+        } else if needs_all {
+            Some(UNCHANGED.to_owned())
+        } else {
+            None
+        };
+        return Err(failure(&errors, conclusion.as_deref()));
     }
     Ok(match action {
         KeyAction::List => {
             let pools = outcomes.iter().filter_map(|outcome| {
                 Some(listed(outcome.report.as_ref().ok()?, &outcome.datacenter))
             });
-            Reply::json(&Vec::from_iter(pools), api.layout(&call.params))
+            Reply::json(&pools.collect::<Vec<_>>(), api.layout(&call.params))
         }
         _ => Reply::done(),
     })
 }
 
-/// The list that a client agent keeps may be old, and a change must not miss a datacenter.
+/// Asks a server for the list of datacenters. The list that a client agent caches may be outdated,
+/// and a key change must not miss a datacenter.
 async fn datacenters(api: &Api) -> Result<Vec<Datacenter>, HttpError> {
     match api
         .cluster
@@ -111,7 +117,7 @@ async fn datacenters(api: &Api) -> Result<Vec<Datacenter>, HttpError> {
     }
 }
 
-/// Fails unless every datacenter can follow.
+/// Fails unless every datacenter is able to apply the key change.
 async fn check_all(
     api: &Api,
     all: &[Datacenter],
@@ -121,7 +127,7 @@ async fn check_all(
     let checks = all.iter().map(|datacenter| async move {
         let name = pool_name(false, &datacenter.name);
         let checked = obstacles(api, datacenter, request, caller).await;
-        checked.unwrap_or_else(|why| vec![format!("{name} error: {}", why.text)])
+        checked.unwrap_or_else(|error| vec![format!("{name} error: {}", error.text)])
     });
     match join_all(checks).await.concat().as_slice() {
         [] => Ok(()),
@@ -129,14 +135,15 @@ async fn check_all(
     }
 }
 
-/// Why the agents of a datacenter cannot follow.
+/// Returns the reasons why the agents of a datacenter could not apply the key change.
 async fn obstacles(
     home: &Api,
     datacenter: &Datacenter,
     request: &KeyringRequest,
     caller: &Caller,
 ) -> Result<Vec<String>, HttpError> {
-    // Even if its server port answers, the change of the WAN pool would not reach it.
+    // A datacenter whose servers have all failed in the WAN pool would miss a change in that pool,
+    // even if its server port still answers.
     if !datacenter.servers.iter().any(|server| server.is_alive) {
         return Err(HttpError::internal("all its servers have failed"));
     }
@@ -144,16 +151,18 @@ async fn obstacles(
     if !cut_off.is_empty() {
         return Ok(cut_off);
     }
-    // The server that makes the change checks the keys of the WAN pool and of its own.
+    // The keys of the WAN pool and of the local datacenter are checked by the server that makes the
+    // change, so only the leader needs checking here.
     if datacenter.is_named(&home.config.node.datacenter) {
-        return check_leader(home).await.map(|()| Vec::new());
+        check_leader(home).await?;
+        return Ok(Vec::new());
     }
     let Some(api) = home.in_datacenter(&datacenter.name).await? else {
         return Ok(Vec::new());
     };
     check_leader(&api).await?;
-    // A datacenter that rejects the token keeps its own keys. Its servers still follow in the WAN
-    // pool, and prove that pool's key to other datacenters.
+    // A datacenter that rejects the token is not an obstacle. It keeps its LAN keys, while its
+    // servers still apply the change in the WAN pool, whose key authenticates them to others.
     let list = KeyringRequest {
         action: KeyAction::List,
         ..request.clone()
@@ -176,7 +185,8 @@ async fn obstacles(
     })
 }
 
-/// An error for each server that runs, but has failed in the WAN pool. It could never return to it.
+/// Returns an error for each server that is running but has failed in the WAN pool. Such a server
+/// would miss the key change, and could never rejoin the pool.
 async fn cut_off_servers(home: &Api, datacenter: &Datacenter) -> Result<Vec<String>, HttpError> {
     let failed: Vec<_> = datacenter
         .servers
@@ -190,21 +200,22 @@ async fn cut_off_servers(home: &Api, datacenter: &Datacenter) -> Result<Vec<Stri
     let CallOutcome::Links(tests) = home.cluster.call(call, Caller::Anonymous).await? else {
         return Err(ClusterError::UnknownRequest.into());
     };
-    let has_key = |test: &&LinkTest| (test.link, test.state) == (Link::Key, LinkState::Ok);
+    let has_key = |test: &&LinkTest| test.link == Link::Key && test.state == LinkState::Ok;
     let running = failed.into_iter().filter(|server| {
         tests
             .iter()
             .filter(has_key)
             .any(|test| test.detail.ends_with(&format!(" {}", server.address)))
     });
-    let why = "runs, but does not answer in the WAN pool: check its port serf_wan";
+    let problem = "runs, but does not answer in the WAN pool: check its port serf_wan";
     let name = &datacenter.name;
     Ok(running
-        .map(|server| format!("WAN error: {}.{name} {why}", server.node))
+        .map(|server| format!("WAN error: {}.{name} {problem}", server.node))
         .collect())
 }
 
-/// Without a leader, most servers are down. They would miss the change, and never have one again.
+/// Fails if a datacenter has no leader, which means that most of its servers are down. They would
+/// miss the key change, and could never elect a leader again.
 async fn check_leader(api: &Api) -> Result<(), HttpError> {
     let error = match api
         .cluster
@@ -218,7 +229,8 @@ async fn check_leader(api: &Api) -> Result<(), HttpError> {
     api.explain(Err(error.into())).await
 }
 
-/// The outcomes of the WAN pool, of this datacenter, and of the others.
+/// Carries out a keyring request, and returns the outcomes for the WAN pool, for this datacenter's
+/// pool, and for the pools of the other datacenters.
 async fn carry_out(
     api: &Api,
     others: &[Datacenter],
@@ -251,18 +263,18 @@ async fn carry_out(
     if has_failed && matches!(request.action, KeyAction::Use | KeyAction::Remove) {
         return Ok(outcomes);
     }
-    let asked = others.iter().map(|Datacenter { name, .. }| async move {
+    let remote_requests = others.iter().map(|Datacenter { name, .. }| async move {
         match api.in_datacenter(name).await {
             Ok(there) => ask_remote(&there?, request, caller).await,
-            Err(why) => Some(outcome(name, Err(why.text.to_string()))),
+            Err(error) => Some(outcome(name, Err(error.text.to_string()))),
         }
     });
-    outcomes.extend(join_all(asked).await.into_iter().flatten());
+    outcomes.extend(join_all(remote_requests).await.into_iter().flatten());
     Ok(outcomes)
 }
 
-/// The outcome in another datacenter. None if the token does not count there: then the operator
-/// repeats the call in that datacenter.
+/// Carries out a keyring request in another datacenter. Returns `None` if that datacenter rejects
+/// the token, in which case the operator has to repeat the request there.
 async fn ask_remote(api: &Api, request: &KeyringRequest, caller: &Caller) -> Option<PoolOutcome> {
     let datacenter = api.config.node.datacenter.clone();
     let call = ServerCall::Keyring(KeyringRequest {
@@ -283,19 +295,20 @@ async fn ask_remote(api: &Api, request: &KeyringRequest, caller: &Caller) -> Opt
     };
     Some(PoolOutcome {
         datacenter,
-        report: report.map_err(|why| why.text.to_string()),
+        report: report.map_err(|error| error.text.to_string()),
     })
 }
 
 fn relay_factor(params: &Params) -> Result<u8, HttpError> {
     let text = params.get("relay-factor");
-    let number: i64 = if text.is_empty() { "0" } else { text }
-        .parse()
-        .map_err(|_| {
-            HttpError::bad(format!(
-                "Error parsing relay factor: strconv.Atoi: parsing {text:?}: invalid syntax"
-            ))
-        })?;
+    if text.is_empty() {
+        return Ok(0);
+    }
+    let number: i64 = text.parse().map_err(|_| {
+        HttpError::bad(format!(
+            "Error parsing relay factor: strconv.Atoi: parsing {text:?}: invalid syntax"
+        ))
+    })?;
     u8::try_from(number)
         .ok()
         .filter(|factor| *factor <= RELAY_FACTOR_MAX)
@@ -306,11 +319,10 @@ fn relay_factor(params: &Params) -> Result<u8, HttpError> {
 
 fn local_only(params: &Params, action: KeyAction) -> Result<bool, HttpError> {
     let text = params.get("local-only");
-    match if text.is_empty() {
-        Some(false)
-    } else {
-        parse_bool(text)
-    } {
+    if text.is_empty() {
+        return Ok(false);
+    }
+    match parse_bool(text) {
         None => Err(HttpError::bad(format!(
             "Error parsing local-only: strconv.ParseBool: parsing {text:?}: invalid syntax"
         ))),

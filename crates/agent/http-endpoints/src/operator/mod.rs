@@ -23,36 +23,35 @@ use tribune_ordering::Order as _;
 use tribune_state::system::{LeaveReason, SystemCommand};
 use tribune_state::{Command, Outcome};
 
-/// The version of Raft in Consul's cluster, which clients check.
+/// The Raft protocol version that Consul reports, and that clients check.
 const RAFT_PROTOCOL: &str = "3";
 
-/// The members, as the leader knows them; with `stale`, as this server does.
+/// Lists the members of the Raft cluster as the leader knows them or, with `stale`, as the server
+/// that answers knows them.
 ///
 /// Source: transcripts/status/basic.txt.
 pub async fn raft_configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let members = members(&api, &call, call.params.has("stale")).await?;
-    let server = |MemberStatus {
-                      server,
-                      is_voter,
-                      is_leader,
-                      last,
-                      ..
-                  }| wire::RaftServer {
-        id: server.node_id.to_string(),
-        node: server.name.to_string(),
-        address: server.address,
-        leader: is_leader,
-        protocol_version: RAFT_PROTOCOL.to_owned(),
-        voter: is_voter,
-        last_index: last,
-    };
-    let servers = members.into_iter().map(server).collect();
+    let servers = members.into_iter().map(raft_server).collect();
     let answer = wire::RaftConfiguration { servers, index: 0 };
     Ok(Reply::json(&answer, api.layout(&call.params)))
 }
 
-/// Lets another server lead, that with the node id `id` if it is given.
+fn raft_server(member: MemberStatus) -> wire::RaftServer {
+    wire::RaftServer {
+        id: member.server.node_id.to_string(),
+        node: member.server.name.to_string(),
+        address: member.server.address,
+        leader: member.is_leader,
+        protocol_version: RAFT_PROTOCOL.to_owned(),
+        voter: member.is_voter,
+        last_index: member.last,
+    }
+}
+
+/// Transfers Raft leadership to another server. The optional `id` parameter is that server's node
+/// id.
 ///
 /// Source: transcripts/status/paths.txt, cli/operator.txt.
 pub async fn transfer_leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -75,7 +74,7 @@ pub async fn transfer_leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpErr
         .await
     {
         Ok(SignalOutcome::NotFound) => Err(HttpError::internal(messages::NO_PEER)),
-        // The request waited for the next leader.
+        // The transfer request waited for the next leader, and none took over in time.
         Err(ClusterError::LeadershipLost) => Err(HttpError::internal(
             "the other server did not take over in time: check its health, or choose another one",
         )),
@@ -110,10 +109,10 @@ pub async fn remove_peer(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     Ok(Reply::done())
 }
 
-/// Lets a server leave the cluster.
+/// Proposes that a server leaves the Raft cluster.
 ///
 /// # Errors
-/// If the others need it, or the write fails.
+/// Fails if the cluster cannot do without the server, or if the write fails.
 pub async fn let_leave(
     api: &Api,
     call: &Call,
@@ -123,12 +122,12 @@ pub async fn let_leave(
     let write = options::write(call, &api.config)?;
     let command = Command::System(SystemCommand::Leave { raft_id, reason });
     match api.cluster.propose(command, write).await? {
-        Outcome::Refused(why) => Err(HttpError::internal(why.to_string())),
+        Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
         outcome => Ok(outcome),
     }
 }
 
-/// How the leader came to lead. Consul has no such route.
+/// Reports when and why the current leader was elected. Consul has no such route.
 pub async fn election(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let SignalOutcome::Election(election) =
@@ -156,7 +155,7 @@ pub async fn election(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&answer, api.layout(&call.params)))
 }
 
-/// The members by name.
+/// Returns the members of the Raft cluster, sorted by name.
 async fn members(api: &Api, call: &Call, is_stale: bool) -> Result<Vec<MemberStatus>, HttpError> {
     let outcome = api
         .cluster

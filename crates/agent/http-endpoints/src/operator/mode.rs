@@ -37,7 +37,8 @@ pub async fn change(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&report(outcome)?, api.layout(&call.params)))
 }
 
-/// The addresses of Consul's agents that are connected here, and have had a call answered.
+/// Lists the addresses of the Consul agents that are connected to this server, and that have had at
+/// least one call answered.
 pub async fn served_agents(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     Ok(Reply::json(
@@ -49,7 +50,7 @@ pub async fn served_agents(api: Arc<Api>, call: Call) -> Result<Reply, HttpError
 fn report(outcome: CallOutcome) -> Result<ModeReport, HttpError> {
     match outcome {
         CallOutcome::Mode(report) => Ok(*report),
-        CallOutcome::Failed(why) => Err(HttpError::new(StatusCode::CONFLICT, why)),
+        CallOutcome::Failed(message) => Err(HttpError::new(StatusCode::CONFLICT, message)),
         _ => Err(ClusterError::UnknownRequest.into()),
     }
 }

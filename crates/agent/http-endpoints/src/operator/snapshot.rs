@@ -1,4 +1,5 @@
-//! `/v1/snapshot` saves and restores, and `/v1/operator/backup` says how scheduled backups go.
+//! `/v1/snapshot` saves and restores snapshots, and `/v1/operator/backup` reports the status of
+//! scheduled backups.
 
 use std::io;
 use std::sync::Arc;
@@ -50,7 +51,8 @@ pub async fn restore(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     restore_rows(api, call, RestoreScope::All(Index(0))).await
 }
 
-/// It has a path of its own: an agent that ignored a parameter would replace everything.
+/// Restores only the keys under a prefix. This has its own path instead of a parameter, because an
+/// agent that ignored the parameter would replace all data.
 pub async fn restore_keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = prefix(&call)?;
     restore_rows(api, call, RestoreScope::Keys(prefix)).await
@@ -65,12 +67,12 @@ fn prefix(call: &Call) -> Result<Key, HttpError> {
     prefix.ok_or(HttpError::bad("the parameter prefix is missing"))
 }
 
-/// Tribune's own route: replaces only the tokens, policies and so on.
+/// Restores only the ACL data, such as tokens and policies. Consul has no such route.
 pub async fn restore_acl(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     restore_rows(api, call, RestoreScope::Acl(Index(0))).await
 }
 
-/// The report of a restore that does not happen. `prefix` and `only=acl` select its scope.
+/// Reports what a restore would do, without performing it. `prefix` or `only=acl` limits its scope.
 pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let scope = match (call.params.find("only"), call.params.has("prefix")) {
@@ -89,8 +91,8 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         held = held::names(&held::rows(&api, &prefix, Read::of(&call.caller)).await);
         let push = query::kv_trial(Trial::Push { prefix, cas: None });
         let trial = api.cluster.read(push, Read::of(&call.caller)).await;
-        if let Ok(Err(Refusal::Conflict(why))) = trial.as_deref() {
-            return Err(HttpError::new(StatusCode::CONFLICT, why.clone()));
+        if let Ok(Err(Refusal::Conflict(message))) = trial.as_deref() {
+            return Err(HttpError::new(StatusCode::CONFLICT, message.clone()));
         }
     }
     let warning = origin_warning(&api, &checked.report).await;
@@ -99,26 +101,34 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .await?;
     report.held = held;
     let reply = Reply::json(&report, api.layout(&call.params));
-    Ok(warning
-        .as_deref()
-        .into_iter()
-        .fold(reply, access::with_warning))
+    Ok(with_optional_warning(reply, warning))
 }
 
-/// The backup of a datacenter that still runs was more likely meant for that one.
+fn with_optional_warning(reply: Reply, warning: Option<String>) -> Reply {
+    match warning {
+        Some(warning) => access::with_warning(reply, &warning),
+        None => reply,
+    }
+}
+
+/// Returns a warning if the snapshot comes from another datacenter that is still running. The
+/// operator then probably meant to restore it there.
 async fn origin_warning(api: &Api, report: &RestoreReport) -> Option<String> {
     let name = report.other_datacenter.as_ref()?;
     let all = api.membership.datacenters().await;
     let origin = all.iter().find(|datacenter| datacenter.is_named(name))?;
     let here = &api.config.node.datacenter;
-    origin.servers.iter().any(|server| server.is_alive).then(|| {
-        format!(
-            "this snapshot is from the datacenter {name:?}, which is running, and not from {here:?}"
-        )
-    })
+    if !origin.servers.iter().any(|server| server.is_alive) {
+        return None;
+    }
+    Some(format!(
+        "this snapshot is from the datacenter {name:?}, which is running, and not from {here:?}"
+    ))
 }
 
-/// The inner error is about the archive.
+/// Reads and validates the snapshot archive in a request body. The inner error means that the
+/// archive could not be read, and the outer one that the work could not be run. The returned permit
+/// limits the number of concurrent restores.
 async fn read_archive(
     api: &Api,
     body: RequestBody,
@@ -131,13 +141,15 @@ async fn read_archive(
         .clone()
         .try_acquire_owned()
         .map_err(busy)?;
-    let data_dir = api.config.role.data_dir.clone().filter(|_| !api.config.dev);
-    let folder = data_dir.unwrap_or_else(std::env::temp_dir);
+    let directory = match &api.config.role.data_dir {
+        Some(data_dir) if !api.config.dev => data_dir.clone(),
+        _ => std::env::temp_dir(),
+    };
     let mut body = SyncIoBridge::new(StreamReader::new(body.into_parts()));
     let datacenter = api.config.node.datacenter.clone();
     let read = move || {
         Ok((
-            CheckedArchive::read(&mut body, scope, &folder, &datacenter)?,
+            CheckedArchive::read(&mut body, scope, &directory, &datacenter)?,
             permit,
         ))
     };
@@ -146,7 +158,7 @@ async fn read_archive(
 
 async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    // The rate limits of one client must not break a restore off.
+    // The write has no client address, so that per-client rate limits cannot interrupt the restore.
     let mut write = Write {
         client: None,
         ..options::write_of_keys(&call, &api.config)?
@@ -159,11 +171,12 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     let above = call.params.find("above").map_or(Ok(0), str::parse);
     let above = above.map_err(|_| HttpError::bad("the parameter above must be an index"))?;
     let needs_standby = call.params.is_on("standby");
+
     let read = read_archive(&api, call.body, scope).await?;
-    let (mut checked, _permit) = read.map_err(|why| archive_error(why, needs_standby))?;
+    let (mut checked, _permit) = read.map_err(|error| archive_error(error, needs_standby))?;
     checked
         .continue_above(Index(above))
-        .map_err(|why| HttpError::bad(why.to_string()))?;
+        .map_err(|error| HttpError::bad(error.to_string()))?;
     checked.needs_standby = needs_standby;
     let mut warning = origin_warning(&api, &checked.report).await;
     if let Some(warning) = &warning {
@@ -172,6 +185,7 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     if let Some(note) = write.note.as_mut().filter(|note| note.reason.is_empty()) {
         note.reason = format!("restore of the backup with index {}", checked.report.index);
     }
+
     let saves = shown_prefix.is_none() && !call.params.is_off("save");
     let keys = match &replaced {
         Some(prefix) => Some(ChangedKeys::before(&api, &call.notes, &call.caller, prefix).await),
@@ -183,8 +197,11 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     if let Some(keys) = keys {
         keys.name(&api).await;
     }
-    let mut report = report.map_err(|why| restore_error(&why, needs_standby))?;
-    if let Some(prefix) = replaced.filter(|_| shown_prefix.is_some()) {
+    let mut report = report.map_err(|error| restore_error(&error, needs_standby))?;
+
+    if shown_prefix.is_some()
+        && let Some(prefix) = replaced
+    {
         report.held = held::names(&held::rows(&api, &prefix, Read::of(&call.caller)).await);
     }
     if shown_prefix.is_none() && api.membership.is_remote {
@@ -192,11 +209,13 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
             name: resync::EVENT.into(),
             payload: Vec::new(),
         };
-        // Without the event, the agents there register their services at their next full sync.
+        // Ignore a failure: without the event, the agents in that datacenter still register their
+        // services again at their next full sync.
         let _ = api.cluster.call(announce, call.caller.clone()).await;
     } else if shown_prefix.is_none() {
         resync::announce(&api.membership.lan, api.local.clone()).await;
     }
+
     let client = call.transfer.client;
     tracing::info!(%client, index = report.index, prefix = shown_prefix, "restored a snapshot");
     for (what, left) in &report.left_out {
@@ -217,32 +236,29 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     } else {
         Reply::done()
     };
-    Ok(warning
-        .as_deref()
-        .into_iter()
-        .fold(reply, access::with_warning))
+    Ok(with_optional_warning(reply, warning))
 }
 
-/// Consul has status 500 for every failed restore. A move repeats a restore after that status, so
-/// it gets this one if the same archive would fail again.
-const REFUSED_IN_MOVE: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;
+/// The status for a restore during a migration from Consul that would fail again with the same
+/// archive. Consul returns 500 for every failed restore, but the migration retries after a 500.
+const REFUSED_IN_MIGRATION: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;
 
-fn archive_error(why: io::Error, is_move: bool) -> HttpError {
-    if is_move && why.kind() == io::ErrorKind::InvalidData {
-        return HttpError::new(REFUSED_IN_MOVE, why.to_string());
+fn archive_error(error: io::Error, is_migration: bool) -> HttpError {
+    if is_migration && error.kind() == io::ErrorKind::InvalidData {
+        return HttpError::new(REFUSED_IN_MIGRATION, error.to_string());
     }
-    why.into()
+    error.into()
 }
 
-fn restore_error(why: &RestoreError, is_move: bool) -> HttpError {
-    let text = format!("failed to restore snapshot: {why}");
-    if is_move && matches!(why, RestoreError::Refused(_)) {
-        return HttpError::new(REFUSED_IN_MOVE, text);
+fn restore_error(error: &RestoreError, is_migration: bool) -> HttpError {
+    let text = format!("failed to restore snapshot: {error}");
+    if is_migration && matches!(error, RestoreError::Refused(_)) {
+        return HttpError::new(REFUSED_IN_MIGRATION, text);
     }
     HttpError::internal(text)
 }
 
-/// `null` without scheduled backups.
+/// Reports the status of scheduled backups, or `null` if none are scheduled.
 pub async fn schedule(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let found = api
         .read(

@@ -1,5 +1,5 @@
-//! `/v1/operator/trend` and `/v1/health/trend/`: the last hour, as the server that answers
-//! remembers it. Consul has no such routes.
+//! `/v1/operator/trend` and `/v1/health/trend/`: the history of the cluster or of a service over
+//! the last hour, as recorded by the server that answers. Consul has no such routes.
 
 use std::sync::Arc;
 

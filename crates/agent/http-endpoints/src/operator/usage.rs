@@ -1,4 +1,4 @@
-//! `/v1/operator/usage`: how much is in the catalog.
+//! `/v1/operator/usage`: counts the nodes, services and instances in the catalog.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use tribune_http_server::Reply;
 use tribune_ordering::CollectOrdered as _;
 use tribune_state::catalog::{SERVER_SERVICE, ServiceRow};
 
-/// Instances that support the mesh themselves. They also count as instances without a kind.
+/// The category for instances that use the mesh without a proxy. It is not a real service kind, so
+/// these instances also count as ordinary ones.
 const CONNECT_NATIVE: &str = "connect-native";
 
 /// The kinds of instances that are counted separately.
@@ -56,7 +57,7 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(meta.put(Reply::json(&answer, api.layout(&call.params))))
 }
 
-/// Counts instances. The number of nodes stays 0.
+/// Counts services and their instances. The `nodes` field of the result is left at 0.
 pub fn count<'a>(services: impl IntoIterator<Item = &'a ServiceRow>) -> wire::CatalogUsage {
     let mut usage = wire::CatalogUsage::default();
     let mut names = BTreeSet::new();

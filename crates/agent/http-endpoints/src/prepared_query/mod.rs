@@ -46,16 +46,14 @@ pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let query: PreparedQuery = json_body(call.body, DEFINITION_BYTES_MAX).await?;
     call.notes.name("query", &query.name);
     let row = PreparedRow::from(PreparedQuery { id, ..query });
-    propose(&api, PreparedCommand::Update(row.into()), write)
-        .await
-        .map(|()| Reply::done())
+    propose(&api, PreparedCommand::Update(row.into()), write).await?;
+    Ok(Reply::done())
 }
 
 pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
-    propose(&api, PreparedCommand::Delete(call.rest_text()), write)
-        .await
-        .map(|()| Reply::done())
+    propose(&api, PreparedCommand::Delete(call.rest_text()), write).await?;
+    Ok(Reply::done())
 }
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -76,7 +74,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(meta.put(AnswerMemory::new(&api, &call).list(queries)?))
 }
 
-/// `ID`, `NAME/explain` and `NAME/execute`.
+/// Handles `GET /v1/query/<id>`, `/v1/query/<name>/explain` and `/v1/query/<name>/execute`.
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let mut options = Options::parse(&call, &api.config)?;
     let path = call.rest_text();
@@ -88,19 +86,18 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let (queries, meta) = definitions(&api, PreparedRead::Get(path), &options).await?;
         return Ok(meta.put(Reply::json(&queries, layout)));
     };
+    // `explain` does not use the limit, but still rejects an invalid one.
     limit(&call)?;
     options.read.wait = None;
     let (mut queries, meta) =
         definitions(&api, PreparedRead::Resolve(name.to_owned()), &options).await?;
     let query = queries.pop().unwrap_or_default();
     let meta = Meta { index: 1, ..meta };
-    Ok(meta.put(Reply::json(
-        &QueryExplanation {
-            query,
-            meta: in_body(&meta),
-        },
-        layout,
-    )))
+    let explanation = QueryExplanation {
+        query,
+        meta: in_body(&meta),
+    };
+    Ok(meta.put(Reply::json(&explanation, layout)))
 }
 
 async fn execute(
@@ -120,7 +117,7 @@ async fn execute(
         near: call.params.get("near").to_owned(),
         agent: node.name.as_str().into(),
         agent_datacenter: federation
-            .map_or(&*node.datacenter, |it| it.home())
+            .map_or(&*node.datacenter, |federation| federation.home())
             .to_owned(),
         uses_wan_addresses: node.uses_wan_addresses,
         client: Some(client(call)),
@@ -133,22 +130,17 @@ async fn execute(
     } else {
         options.read.consistency
     };
-    // Consul ignores `index` here, and its clients expect a response at once.
+    // Only Tribune's `watch` parameter makes this a blocking query. Consul ignores `index` here,
+    // and its clients expect an immediate response.
     let (found, index) = if call.params.is_on("watch") {
-        watch::next(
-            api,
-            &request,
-            &Read {
-                consistency,
-                ..options.read.clone()
-            },
-        )
-        .await?
+        let read = Read {
+            consistency,
+            ..options.read.clone()
+        };
+        watch::next(api, &request, &read).await?
     } else {
-        (
-            run(api, request, consistency, call.caller.clone()).await?,
-            1,
-        )
+        let found = run(api, request, consistency, call.caller.clone()).await?;
+        (found, 1)
     };
     let meta = meta_of(&found, index, consistency);
     let layout = api.layout(&call.params);
@@ -173,7 +165,8 @@ async fn execute(
     })
 }
 
-/// The address only decides the order of instances, so any caller may name one.
+/// Returns the client's IP address, preferring `X-Forwarded-For`. Any caller may set that header,
+/// because the address affects only the order of the instances.
 fn client(call: &Call) -> IpAddr {
     let header = call
         .headers

@@ -1,7 +1,7 @@
 //! `execute?watch`: a blocking query for the result of a prepared query. A server runs the query
-//! and names what it has read, and this agent waits for a change of that.
+//! and reports which data it has read, and this agent waits for that data to change.
 //!
-//! Invariant: the index is a hash of the result. It has no order.
+//! Invariant: the index is a hash of the result, so indexes can be compared only for equality.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
@@ -21,12 +21,14 @@ use tribune_state::{Index, Query, query};
 
 /// A datacenter that has not answered is tried again after this time.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The pause after a change that has left the result as it was.
+/// The shortest pause between two runs of a query whose result has not changed.
 const UNCHANGED_PAUSE: Duration = Duration::from_millis(50);
-/// The query runs again after this time: a stored token or the nearest datacenters may change.
+/// The query runs again after this time even if no change was seen, because its stored token or the
+/// nearest datacenters may have changed.
 const QUIET_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The result with its index, as soon as that differs from the one that the read waits for.
+/// Returns the result of the prepared query and its index, as soon as that index differs from the
+/// one in `read`, or when the wait times out.
 pub(super) async fn next(
     api: &Api,
     request: &Execute,
@@ -40,7 +42,7 @@ pub(super) async fn next(
         else {
             return Err(ClusterError::UnknownRequest.into());
         };
-        let (found, dependencies) = result.map_err(|why| refused(&why))?;
+        let (found, dependencies) = result.map_err(|refusal| refused(&refusal))?;
         let index = hash(&found);
         if read.wait.is_none_or(|wait| wait.index.0 != index) {
             return Ok((found, index));
@@ -57,45 +59,13 @@ pub(super) async fn next(
     }
 }
 
-/// Returns once the result may have changed. The caller's token may not see the rows, but their
-/// index moves all the same.
+/// Completes when the query's result may have changed. This works even if the caller's token cannot
+/// read the rows involved, because their index advances regardless.
 async fn change(api: &Api, dependencies: &Dependencies, read: &Read) {
-    let wait = |datacenter: String, query: Query, index: Option<Index>| async move {
-        let wait = index.map(|index| Wait {
-            index: index.max(Index(1)),
-            max: QUIET_TIME_MAX,
-        });
-        let answer = || async {
-            let cluster = api
-                .membership
-                .federation
-                .as_ref()?
-                .cluster(&datacenter)
-                .await
-                .ok()?;
-            let ask = |caller| {
-                cluster.ask(
-                    query.clone(),
-                    Read {
-                        wait,
-                        caller,
-                        ..read.clone()
-                    },
-                )
-            };
-            or_anonymous(&read.caller, ask).await.ok().map(drop)
-        };
-        if wait.is_some() && answer().await.is_some() {
-            return;
-        }
-        sleep(RETRY_PAUSE).await;
-        while wait.is_none() && answer().await.is_none() {
-            sleep(RETRY_PAUSE).await;
-        }
-    };
     let home = api.config.node.datacenter.clone();
     let definitions = Query::Prepared(PreparedRead::List);
-    let mut waits = vec![wait(home, definitions, Some(dependencies.definitions)).boxed()];
+    let mut waits =
+        vec![wait_for_change(api, read, home, definitions, Some(dependencies.definitions)).boxed()];
     for (target, index) in &dependencies.targets {
         let service = target.service.as_str().into();
         let connect = dependencies.connect;
@@ -104,22 +74,76 @@ async fn change(api: &Api, dependencies: &Dependencies, read: &Read) {
             connect,
             ..ServiceRead::default()
         });
-        waits.push(wait(target.datacenter.clone(), wanted.query.into(), *index).boxed());
+        let datacenter = target.datacenter.clone();
+        waits.push(wait_for_change(api, read, datacenter, wanted.query.into(), *index).boxed());
     }
     select_all(waits).await;
 }
 
-/// JavaScript reads numbers of up to 53 bits, and 0 and 1 have a meaning of their own.
+/// Waits until the answer to `query` in a datacenter moves past `index`. If `index` is `None`, the
+/// datacenter did not answer the prepared query, and this waits until it is reachable again.
+async fn wait_for_change(
+    api: &Api,
+    read: &Read,
+    datacenter: String,
+    query: Query,
+    index: Option<Index>,
+) {
+    let Some(index) = index else {
+        loop {
+            sleep(RETRY_PAUSE).await;
+            if is_answered(api, read, &datacenter, &query, None).await {
+                return;
+            }
+        }
+    };
+    let wait = Wait {
+        index: index.max(Index(1)),
+        max: QUIET_TIME_MAX,
+    };
+    if !is_answered(api, read, &datacenter, &query, Some(wait)).await {
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Sends a query to a datacenter, and returns whether it was answered.
+async fn is_answered(
+    api: &Api,
+    read: &Read,
+    datacenter: &str,
+    query: &Query,
+    wait: Option<Wait>,
+) -> bool {
+    let Some(federation) = &api.membership.federation else {
+        return false;
+    };
+    let Ok(cluster) = federation.cluster(datacenter).await else {
+        return false;
+    };
+    let ask = |caller| {
+        cluster.ask(
+            query.clone(),
+            Read {
+                wait,
+                caller,
+                ..read.clone()
+            },
+        )
+    };
+    or_anonymous(&read.caller, ask).await.is_ok()
+}
+
+/// Hashes a result into an index. The index fits in 53 bits, so that JavaScript can represent it,
+/// and is at least 2, because the indexes 0 and 1 have special meanings.
 fn hash(found: &Execution) -> u64 {
     let mut hasher = DefaultHasher::new();
     (&found.service, &found.dns_ttl).hash(&mut hasher);
     for instance in &found.instances {
         (&found.datacenter, &instance.node.node, &instance.service.id).hash(&mut hasher);
         (instance.node.modify_index, instance.service.modify_index).hash(&mut hasher);
-        instance
-            .checks
-            .iter()
-            .for_each(|check| (&check.id, &check.status).hash(&mut hasher));
+        for check in &instance.checks {
+            (&check.id, &check.status).hash(&mut hasher);
+        }
     }
     (hasher.finish() >> 11).max(2)
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use tribune_api::operator::Connection;
-use tribune_cluster::{MemberStatus, Signal, SignalOutcome};
+use tribune_cluster::{Signal, SignalOutcome};
 use tribune_http_api::{Api, Call, HttpError, options};
 use tribune_http_server::Reply;
 use tribune_state::Caller;
@@ -26,13 +26,13 @@ pub async fn peers(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     ))
 }
 
-/// Consul has no such route.
+/// Reports which server this agent uses, and which one is the leader. Consul has no such route.
 pub async fn connection(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let server = api
         .cluster
         .current_server()
-        .map(|it| it.to_string())
+        .map(|server| server.to_string())
         .unwrap_or_default();
     let leader = api.cluster.status().leader.unwrap_or_default();
     Ok(Reply::json(
@@ -41,19 +41,20 @@ pub async fn connection(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     ))
 }
 
-/// For readiness probes, which read only the status. A server is ready once the leader counts it as
-/// a healthy voter, so that a rolling restart may stop the next one. Consul has no such route.
+/// Answers readiness probes, which look only at the HTTP status. A server is ready once the leader
+/// counts it as a healthy voter, so that a rolling restart can safely stop the next server. Consul
+/// has no such route.
 pub async fn ready(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let why = if api.cluster.status().leader.is_none() {
+    let reason = if api.cluster.status().leader.is_none() {
         "this agent knows no leader"
     } else if api.config.role.server && !is_healthy_voter(&api).await {
         "this server is not a healthy voter"
     } else {
         return Ok(Reply::json(&true, api.layout(&call.params)));
     };
-    // Not an `HttpError`: a probe that fails during startup is nothing to log.
-    let mut reply = Reply::json(&why, api.layout(&call.params));
+    // Do not return an `HttpError`, which would be logged: failing probes are normal at startup.
+    let mut reply = Reply::json(&reason, api.layout(&call.params));
     reply.status = StatusCode::SERVICE_UNAVAILABLE;
     Ok(reply)
 }
@@ -66,9 +67,8 @@ async fn is_healthy_voter(api: &Api) -> bool {
     let Ok(SignalOutcome::Members(members)) = outcome else {
         return false;
     };
-    let is_own = |it: &&MemberStatus| it.server.name.as_str() == api.config.node.name;
     members
         .iter()
-        .filter(is_own)
-        .any(|it| it.is_voter && it.stable_ms.is_some())
+        .filter(|member| member.server.name.as_str() == api.config.node.name)
+        .any(|member| member.is_voter && member.stable_ms.is_some())
 }

@@ -1,6 +1,7 @@
 //! `/v1/status/problems`: what is wrong in a datacenter. Consul has no such route.
 //!
-//! A server makes the diagnosis. If none answers, or it is too old, the diagnosis says that.
+//! A server makes the diagnosis. If no server answers, or the server is too old to make one, this
+//! agent builds a diagnosis that says so.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,9 +22,10 @@ use tribune_state::acl::Denial;
 use tribune_state::listing::{List, ListQuery, Listed, StatusSelection};
 use tribune_state::{Caller, query};
 
-/// Enough for a link to replace a server that hangs, and for that one to wait for its leader.
+/// How long to wait for a diagnosis. This is enough for a client agent to switch away from a server
+/// that hangs, and for the next server to wait for its leader.
 const SERVER_WAIT_MAX: Duration = Duration::from_secs(4);
-/// The same for a client agent that is connected to none of its servers.
+/// How long a client agent waits for a diagnosis while it is not connected to any server.
 const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -47,16 +49,17 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     let datacenter = &api.config.node.datacenter;
     let diagnosis = match outcome {
-        // A server of a later version may add what this agent does not know.
+        // Pass the JSON on untyped, because a newer server may add fields that this agent lacks.
         Ok(CallOutcome::Diagnosis(json)) => {
             let value = serde_json::from_slice::<Value>(&json);
             let value = value.map_err(|error| HttpError::internal(error.to_string()))?;
             return Ok(Reply::json(&value, layout));
         }
         Ok(_) | Err(ClusterError::UnknownRequest) => {
-            let rows = match audience.blocks_catalog {
-                true => FailingRows::default(),
-                false => failing_rows(&api, &call.caller).await?,
+            let rows = if audience.blocks_catalog {
+                FailingRows::default()
+            } else {
+                failing_rows(&api, &call.caller).await?
             };
             of_old_servers(
                 datacenter,
@@ -70,8 +73,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&diagnosis, layout))
 }
 
-/// Before the first election there are no tokens. Every caller then gets what one without a token
-/// may see, which includes the servers that the cluster is waiting for.
+/// Asks a server for its diagnosis. No tokens exist before the first election, so every caller then
+/// gets the anonymous view, which includes the servers that the cluster is waiting for.
 async fn ask_server(
     api: &Api,
     audience: Audience,
@@ -88,7 +91,8 @@ async fn ask_server(
     }
 }
 
-/// An answer that this version cannot read stays as it is.
+/// Adapts a diagnosis for a cluster that has not yet elected its first leader. A diagnosis that
+/// this version cannot decode is returned unchanged.
 fn before_first_election(outcome: CallOutcome) -> CallOutcome {
     let CallOutcome::Diagnosis(json) = &outcome else {
         return outcome;
@@ -98,13 +102,13 @@ fn before_first_election(outcome: CallOutcome) -> CallOutcome {
     json.map_or(outcome, |json| CallOutcome::Diagnosis(json.into()))
 }
 
-/// The diagnosis for an error that means that no server answers. Other errors are returned.
+/// Builds a diagnosis from an error that means that no server answers. Returns any other error.
 async fn without_answer(
     api: &Api,
     audience: Audience,
     error: ClusterError,
 ) -> Result<Diagnosis, ClusterError> {
-    // The second one means that the connection broke after the call was sent.
+    // Here, `LeadershipLost` means that the connection broke after the call was sent.
     if !matches!(error, ClusterError::NoLeader | ClusterError::LeadershipLost) {
         return Err(error);
     }
@@ -112,11 +116,9 @@ async fn without_answer(
     if audience.is_remote {
         return Ok(of_silent_datacenter(datacenter, last_heard_ms(api)));
     }
-    let cause = api.membership.lan.why_only_consul();
-    let cause = if cause.is_some() {
-        cause
-    } else {
-        api.cluster.why_no_leader().await
+    let cause = match api.membership.lan.why_only_consul() {
+        Some(cause) => Some(cause),
+        None => api.cluster.why_no_leader().await,
     };
     let cause = cause.as_deref().unwrap_or("no server answers in time");
     Ok(without_servers(datacenter, cause, last_heard_ms(api)))
@@ -128,7 +130,7 @@ fn last_heard_ms(api: &Api) -> Option<u64> {
         .map(|silence| wall_ms().saturating_sub(whole_ms(silence)))
 }
 
-/// The lists of an older server.
+/// Reads the failing services and nodes from a server that is too old to make a diagnosis.
 async fn failing_rows(api: &Api, caller: &Caller) -> Result<FailingRows, ClusterError> {
     let mut rows = FailingRows::default();
     for list in [List::Services, List::Nodes] {
@@ -146,7 +148,7 @@ async fn failing_rows(api: &Api, caller: &Caller) -> Result<FailingRows, Cluster
                 _ => {}
             },
             Ok(Err(denial @ ClusterError::Denied(_))) => return Err(denial),
-            // The diagnosis says anyway that it is not complete.
+            // Other errors can be ignored, because the diagnosis already says it is incomplete.
             Ok(Err(_)) | Err(_) => break,
         }
     }

@@ -1,5 +1,5 @@
-//! The response of `agent/why/service`, with the fields that the client's type `Why` lacks.
-//! Programs construct that type, so it cannot gain any.
+//! The response of `/v1/agent/why/service`, which adds fields to the client library's type `Why`.
+//! Other programs construct `Why`, so adding fields to it would break them.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -29,7 +29,7 @@ pub(super) struct DetailedWhy {
     total: Option<usize>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     balancers: Vec<BalancedService>,
-    /// True if the request asks for sidecars, and no server can name them.
+    /// True if the request asked for sidecars, but no server was available to list them.
     #[serde(skip_serializing_if = "is_default")]
     pub sidecars_unknown: bool,
 }
@@ -47,7 +47,7 @@ struct DetailedInstance {
     region: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     zone: String,
-    /// The service that it is a sidecar of.
+    /// If this instance is a sidecar proxy, the name of the service that it serves.
     #[serde(skip_serializing_if = "String::is_empty")]
     sidecar_of: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,13 +62,14 @@ struct ShownSidecar {
     service: String,
     status: Health,
     port: i64,
-    /// Of its worst check, unless all pass.
+    /// The output of the sidecar's worst check, or `None` if all of its checks pass.
     #[serde(skip_serializing_if = "Option::is_none")]
     output: Option<String>,
 }
 
 impl DetailedWhy {
-    /// `rows` has the row of each instance, in the same order. `endpoints` are those in the mesh.
+    /// Adds details to `why`. `rows` holds the catalog row of each of `why.instances`, in the same
+    /// order, and `endpoints` holds the service's mesh endpoints, which include its sidecars.
     pub fn new(why: Why, rows: &[&Instance], endpoints: &[Instance]) -> DetailedWhy {
         let nodes: HashSet<_> = rows.iter().map(|row| &row.node.node).collect();
         let nearby = endpoints
@@ -76,13 +77,14 @@ impl DetailedWhy {
             .filter(|endpoint| nodes.contains(&endpoint.node.node));
         let sidecars = Sidecars::new(nearby.map(|endpoint| (&*endpoint.service, endpoint)))
             .keep_lowest_by(|sidecar| instance_health(sidecar));
-        let detailed = |(why, row): (WhyInstance, &&Instance)| {
-            let place = locality(&row.node, &row.service).unwrap_or_default();
+        let mut instances = Vec::with_capacity(rows.len());
+        for (instance, row) in why.instances.into_iter().zip(rows) {
+            let locality = locality(&row.node, &row.service).unwrap_or_default();
             let worst = sidecars
                 .of(&row.service)
                 .min_by_key(|sidecar| instance_health(sidecar));
-            DetailedInstance {
-                why,
+            instances.push(DetailedInstance {
+                why: instance,
                 kind: row.service.kind.to_string(),
                 meta: row
                     .service
@@ -91,19 +93,19 @@ impl DetailedWhy {
                     .map(Into::into)
                     .unwrap_or_default(),
                 weights: row.service.weights,
-                region: place.region,
-                zone: place.zone,
+                region: locality.region,
+                zone: locality.zone,
                 sidecar_of: row.service.proxy_destination.to_string(),
                 sidecar: worst.map(|sidecar| ShownSidecar::new(sidecar)),
-            }
-        };
+            });
+        }
         DetailedWhy {
             service: why.service,
             known: why.known,
             nearest: why.nearest,
             removed: why.removed,
             dns_only_passing: why.dns_only_passing,
-            instances: why.instances.into_iter().zip(rows).map(detailed).collect(),
+            instances,
             total: why.total,
             balancers: why.balancers,
             sidecars_unknown: false,
@@ -140,7 +142,7 @@ impl ShownSidecar {
     }
 }
 
-/// The memory that the metadata of an instance takes in the response, and on its way there.
+/// Estimates the memory that an instance's metadata takes: once as a copy, and once as JSON.
 pub(super) fn bytes(instance: &Instance) -> usize {
     let pairs = instance.service.meta.iter().flat_map(|meta| meta.iter());
     pairs

@@ -1,6 +1,6 @@
-//! `/v1/agent/why/service/<name>`: for each instance of a service, whether `passing` and DNS
-//! include it, and the reasons if not. The state decides this; the agent adds its own diagnostics.
-//! Consul has no such route.
+//! `/v1/agent/why/service/<name>`: explains, for each instance of a service, whether `?passing`
+//! queries and DNS return it, and why not. The `state` crate makes that decision, and the agent
+//! adds its own diagnostics. Consul has no such route.
 
 mod details;
 
@@ -36,7 +36,7 @@ use crate::catalog::tags_of;
 use crate::folded_health::FoldedHealth;
 use crate::list::page_range;
 
-/// The most suggestions for an unknown name.
+/// The maximum number of similar names that are suggested for an unknown service.
 const NEAREST_MAX: usize = 3;
 
 pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -61,13 +61,15 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let sidecars_unknown = folds && endpoints.is_none();
     let endpoints = endpoints.as_deref().map_or(&[][..], Vec::as_slice);
     let (found, total) = select(&all, endpoints, &call.params)?;
-    // Each instance repeats the checks of its node.
+
+    // Each instance repeats the checks of its node, so the response can be large. Reserve memory.
     let checks = found.iter().flat_map(|entry| &entry.checks);
     let bytes = checks.map(|row| check_bytes(&row.output, &row.notes));
     let bytes = bytes
         .chain(found.iter().map(|entry| details::bytes(entry)))
         .sum();
     let reservation = api.budgets.reserve_answer(&call.transfer, bytes).await?;
+
     let dns_only_passing = api.config.dns.only_passing;
     let mut instances: Vec<WhyInstance> = found
         .iter()
@@ -77,35 +79,39 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if api.config.dns.prefers_zone && !api.membership.is_remote {
         add_zones(&api, &all, &tags, found.iter().copied().zip(&mut instances));
     }
-    // The permissions may have changed during a wait.
+
+    // Read the permissions only now, because they may have changed during a blocking query.
     let rights = access::rights(&api, &call.caller).await?;
-    let local = api
-        .local
-        .as_ref()
-        .filter(|_| rights.allows(Resource::Node.read(own_node)));
+    let local = match &api.local {
+        Some(local) if rights.allows(Resource::Node.read(own_node)) => Some(local),
+        _ => None,
+    };
     let mut unsynced_rows = Vec::new();
     if let Some(local) = local {
-        if ["offset", "node", "service-id"]
+        let is_narrowed = ["offset", "node", "service-id"]
             .iter()
-            .all(|name| !call.params.has(name))
-        {
+            .any(|name| call.params.has(name));
+        if !is_narrowed {
             unsynced_rows = unsynced(&api, local, &rights, &name, &all);
             instances.extend(unsynced_rows.iter().map(unsynced_instance));
         }
         add_runs(&api, local, &mut instances).await;
     }
     for instance in &mut instances {
-        add_names(&name, instance);
+        add_dns_name_problems(&name, instance);
     }
+
     let known = !instances.is_empty() || !all.is_empty();
     let nearest = if known {
         Vec::new()
     } else {
         nearest(&api, &name, &options).await?
     };
-    let removed = local
-        .filter(|_| !known)
-        .and_then(|local| removal(local, &rights, &name));
+    let removed = match local {
+        Some(local) if !known => removal(local, &rights, &name),
+        _ => None,
+    };
+
     let mut balancers = api.monitoring.load_balancers.status();
     balancers.retain(|balanced| {
         rights.allows(Resource::Agent.read(own_node))
@@ -113,11 +119,17 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             && balanced.service.eq_ignore_ascii_case(&name)
     });
     if total.is_some() {
-        let ids: HashSet<_> = instances.iter().map(|it| (&it.node, &it.id)).collect();
-        balancers
-            .iter_mut()
-            .for_each(|it| it.instances.retain(|it| ids.contains(&(&it.node, &it.id))));
+        let ids: HashSet<_> = instances
+            .iter()
+            .map(|instance| (&instance.node, &instance.id))
+            .collect();
+        for balancer in &mut balancers {
+            balancer
+                .instances
+                .retain(|instance| ids.contains(&(&instance.node, &instance.id)));
+        }
     }
+
     let service = name;
     let total = total.map(|total| total.max(instances.len()));
     let why = Why {
@@ -146,12 +158,13 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 struct ServiceRows {
     all: Rows<Vec<Instance>>,
-    /// Its endpoints in the mesh, if they were read.
+    /// The instances through which the service is reached in the mesh, if they were read.
     endpoints: Option<Rows<Vec<Instance>>>,
     meta: Meta,
 }
 
-/// Without servers, an agent may still have a copy of the service, but not of its sidecars.
+/// Reads the instances of a service and, if `folds` is set, its mesh endpoints. The endpoints are
+/// skipped while there is no leader, because the agent's local copy does not include sidecars.
 async fn read(
     api: &Api,
     name: &str,
@@ -185,22 +198,22 @@ async fn read(
     })
 }
 
-/// The instances that the parameters select. With `limit`, a page of them, the worst first, and
-/// their number.
+/// Returns the instances that the `node` and `service-id` parameters select. With `limit`, returns
+/// one page of them, least healthy first, together with their total number.
 fn select<'a>(
     all: &'a [Instance],
     endpoints: &[Instance],
     params: &Params,
 ) -> Result<(Vec<&'a Instance>, Option<usize>), HttpError> {
-    let is_wanted = |it: &&Instance| {
-        params
-            .find("node")
-            .is_none_or(|name| name.eq_ignore_ascii_case(it.node.node.as_str()))
-            && params
-                .find("service-id")
-                .is_none_or(|id| id == it.service.id.as_str())
-    };
-    let mut found: Vec<&Instance> = all.iter().filter(is_wanted).collect();
+    let node = params.find("node");
+    let service_id = params.find("service-id");
+    let mut found: Vec<&Instance> = all
+        .iter()
+        .filter(|instance| {
+            node.is_none_or(|name| name.eq_ignore_ascii_case(instance.node.node.as_str()))
+        })
+        .filter(|instance| service_id.is_none_or(|id| id == instance.service.id.as_str()))
+        .collect();
     let (offset, Some(limit)) = page_range(params)? else {
         return Ok((found, None));
     };
@@ -256,7 +269,8 @@ fn instance(instance: &Instance, tags: &[String], only_passing: bool) -> WhyInst
     }
 }
 
-/// While too few instances are healthy, DNS keeps those that only their checks would exclude.
+/// Applies the panic threshold: while too few instances are healthy, DNS also returns the instances
+/// that are excluded only because of failing checks.
 fn apply_panic_threshold(
     all: &[Instance],
     tags: &[String],
@@ -265,7 +279,7 @@ fn apply_panic_threshold(
 ) {
     let tagged = all
         .iter()
-        .filter(|it| tags.iter().all(|tag| has_tag(&it.service, tag)));
+        .filter(|instance| tags.iter().all(|tag| has_tag(&instance.service, tag)));
     let Some(failure) = Consumer::Dns { only_passing }.mass_failure(tagged) else {
         return;
     };
@@ -285,7 +299,8 @@ fn apply_panic_threshold(
     }
 }
 
-/// Notes the instances that DNS leaves out for callers in this agent's zone.
+/// Adds a note to each instance that DNS omits for callers in this agent's zone, because nearer
+/// instances exist.
 fn add_zones<'a>(
     api: &Api,
     all: &[Instance],
@@ -298,14 +313,13 @@ fn add_zones<'a>(
     let tagged = all
         .iter()
         .filter(|entry| tags.iter().all(|tag| has_tag(&entry.service, tag)));
-    // DNS ignores zones while it ignores checks.
+    // While the panic threshold makes DNS ignore checks, DNS ignores zones too.
     if consumer.mass_failure(tagged).is_some() {
         return;
     }
-    let own = &api.config.node;
     let here = Locality {
-        region: own.region.clone(),
-        zone: own.zone.clone(),
+        region: api.config.node.region.clone(),
+        zone: api.config.node.zone.clone(),
     };
     let distance = |entry: &Instance| zone_distance(&entry.node, &entry.service, &here);
     let live = all
@@ -319,14 +333,14 @@ fn add_zones<'a>(
             dns.notes.push(format!(
                 "not for callers in {}, like this agent: it is in {}, and dns_config.prefer_zone \
                  gives them nearer instances",
-                place(Some(&here)),
-                place(locality(&entry.node, &entry.service).as_ref())
+                describe_locality(Some(&here)),
+                describe_locality(locality(&entry.node, &entry.service).as_ref())
             ));
         }
     }
 }
 
-fn place(locality: Option<&Locality>) -> String {
+fn describe_locality(locality: Option<&Locality>) -> String {
     match locality.filter(|locality| !locality.region.is_empty()) {
         Some(Locality { region, zone }) if zone.is_empty() => format!("region {region:?}"),
         Some(Locality { region, zone }) => format!("zone {zone:?} of region {region:?}"),
@@ -384,11 +398,12 @@ fn unsynced_instance(row: &Instance) -> WhyInstance {
     }
 }
 
-/// Adds what only this agent knows of its own instances: the runs of their checks.
+/// Adds what only this agent knows about its own instances: the recent runs of their checks, and
+/// whether the servers refuse the token of a registration.
 async fn add_runs(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
     let is_own = |found: &WhyInstance| found.node.eq_ignore_ascii_case(&api.config.node.name);
     let registrations = local.registrations().await;
-    // The registrations of the node have the empty id.
+    // Registrations that belong to the node, and not to a service, are grouped under an empty id.
     let mut registrations_by_service = HashMap::<&str, Vec<_>>::new();
     for item in &registrations {
         let service_id = item.service.as_ref().map_or("", |row| row.id.as_str());
@@ -413,7 +428,8 @@ async fn add_runs(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
                 ));
             }
         }
-        // An agent that is stopping adds no runs. The rest of the answer is still valid.
+        // Asking for check runs fails while the agent is stopping. The response is still valid
+        // without them.
         let runs = local.runs(&instance.id).await.unwrap_or_default();
         let current_checks: HashMap<_, _> = local_checks
             .concerning(&instance.id)
@@ -421,7 +437,8 @@ async fn add_runs(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
             .map(|row| (row.id.clone(), row))
             .collect();
         for check in &mut instance.checks {
-            // The catalog gets a new output later if the status is the same.
+            // Output is synced to the catalog with a delay while a check's status stays the same,
+            // so the local output is newer.
             if let Some(current) = current_checks.get(check.check_id.as_str())
                 && current.status.as_str() == check.status
             {
@@ -444,7 +461,7 @@ fn removal(local: &Local, rights: &Rights, name: &str) -> Option<WhyRemoval> {
 }
 
 /// Adds the reasons why DNS cannot return an instance that are unrelated to its checks.
-fn add_names(service: &str, instance: &mut WhyInstance) {
+fn add_dns_name_problems(service: &str, instance: &mut WhyInstance) {
     let dns = &mut instance.dns;
     let mut refuse = |why: String| {
         dns.r#in = false;
@@ -457,13 +474,13 @@ fn add_names(service: &str, instance: &mut WhyInstance) {
         ));
     }
     match names::service_problem(service) {
-        Some(NameProblem::NotFound(why)) => refuse(format!("its name {why}")),
-        Some(NameProblem::Unusual(why)) => dns.notes.push(format!("its name {why}")),
+        Some(NameProblem::NotFound(problem)) => refuse(format!("its name {problem}")),
+        Some(NameProblem::Unusual(problem)) => dns.notes.push(format!("its name {problem}")),
         None => {}
     }
-    if let Some(NameProblem::NotFound(why)) = names::labels_problem(&instance.node) {
-        let why = format!("SRV records may leave it out: the name of its node {why}");
-        dns.notes.push(why);
+    if let Some(NameProblem::NotFound(problem)) = names::labels_problem(&instance.node) {
+        let note = format!("SRV records may leave it out: the name of its node {problem}");
+        dns.notes.push(note);
     }
 }
 
