@@ -266,9 +266,6 @@ fn source_relation(
     source: &str,
     answer: &SourceChanges,
 ) -> SourceRelation {
-    // The mutations in `tools/sim/planted-bugs.txt` refer to `SourceRelation` by this name.
-    use SourceRelation as Kinship;
-
     let copies = site.view.copies();
     let head = &answer.head;
     let was_primary = !matches!(scope, CopyScope::Keys(_)) && site.was_primary();
@@ -277,15 +274,15 @@ fn source_relation(
     let has_never_copied = is_first && !was_copied;
 
     if head.lineage.is_related_to(&copies.seen(scope)) || has_never_copied {
-        Kinship::Related
+        SourceRelation::Related
     } else if head.is_restored() {
-        Kinship::RestoredFromElsewhere(head.position.era())
+        SourceRelation::RestoredFromElsewhere(head.position.era())
     } else if is_first && rolling_upgrade::is_origin(site.view, scope, source, &head.origins) {
-        Kinship::Unrecorded
+        SourceRelation::Unrecorded
     } else if answer.is_complete && has_all_rows(site, scope, answer) {
-        Kinship::Related
+        SourceRelation::Related
     } else {
-        Kinship::Foreign
+        SourceRelation::Foreign
     }
 }
 
