@@ -1,6 +1,7 @@
-//! Lists the files of the web UI for `src/ui/files.rs`, so that a new one needs no line of Rust.
-//! The UI's own modules become one file, and one more for each page that is loaded on demand. They
-//! and the styles lose their comments: see docs/adr/0021-web-ui.md.
+//! Generates the list of the web UI's files for `src/ui/files.rs`, so that adding a file needs no
+//! change to Rust code. The UI's own modules are bundled into one script, plus one for each page
+//! that is loaded on demand. Comments are stripped from scripts and style sheets.
+//! See docs/adr/0021-web-ui.md.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -11,7 +12,7 @@ use std::{env, fs};
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 const MAIN: &str = "src/app.js";
-/// It imports the libraries, and stays a file of its own.
+/// The module that imports the third-party libraries. It is served separately, not bundled.
 const LIBRARIES: &str = "src/lib.js";
 
 fn main() -> Result<()> {
@@ -25,6 +26,7 @@ fn main() -> Result<()> {
         collect(ui.join(part), &mut files)?;
     }
     files.sort();
+
     let mut list = "&[".to_owned();
     for Script {
         path,
@@ -39,30 +41,37 @@ fn main() -> Result<()> {
     }
     for file in &files {
         let path = file.strip_prefix(&ui)?;
-        let served = match path
-            .to_str()
-            .filter(|_| file.extension() == Some("css".as_ref()))
-        {
-            Some(path) => {
-                let name = &path.replace('/', "-");
-                let text = without_comments(&fs::read_to_string(file)?, "/*");
-                let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-                let text = Vec::from_iter(lines).join("\n").replace(";\n}", "}");
-                fs::write(
-                    out.join(name),
-                    text.replace(";\n", ";").replace(" {\n", "{"),
-                )?;
-                out.join(name)
+        let is_style_sheet = file.extension() == Some("css".as_ref());
+        let served = match path.to_str() {
+            Some(path) if is_style_sheet => {
+                let served = out.join(path.replace('/', "-"));
+                fs::write(&served, minify_css(&fs::read_to_string(file)?))?;
+                served
             }
-            None => file.clone(),
+            _ => file.clone(),
         };
         write!(list, "({path:?}, include_bytes!({served:?})),")?;
     }
     Ok(fs::write(out.join("ui_files.rs"), list + "]")?)
 }
 
+fn minify_css(css: &str) -> String {
+    let css = without_comments(css, "/*");
+    let lines: Vec<_> = css
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .collect();
+    lines
+        .join("\n")
+        .replace(";\n}", "}")
+        .replace(";\n", ";")
+        .replace(" {\n", "{")
+}
+
+/// Adds the files at or below `path` that browsers need to `files`.
 fn collect(path: PathBuf, files: &mut Vec<PathBuf>) -> Result<()> {
-    // On some disks, macOS keeps the attributes of `a.css` in `._a.css`.
+    // On some file systems, macOS stores the attributes of `a.css` in a file `._a.css`.
     if path
         .file_name()
         .is_some_and(|name| name.as_encoded_bytes().starts_with(b"._"))
@@ -70,31 +79,35 @@ fn collect(path: PathBuf, files: &mut Vec<PathBuf>) -> Result<()> {
         return Ok(());
     }
     if path.is_dir() {
-        return fs::read_dir(path)?.try_for_each(|entry| collect(entry?.path(), files));
+        for entry in fs::read_dir(path)? {
+            collect(entry?.path(), files)?;
+        }
+        return Ok(());
     }
-    // Types and licences are not for browsers.
+    // Type declarations (`.ts`) and licences (`.txt`) are not served.
     if path
         .extension()
-        .is_some_and(|ending| ending != "ts" && ending != "txt")
+        .is_some_and(|extension| extension != "ts" && extension != "txt")
     {
         files.push(path);
     }
     Ok(())
 }
 
-/// Modules that are served as one file, at the path of the one that imports the others.
+/// A bundle of modules that is served as one file, at the path of its entry module.
 struct Script {
     path: String,
     code: String,
     sources: Vec<PathBuf>,
 }
 
-/// The script of the first page load, and one for each page that it loads on demand.
+/// Builds the main script, and one script for each page that is loaded on demand.
 fn scripts(ui: &Path) -> Result<Vec<Script>> {
     let start = "import * as libraries from './lib.js';\nconst modules = [libraries];\n";
     let mut main = Bundle::new(ui, start.to_owned(), vec![ui.join(LIBRARIES)]);
     main.add(&ui.join(MAIN), 0)?;
-    // A tab that was opened before an upgrade cannot import a newer page: this name differs.
+    // The name of the export contains a hash of the code. A browser tab that was opened before an
+    // upgrade therefore fails to import a newer page, instead of mixing two versions.
     let mut hasher = DefaultHasher::new();
     main.code.hash(&mut hasher);
     let shared = format!("modules_{:x}", hasher.finish());
@@ -105,6 +118,7 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
         code,
         sources,
     }];
+
     for path in main
         .on_demand
         .iter()
@@ -121,8 +135,8 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
             .flat_map(|script| &script.sources)
             .any(|file| sources.contains(file));
         if sources.is_empty() || is_repeated || !page.on_demand.is_empty() {
-            let why = "it shares a module with another script, or has an `import()` of its own";
-            return Err(format!("{path} cannot be loaded on demand: {why}").into());
+            let reason = "it shares a module with another script, or has an `import()` of its own";
+            return Err(format!("{path} cannot be loaded on demand: {reason}").into());
         }
         let code = format!(
             "{}export const {{ {} }} = modules.at(-1);\n",
@@ -137,7 +151,8 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
     Ok(scripts)
 }
 
-/// Each module is a block, after those that it imports. It leaves its exports in an array.
+/// Joins JavaScript modules into one script. Each module becomes a block that follows the modules
+/// it imports, and pushes its exports onto the script's `modules` array.
 struct Bundle {
     src: PathBuf,
     code: String,
@@ -160,15 +175,16 @@ impl Bundle {
         }
     }
 
-    /// Returns the place of the module in that array.
+    /// Adds a module and its imports, and returns its index in the script's `modules` array.
     fn add(&mut self, file: &Path, depth: usize) -> Result<usize> {
-        if let Some(place) = self.modules.iter().position(|known| known == file) {
-            return Ok(place);
+        if let Some(index) = self.modules.iter().position(|known| known == file) {
+            return Ok(index);
         }
-        let refuse = |why: &str| format!("{}: {why}; see ui/README.md", file.display());
+        let refuse = |reason: &str| format!("{}: {reason}; see ui/README.md", file.display());
         if depth > 50 {
             return Err(refuse("modules import each other").into());
         }
+
         let mut block = String::new();
         let mut exports = Vec::new();
         let text = without_comments(&fs::read_to_string(file)?, "/**");
@@ -185,23 +201,26 @@ impl Bundle {
                 }
                 let parts = import
                     .strip_suffix("';")
-                    .and_then(|it| it.split_once("} from '"));
+                    .and_then(|import| import.split_once("} from '"));
                 let (names, from) = parts.ok_or_else(|| refuse(line))?;
-                let place = self.add(&file.with_file_name(from).canonicalize()?, depth + 1)?;
+                let index = self.add(&file.with_file_name(from).canonicalize()?, depth + 1)?;
                 writeln!(
                     block,
-                    "const {}}} = modules[{place}];",
+                    "const {}}} = modules[{index}];",
                     names.replace(" as ", ": ")
                 )?;
             } else if let Some(declared) = line.strip_prefix("export ") {
                 let kinds = ["const ", "function ", "async function ", "class "];
                 let rest = kinds.iter().find_map(|kind| declared.strip_prefix(kind));
-                exports.extend(rest.ok_or_else(|| refuse(line))?.split([' ', '(']).next());
+                let rest = rest.ok_or_else(|| refuse(line))?;
+                let name = rest.split_once([' ', '(']).map_or(rest, |(name, _)| name);
+                exports.push(name);
                 writeln!(block, "{declared}")?;
             } else if !line.is_empty() {
                 writeln!(block, "{line}")?;
             }
         }
+
         self.exports = exports.join(", ");
         writeln!(
             self.code,
@@ -212,13 +231,13 @@ impl Bundle {
         Ok(self.modules.len() - 1)
     }
 
-    /// Notes the file of each `import('…')`, and makes its path relative to the joined script.
+    /// Records the target of each dynamic `import('…')`, and makes its path relative to the bundle.
     fn relocate_imports(&mut self, file: &Path, text: &str) -> Result<String> {
         let mut relocated = String::new();
         let mut rest = text;
         while let Some((before, call)) = rest.split_once("import('") {
             let (from, after) = call.split_once('\'').ok_or("a path has no closing quote")?;
-            let missing = |why| format!("{}: cannot import {from}: {why}", file.display());
+            let missing = |error| format!("{}: cannot import {from}: {error}", file.display());
             let target = file.with_file_name(from).canonicalize().map_err(missing)?;
             let path = target.strip_prefix(&self.src)?.display().to_string();
             write!(relocated, "{before}import('./{path}'")?;
@@ -229,6 +248,7 @@ impl Bundle {
     }
 }
 
+/// Removes the block comments that begin with `start`.
 fn without_comments(text: &str, start: &str) -> String {
     let mut parts = text.split(start);
     let first = parts.next().into_iter();

@@ -1,5 +1,5 @@
-//! The settings of access control on this agent, and its own tokens. A token that the API has set
-//! wins over that of the configuration, until a reload finds another one there.
+//! This agent's access control settings and its own tokens. A token that was set through the API
+//! overrides the configured one, until a reload finds that the configured token has changed.
 //!
 //! Source: Consul 2.1 documentation, "ACL parameters", "Agent HTTP API".
 
@@ -17,15 +17,16 @@ use tribune_state::acl::{
     AclSettings, AgentTokens, Caller, Credential, Resolver, Rights, TokenRules, templates,
 };
 
-/// In the data directory, with the fields of Consul's.
+/// The file in the data directory that stores the tokens set through the API, in Consul's format.
 pub const TOKENS_FILE: &str = "acl-tokens.json";
-/// There too: the secret that the agent has chosen for its node.
+/// The file in the data directory that stores the secret that the agent generated for its node.
 const NODE_TOKEN_FILE: &str = "node-token";
 
 /// The name of one of the agent's tokens, as in `acl.tokens`.
 #[derive(Clone, Copy, Debug)]
 pub struct TokenKind(&'static str);
 
+/// The name of the token that registers the services and checks of the configuration files.
 pub(crate) const FILES: &str = "config_file_service_registration";
 const KINDS: [&str; 6] = [
     "default",
@@ -37,6 +38,7 @@ const KINDS: [&str; 6] = [
 ];
 
 impl TokenKind {
+    /// Parses the name of a token. Consul's deprecated names are accepted too.
     pub fn parse(name: &str) -> Option<TokenKind> {
         let name = match name {
             "acl_token" => "default",
@@ -53,25 +55,31 @@ impl TokenKind {
     }
 }
 
+/// The secret of each token, by the token's name in `acl.tokens`.
 type Secrets = HashMap<String, Credential>;
 
+/// The access control state of one agent: its own tokens, and the resolver for callers' tokens.
 #[derive(Debug, Default)]
 pub struct AgentAccess {
     pub resolver: Arc<Resolver>,
     pub tokens: watch::Sender<AgentTokens>,
-    /// A restore waits for this agent to tell the leader which tokens it uses.
+    /// Notified when a restore needs this agent to tell the leader which tokens it uses.
     pub report_request: Notify,
     is_server: bool,
-    /// With `auto_encrypt.token`: stands in for the tokens `agent` and `dns`.
+    /// The node's own token, which exists if `auto_encrypt.token` is set. It is the fallback for
+    /// the `agent` and `dns` tokens.
     node_token: Caller,
+    /// Where tokens set through the API are saved, or `None` if they are not persisted.
     file: Option<PathBuf>,
     /// The secrets from the configuration, and the secrets set through the API.
     secrets: Mutex<(Secrets, Secrets)>,
 }
 
 impl AgentAccess {
+    /// Loads the agent's tokens from the configuration and the data directory.
+    ///
     /// # Errors
-    /// If the file of tokens cannot be read.
+    /// If the token file cannot be read.
     pub fn open(config: &RuntimeConfig) -> io::Result<AgentAccess> {
         let security = &config.security;
         let resolver = Arc::new(Resolver::new(AclSettings {
@@ -83,16 +91,18 @@ impl AgentAccess {
             initial_management: configured(config, "initial_management").expose().into(),
             initial_rows: crate::initial_file::read(config)?,
         }));
-        let folder = config
-            .role
-            .data_dir
-            .as_ref()
-            .filter(|_| security.acl_token_persistence && !config.dev);
-        let file = folder.map(|folder| folder.join(TOKENS_FILE));
-        let secrets = Mutex::new((
-            Secrets::new(),
-            file.as_deref().map_or(Ok(Secrets::new()), read)?,
-        ));
+
+        let persists_tokens = security.acl_token_persistence && !config.dev;
+        let file = match &config.role.data_dir {
+            Some(data_dir) if persists_tokens => Some(data_dir.join(TOKENS_FILE)),
+            _ => None,
+        };
+        let saved_secrets = match &file {
+            Some(file) => read(file)?,
+            None => Secrets::new(),
+        };
+        let secrets = Mutex::new((Secrets::new(), saved_secrets));
+
         let access = AgentAccess {
             resolver,
             is_server: config.role.server,
@@ -101,44 +111,58 @@ impl AgentAccess {
             secrets,
             ..Self::default()
         };
-        access.reload(config).map(|()| access)
+        access.reload(config)?;
+        Ok(access)
     }
 
+    /// Applies the tokens of a new configuration.
+    ///
     /// # Errors
-    /// If the file of tokens cannot be written. Nothing changes then.
+    /// If the token file cannot be written. In that case no token changes.
     pub fn reload(&self, config: &RuntimeConfig) -> io::Result<()> {
-        self.change(|of_config, of_api| {
-            // An emptied token hides the configured one only until now.
-            of_api.retain(|_, secret| !secret.is_empty());
+        self.change(|from_config, from_api| {
+            // A token that was cleared through the API hides the configured one only until the
+            // next reload.
+            from_api.retain(|_, secret| !secret.is_empty());
             for kind in KINDS {
                 let secret = configured(config, kind);
-                if of_config
-                    .insert(kind.to_owned(), secret.clone())
-                    .is_some_and(|old| old != secret && !secret.is_empty())
-                {
-                    of_api.remove(kind);
+                let previous = from_config.insert(kind.to_owned(), secret.clone());
+                let has_changed = previous.is_some_and(|previous| previous != secret);
+                if has_changed && !secret.is_empty() {
+                    from_api.remove(kind);
                 }
             }
         })
     }
 
+    /// Sets one of the agent's tokens on behalf of the API.
+    ///
     /// # Errors
-    /// As [`AgentAccess::reload`].
+    /// If the token file cannot be written. In that case no token changes.
     pub fn set(&self, kind: TokenKind, secret: Credential) -> io::Result<()> {
-        self.change(|_, of_api| drop(of_api.insert(kind.0.to_owned(), secret)))
+        self.change(|_, from_api| {
+            from_api.insert(kind.0.to_owned(), secret);
+        })
     }
 
+    /// Lets `change` edit the secrets from the configuration and those from the API, saves the
+    /// result, and publishes the tokens that follow from it.
     fn change(&self, change: impl FnOnce(&mut Secrets, &mut Secrets)) -> io::Result<()> {
         let mut secrets = self.secrets.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut of_config, mut of_api) = secrets.clone();
-        change(&mut of_config, &mut of_api);
-        if let Some(file) = self.file.as_ref().filter(|_| of_api != secrets.1) {
-            write(file, &of_api)?;
+        let (mut from_config, mut from_api) = secrets.clone();
+        change(&mut from_config, &mut from_api);
+
+        let (_, saved) = &*secrets;
+        if let Some(file) = &self.file
+            && from_api != *saved
+        {
+            write(file, &from_api)?;
         }
+
         let secret = |kind| {
-            of_api
+            from_api
                 .get(kind)
-                .or(of_config.get(kind))
+                .or(from_config.get(kind))
                 .map_or("", Credential::expose)
         };
         let [default, agent, files, dns, recovery, replication] =
@@ -162,9 +186,12 @@ impl AgentAccess {
             recovery,
             replication,
         };
-        self.tokens
-            .send_if_modified(|tokens| std::mem::replace(tokens, new.clone()) != new);
-        *secrets = (of_config, of_api);
+        self.tokens.send_if_modified(|tokens| {
+            let has_changed = *tokens != new;
+            *tokens = new;
+            has_changed
+        });
+        *secrets = (from_config, from_api);
         Ok(())
     }
 
@@ -182,26 +209,23 @@ impl AgentAccess {
         tokens.dns.or(&tokens.default)
     }
 
-    /// The permissions of the recovery token, if the caller has it.
+    /// Returns the permissions of the recovery token if the caller presents that token.
     pub fn recovery_rights(&self, caller: &Caller, node: &str) -> Option<Rights> {
-        let has_it = self.resolver.settings.is_enabled
+        let is_recovery_token = self.resolver.settings.is_enabled
             && !caller.is_anonymous()
             && *caller == self.tokens.borrow().recovery;
-        has_it.then(|| {
-            let accessor = format!("agent-recovery:{node}");
-            let policies = vec![templates::recovery(node)];
-            self.resolver.compile(
-                caller,
-                TokenRules {
-                    accessor,
-                    policies,
-                    ..TokenRules::none(false)
-                },
-            )
-        })
+        if !is_recovery_token {
+            return None;
+        }
+        let rules = TokenRules {
+            accessor: format!("agent-recovery:{node}"),
+            policies: vec![templates::recovery(node)],
+            ..TokenRules::none(false)
+        };
+        Some(self.resolver.compile(caller, rules))
     }
 
-    /// For a client agent.
+    /// Creates the cache in which a client agent keeps the permissions of its callers' tokens.
     pub fn rights_cache(&self, config: &RuntimeConfig) -> RightsCache {
         let security = &config.security;
         let down_policy = match security.acl_down_policy.as_str() {
@@ -223,7 +247,7 @@ pub fn has_auto_encrypt(config: &RuntimeConfig) -> bool {
     config.security.gets_certificate && !config.role.server
 }
 
-/// An id or a secret, from the random numbers of the operating system.
+/// Generates a UUID from the operating system's random numbers, for use as an id or a secret.
 pub fn new_id() -> String {
     uuid::Uuid::new_v4().to_string()
 }
@@ -236,57 +260,62 @@ fn configured(config: &RuntimeConfig, kind: &str) -> Credential {
         .into()
 }
 
-/// It is on the disk before any server learns it, so that no crash can lose it.
+/// Returns the node's own token, and generates it on the first start. The secret is written to
+/// disk before any server learns it, so that a crash cannot lose it.
 fn node_token(config: &RuntimeConfig) -> io::Result<Caller> {
     let may_add_node = !config
         .settings
         .get::<String>("auto_encrypt.token")
         .is_empty();
-    let folder = config
-        .role
-        .data_dir
-        .as_ref()
-        .filter(|_| may_add_node && has_auto_encrypt(config));
-    let Some(file) = folder.map(|folder| folder.join(NODE_TOKEN_FILE)) else {
+    if !may_add_node || !has_auto_encrypt(config) {
+        return Ok(Caller::Anonymous);
+    }
+    let Some(data_dir) = &config.role.data_dir else {
         return Ok(Caller::Anonymous);
     };
-    let unreadable = |why| io::Error::other(format!("cannot read {file:?}: {why}"));
-    if let Some(secret) = read_text(&file).map_err(unreadable)? {
+
+    let file = data_dir.join(NODE_TOKEN_FILE);
+    let saved = read_text(&file)
+        .map_err(|error| io::Error::other(format!("cannot read {file:?}: {error}")))?;
+    if let Some(secret) = saved {
         return Ok(secret.trim().into());
     }
+
     let secret = new_id();
-    private_file::write(&file, secret.as_bytes()).map(|()| secret.as_str().into())
+    private_file::write(&file, secret.as_bytes())?;
+    Ok(secret.as_str().into())
 }
 
-/// The text of a file with secrets; none if it does not exist.
+/// Reads a text file that contains secrets. Returns `None` if the file does not exist.
 pub(crate) fn read_text(file: &Path) -> io::Result<Option<String>> {
     let Some(bytes) = private_file::read(file)? else {
         return Ok(None);
     };
-    Ok(Some(
-        tribune_api::text::read(&bytes)
-            .map_err(io::Error::other)?
-            .to_string(),
-    ))
+    let text = tribune_api::text::read(&bytes).map_err(io::Error::other)?;
+    Ok(Some(text.to_string()))
 }
 
-/// Writes the secrets in the order of their kinds.
+/// Writes the token file: a JSON object of secrets, sorted by token name.
 fn write(file: &Path, secrets: &Secrets) -> io::Result<()> {
-    let texts = secrets
+    let entries = secrets
         .iter()
         .map(|(kind, secret)| (kind.clone(), secret.expose().to_owned()));
-    private_file::write(file, &serde_json::to_vec(&texts.collect_map())?)
+    private_file::write(file, &serde_json::to_vec(&entries.collect_map())?)
 }
 
+/// Reads the token file. A missing file counts as one without tokens.
 fn read(file: &Path) -> io::Result<Secrets> {
-    // The error of the parser could quote a token.
-    let parse = |text: String| {
-        serde_json::from_slice(text.as_bytes()).map_err(|_| io::Error::other("it is damaged"))
+    let secrets = match read_text(file) {
+        // The parser's error is dropped, because it could quote a token.
+        Ok(Some(text)) => {
+            serde_json::from_slice(text.as_bytes()).map_err(|_| io::Error::other("it is damaged"))
+        }
+        Ok(None) => Ok(Secrets::new()),
+        Err(error) => Err(error),
     };
-    let secrets = read_text(file).and_then(|text| text.map_or(Ok(Secrets::new()), parse));
-    secrets.map_err(|why| {
+    secrets.map_err(|error| {
         io::Error::other(format!(
-            "cannot read {file:?}: {why}. Remove it, and set the tokens again"
+            "cannot read {file:?}: {error}. Remove it, and set the tokens again"
         ))
     })
 }

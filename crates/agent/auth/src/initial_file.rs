@@ -17,7 +17,7 @@ use crate::agent_tokens::{AgentAccess, read_text};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The rows have the form of the API, with their ids.
+/// The content of `acl.initial_file`: policies and tokens in the API's JSON form, with their ids.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 struct InitialFile {
@@ -25,74 +25,85 @@ struct InitialFile {
     tokens: Vec<Token>,
 }
 
-/// The rows of the file; none if it has been deleted.
+/// Reads the policies and tokens of `acl.initial_file`. The list is empty on a client agent, and
+/// if the file is not configured or has been deleted.
 ///
 /// # Errors
-/// If it cannot be read or is damaged. The text has no token.
+/// If the file cannot be read or is damaged. The error message never contains a token.
 pub(super) fn read(config: &RuntimeConfig) -> io::Result<Vec<AclRow>> {
-    let file = config
-        .security
-        .acl_initial_file
-        .as_ref()
-        .filter(|_| config.role.server);
-    let Some(file) = file else {
+    if !config.role.server {
+        return Ok(Vec::new());
+    }
+    let Some(file) = &config.security.acl_initial_file else {
         return Ok(Vec::new());
     };
-    let damaged = || io::Error::other("it is damaged: expected JSON with Policies and Tokens");
-    let parsed = |text: String| parse(&text).ok_or_else(damaged);
-    read_text(file)
-        .and_then(|text| text.map_or(Ok(Vec::new()), parsed))
-        .map_err(|why| io::Error::other(format!("acl.initial_file: cannot read {file:?}: {why}")))
+
+    let rows = match read_text(file) {
+        Ok(Some(text)) => parse(&text).ok_or_else(|| {
+            io::Error::other("it is damaged: expected JSON with Policies and Tokens")
+        }),
+        Ok(None) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    };
+    rows.map_err(|error| {
+        io::Error::other(format!("acl.initial_file: cannot read {file:?}: {error}"))
+    })
 }
 
-/// For `validate`. A file that cannot be opened may be for another user or machine.
+/// Checks `acl.initial_file` for `tribune validate`. A file that cannot be opened is skipped,
+/// because the configuration may be meant for another user or machine.
 ///
 /// # Errors
-/// If the agent would refuse its content.
+/// If the agent would refuse the file's content.
 pub fn try_initial_file(config: &RuntimeConfig) -> io::Result<()> {
-    let is_here = config
-        .security
-        .acl_initial_file
-        .iter()
-        .any(|it| std::fs::File::open(it).is_ok());
-    if is_here {
-        read(config).map(drop)
-    } else {
-        Ok(())
+    if let Some(file) = &config.security.acl_initial_file
+        && std::fs::File::open(file).is_ok()
+    {
+        read(config)?;
     }
+    Ok(())
 }
 
+/// Returns `None` if the JSON, an id, a secret or the rules of a policy are invalid.
 fn parse(text: &str) -> Option<Vec<AclRow>> {
     let InitialFile { policies, tokens } = serde_json::from_slice(text.as_bytes()).ok()?;
     let rows = policies
         .into_iter()
         .map(AclRow::from)
         .chain(tokens.into_iter().map(AclRow::from));
-    let checked = |mut row: AclRow| {
-        let is_valid = is_uuid(&row.id) && row.token().is_none_or(|it| is_uuid(it.secret.expose()));
-        (is_valid && policy::compile(&mut row).is_ok()).then_some(row)
-    };
-    rows.map(checked).collect()
+
+    let mut valid_rows = Vec::new();
+    for mut row in rows {
+        let has_valid_secret = row
+            .token()
+            .is_none_or(|token| is_uuid(token.secret.expose()));
+        if !is_uuid(&row.id) || !has_valid_secret {
+            return None;
+        }
+        policy::compile(&mut row).ok()?;
+        valid_rows.push(row);
+    }
+    Some(valid_rows)
 }
 
-/// `view` returns the current state of this server.
+/// Waits until access control is initialised, and deletes `acl.initial_file` if the cluster has
+/// stored its content. `view` returns the current state of this server.
 pub async fn delete_when_stored(
     view: impl Fn() -> View,
     config: Arc<RuntimeConfig>,
     access: Arc<AgentAccess>,
 ) {
     let rows = &access.resolver.settings.initial_rows;
-    let Some(file) = config
-        .security
-        .acl_initial_file
-        .as_ref()
-        .filter(|_| !rows.is_empty())
-    else {
+    if rows.is_empty() {
+        return;
+    }
+    let Some(file) = &config.security.acl_initial_file else {
         return;
     };
     while !view().acl().is_initialized() {
         sleep(CHECK_INTERVAL).await;
     }
+
     let view = view();
     let path = file.display();
     if rows

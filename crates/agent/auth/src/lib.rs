@@ -1,5 +1,5 @@
 //! How an agent and its callers get tokens: the agent's own tokens, the first policies and tokens
-//! of a cluster, and logins. The servers decide in `state` what a token allows.
+//! of a cluster, and logins. What a token allows is decided by the servers, in `tribune_state`.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 

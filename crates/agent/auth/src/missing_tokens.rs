@@ -1,5 +1,5 @@
-//! Finds what lacks a valid token. The catalog keeps the last state of such a service, so it stays
-//! healthy when it fails.
+//! Finds the parts of an agent that lack a valid token. The agent cannot update a service without
+//! one, so the catalog keeps its last state, and shows it as healthy even after it has failed.
 
 use tribune_agent_core::Registration;
 use tribune_cluster::{Cluster, ClusterError, Consistency};
@@ -10,46 +10,51 @@ use tribune_state::acl::{AgentTokens, Need, Resource};
 
 use crate::agent_tokens::FILES;
 
-/// One agent names no more than these in a report.
+/// The most missing tokens that one agent lists in a report to the leader.
 const MISSING_MAX: usize = 64;
 
-/// The kinds of the agent's own tokens, and its services and checks.
+/// Lists what lacks a valid token: first the names of the agent's own tokens, then the labels of
+/// its services and checks.
 pub(super) async fn all(
     config: &RuntimeConfig,
     tokens: &AgentTokens,
     cluster: &dyn Cluster,
     local: &Local,
 ) -> Vec<String> {
-    let has_files = config
+    let needs_files_token = config
         .declared
         .expose()
         .services
         .iter()
         .any(|service| service.definition.token.is_empty());
-    let discovers = !config.network.dns.is_empty() || !config.balancers().is_empty();
+    let needs_dns_token = !config.network.dns.is_empty() || !config.balancers().is_empty();
     let mut missing = Vec::new();
     for (kind, token, is_needed) in [
         ("agent", &tokens.agent, true),
-        ("dns", &tokens.dns, discovers),
-        (FILES, &tokens.files, has_files),
+        ("dns", &tokens.dns, needs_dns_token),
+        (FILES, &tokens.files, needs_files_token),
     ] {
+        if !is_needed {
+            continue;
+        }
         let token = token.or(&tokens.default);
-        if is_needed && (token.is_anonymous() || is_denied(cluster, &token, None).await) {
+        if token.is_anonymous() || is_denied(cluster, &token, None).await {
             missing.push(kind.to_owned());
         }
     }
 
     for item in local.registrations().await {
-        if missing.len() < MISSING_MAX
-            && (item.caller.is_anonymous() || is_refused(cluster, &config.node.name, &item).await)
-        {
+        if missing.len() >= MISSING_MAX {
+            break;
+        }
+        if item.caller.is_anonymous() || is_refused(cluster, &config.node.name, &item).await {
             missing.push(item.label);
         }
     }
     missing
 }
 
-/// True if the servers would refuse its next change.
+/// Returns true if the servers would refuse the next update of this service or check.
 pub async fn is_refused(cluster: &dyn Cluster, node: &str, item: &Registration) -> bool {
     let need = match &item.service {
         Some(row) => Resource::Service.write(&row.service),
@@ -58,11 +63,14 @@ pub async fn is_refused(cluster: &dyn Cluster, node: &str, item: &Registration) 
     is_denied(cluster, &item.caller, Some(need)).await
 }
 
-/// False without a leader: each question might wait for one.
+/// Returns true if the caller's token is rejected, or lacks the permission `need`. Without a known
+/// leader the servers are not asked, because each request might wait for an election.
 async fn is_denied(cluster: &dyn Cluster, caller: &Caller, need: Option<Need<'_>>) -> bool {
-    cluster.contact().known_leader
-        && match cluster.rights(caller.clone(), Consistency::Stale).await {
-            Ok(rights) => need.is_some_and(|need| !rights.allows(need)),
-            Err(error) => matches!(error, ClusterError::Denied(_)),
-        }
+    if !cluster.contact().known_leader {
+        return false;
+    }
+    match cluster.rights(caller.clone(), Consistency::Stale).await {
+        Ok(rights) => need.is_some_and(|need| !rights.allows(need)),
+        Err(error) => matches!(error, ClusterError::Denied(_)),
+    }
 }

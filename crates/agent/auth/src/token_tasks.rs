@@ -1,5 +1,5 @@
-//! What an agent does by itself while access control is on: it sends the leader its counts of used
-//! permissions, and a server watches for the file that allows another bootstrap.
+//! The background tasks of an agent while access control is on. Every agent reports to the leader
+//! which permissions were used, and a server watches for the file that allows another bootstrap.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,51 +17,63 @@ use tribune_state::{Command, Index, Outcome};
 use crate::agent_tokens::{AgentAccess, read_text};
 use crate::missing_tokens;
 
-/// How soon the leader learns of a permission that is used for the first time.
+/// How often the agent looks for changes to report to the leader, such as a permission that is used
+/// for the first time.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// How soon it learns of higher counts.
+/// How often the report is sent to the leader if only the usage counts have changed.
 const COUNTS_INTERVAL: Duration = Duration::from_secs(60);
-/// How soon it learns of a service without a valid token.
+/// How often the agent looks for services and checks that lack a valid token.
 const MISSING_INTERVAL: Duration = Duration::from_secs(5);
+/// The file in a server's data directory that allows another bootstrap.
+///
 /// Source: Consul 2.1 documentation, "Reset the ACL system".
 const RESET_FILE: &str = "acl-bootstrap-reset";
 
+/// Sends usage reports to the leader and watches for the bootstrap reset file. Never returns.
 pub async fn run(
     configs: watch::Receiver<Arc<RuntimeConfig>>,
     access: Arc<AgentAccess>,
     cluster: Arc<dyn Cluster>,
     local: Local,
 ) {
-    let mut since = (0, wall_ms());
-    let mut reported = None;
-    let mut due = Instant::now();
+    let mut usage_generation = 0;
+    let mut counting_since_ms = wall_ms();
+    let mut reported_state = None;
+    let mut next_report_at = Instant::now();
     let mut missing_tokens = Vec::new();
-    let mut checked = None::<(Instant, _)>;
+    let mut last_token_check = None::<(Instant, _)>;
     loop {
         let config = configs.borrow().clone();
         allow_bootstrap(&config, &*cluster).await;
+
         let version = access.resolver.usage.version();
-        if version.0 != since.0 {
-            since = (version.0, wall_ms());
+        let (generation, _) = version;
+        if generation != usage_generation {
+            usage_generation = generation;
+            counting_since_ms = wall_ms();
         }
+
         let tokens = access.tokens.borrow().clone();
-        if checked
+        let is_check_due = last_token_check
             .as_ref()
-            .is_none_or(|(at, old)| at.elapsed() >= MISSING_INTERVAL || *old != tokens)
-        {
+            .is_none_or(|(checked_at, checked_tokens)| {
+                checked_at.elapsed() >= MISSING_INTERVAL || *checked_tokens != tokens
+            });
+        if is_check_due {
             missing_tokens = missing_tokens::all(&config, &tokens, &*cluster, &local).await;
-            checked = Some((Instant::now(), tokens.clone()));
+            last_token_check = Some((Instant::now(), tokens.clone()));
         }
+
         let state = Some((
             version,
             cluster.status().term,
             tokens,
             missing_tokens.clone(),
         ));
-        if state != reported || Instant::now() >= due {
+        if state != reported_state || Instant::now() >= next_report_at {
             let report = UsageReport {
                 node: config.node.name.as_str().into(),
-                since_ms: since.1,
+                since_ms: counting_since_ms,
                 missing_tokens: missing_tokens.clone(),
                 uses: access.resolver.usage.all(),
             };
@@ -69,33 +81,33 @@ pub async fn run(
                 .signal(Signal::ReportUsage(Box::new(report)), access.agent_token())
                 .await;
             if matches!(sent, Ok(_) | Err(ClusterError::Denied(_))) {
-                reported = state;
-                due = Instant::now() + COUNTS_INTERVAL;
+                reported_state = state;
+                next_report_at = Instant::now() + COUNTS_INTERVAL;
             }
         }
         sleep(REPORT_INTERVAL).await;
     }
 }
 
-/// Whoever can write the data directory of a server may bootstrap again.
+/// Submits and deletes the bootstrap reset file, if there is one. The file lets anyone who can
+/// write to a server's data directory bootstrap access control again.
 pub async fn allow_bootstrap(config: &RuntimeConfig, cluster: &dyn Cluster) {
-    let Some(folder) = config.role.data_dir.as_ref().filter(|_| config.role.server) else {
+    if !config.role.server {
+        return;
+    }
+    let Some(data_dir) = &config.role.data_dir else {
         return;
     };
-    let file = folder.join(RESET_FILE);
+    let file = data_dir.join(RESET_FILE);
     let Ok((Ok(Some(text)), file)) = spawn_blocking(move || (read_text(&file), file)).await else {
         return;
     };
     let Ok(index) = text.trim().parse() else {
         return;
     };
-    match cluster
-        .propose(
-            Command::Acl(AclCommand::AllowBootstrap(Index(index))),
-            Write::of_server(),
-        )
-        .await
-    {
+
+    let command = Command::Acl(AclCommand::AllowBootstrap(Index(index)));
+    match cluster.propose(command, Write::of_server()).await {
         Ok(Outcome::Flag(true)) => {
             tracing::warn!("anybody can now create a management token: run `tribune acl bootstrap`")
         }

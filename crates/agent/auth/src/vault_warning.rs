@@ -6,11 +6,12 @@ use tokio::time::sleep;
 use tribune_state::View;
 use tribune_state::history::VAULT_PREFIX;
 
-/// The time between two checks doubles up to this.
+/// The interval between two checks of the history doubles until it reaches this limit.
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
 const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// Never returns. `view` returns the current state of this server.
+/// Logs a warning once a day while the history keeps old values of Vault's keys. Never returns.
+/// `view` returns the current state of this server.
 pub async fn warn_of_history(view: impl Fn() -> View) {
     let mut interval = Duration::from_secs(1);
     loop {

@@ -1,6 +1,7 @@
-//! Access control at the edge. Servers decide on replicated data, so most requests pass untouched.
-//! This checks what the route table says of the agent's own data, refuses a hopeless request before
-//! its long body is read, and adds the reason to each refusal.
+//! Access control in the HTTP API. The servers authorise access to replicated data, so most
+//! requests pass through unchecked. This module checks the permissions that the route table demands
+//! for the agent's own data, refuses a request that cannot succeed before its long body is read,
+//! and adds the reason to each refusal.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -23,19 +24,22 @@ use tribune_state::txn::{TxnOp, TxnOutcome};
 use crate::route::{Action, EVENT_PATTERN, Permission, Route};
 use crate::{Api, Call, HttpError};
 
-/// A longer reason is cut: clients limit the size of headers.
+/// A reason or warning in a header is truncated to this length, because clients limit header sizes.
 const REASON_CHARS_MAX: usize = 512;
 /// How often a stream, or a query that waits for the agent's own data, checks its permissions.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// These say only "Permission denied". Source: recording acl/denied.
-const BRIEF: [&str; 4] = [
+/// The routes whose refusals say only "Permission denied", without the missing permission.
+///
+/// Source: recording acl/denied.
+const ROUTES_WITH_BRIEF_DENIAL: [&str; 4] = [
     EVENT_PATTERN,
     "/v1/health/connect/",
     "/v1/health/ingress/",
     "/v1/connect/intentions/exact",
 ];
 
-/// The token of a request.
+/// Extracts the token of a request. The `token` parameter takes precedence, then the
+/// `X-Consul-Token` header, then a bearer token.
 ///
 /// Source: recording acl/denied.
 pub fn caller(params: &Params, headers: &HeaderMap) -> Caller {
@@ -48,24 +52,23 @@ pub fn caller(params: &Params, headers: &HeaderMap) -> Caller {
         .next()
         .filter(|scheme| scheme.eq_ignore_ascii_case(b"bearer"))
         .and(words.next());
-    let places = [
+    let candidates = [
         params.get("token").as_bytes(),
         header(TOKEN),
         bearer.unwrap_or_default(),
     ];
-    let secret = places
+    let secret = candidates
         .into_iter()
         .find(|secret| !secret.is_empty())
         .unwrap_or_default();
-    Caller::from(&*String::from_utf8_lossy(
-        secret.get(..SECRET_BYTES_MAX).unwrap_or(secret),
-    ))
+    let secret = secret.get(..SECRET_BYTES_MAX).unwrap_or(secret);
+    Caller::from(&*String::from_utf8_lossy(secret))
 }
 
-/// The permissions of a caller on the agent's own data.
+/// Resolves the permissions of a caller, for access to the agent's own data.
 ///
 /// # Errors
-/// If its token is unknown, or no server can say.
+/// If the caller's token is unknown, or no server is available to resolve it.
 pub fn rights(
     api: &Api,
     caller: &Caller,
@@ -85,7 +88,7 @@ pub fn rights(
     }
 }
 
-/// Returns once a caller has other permissions than these.
+/// Waits until the caller's permissions differ from `before`.
 pub async fn rights_change(api: Arc<Api>, caller: Caller, before: Rights) {
     if before == Rights::All {
         return pending().await;
@@ -95,37 +98,36 @@ pub async fn rights_change(api: Arc<Api>, caller: Caller, before: Rights) {
     }
 }
 
-/// Returns once a caller may not read the agent's log and metrics.
+/// Waits until the caller is no longer allowed to read the agent's log and metrics.
 pub async fn stream_denied(api: Arc<Api>, caller: Caller) {
-    while let Ok(now) = rights(&api, &caller).await
-        && now.allows(Resource::Agent.read(&api.config.node.name))
+    while let Ok(current) = rights(&api, &caller).await
+        && current.allows(Resource::Agent.read(&api.config.node.name))
     {
-        rights_change(api.clone(), caller.clone(), now).await;
+        rights_change(api.clone(), caller.clone(), current).await;
     }
 }
 
-/// For a route of Tribune's own that does the same as this path of Consul's API.
+/// Applies `block_endpoints` to a Tribune route that does the same as `path` in Consul's API, so
+/// that the route cannot be used to get around the block.
 ///
 /// # Errors
-/// 403 if `block_endpoints` has that path, or one below it.
+/// 403 if `block_endpoints` blocks `path`, or a path below it.
 pub fn refuse_blocked(api: &Api, path: &str) -> Result<(), HttpError> {
-    let overlaps = |ban: &&String| {
-        path.starts_with(ban.as_str()) || path.ends_with('/') && ban.starts_with(path)
-    };
-    api.config
-        .http
-        .block_endpoints
-        .iter()
-        .find(overlaps)
-        .map_or(Ok(()), |ban| {
+    for blocked in &api.config.http.block_endpoints {
+        let blocks_path = path.starts_with(blocked.as_str());
+        let blocks_subpath = path.ends_with('/') && blocked.starts_with(path);
+        if blocks_path || blocks_subpath {
             let text = format!(
-                "http_config.block_endpoints contains {ban:?}, and this route does the same"
+                "http_config.block_endpoints contains {blocked:?}, and this route does the same"
             );
-            Err(HttpError::new(StatusCode::FORBIDDEN, text))
-        })
+            return Err(HttpError::new(StatusCode::FORBIDDEN, text));
+        }
+    }
+    Ok(())
 }
 
-/// Runs a handler while access control is on.
+/// Runs a handler while access control is on: checks the route's permission first, and adds the
+/// reason to a refusal afterwards.
 pub async fn run(
     api: &Arc<Api>,
     route: &Route,
@@ -140,8 +142,11 @@ pub async fn run(
     if call.caller.is_anonymous() {
         note_anonymous(api, action.permission, &call);
     }
+
     let checked = match action.permission {
         Permission::Open => Ok(()),
+        // The server checks these permissions. Checking here first pays off only if it saves
+        // reading a long body.
         Permission::Rows(_) | Permission::Named(..) | Permission::Token if call.body.is_short() => {
             Ok(())
         }
@@ -152,6 +157,7 @@ pub async fn run(
         Ok(()) => route.run(api, action, call).await,
         Err(error) => Err(error),
     };
+
     let Err(mut error) = answer else {
         return answer;
     };
@@ -165,18 +171,14 @@ pub async fn run(
             .any(|path| route.pattern.starts_with(path));
     tracing::debug!(route = route.pattern, %denial, "access control refused a request");
     let Denial::Missing(missing) = denial else {
+        // Consul's event route reports an unknown token with status 500.
         // Source: recording random/acl4.
-        let is_event = route.pattern == EVENT_PATTERN;
-        return Err(HttpError {
-            status: if is_event {
-                StatusCode::INTERNAL_SERVER_ERROR
-            } else {
-                error.status
-            },
-            ..error
-        });
+        if route.pattern == EVENT_PATTERN {
+            error.status = StatusCode::INTERNAL_SERVER_ERROR;
+        }
+        return Err(error);
     };
-    if BRIEF.contains(&route.pattern) {
+    if ROUTES_WITH_BRIEF_DENIAL.contains(&route.pattern) {
         error.text = Denial::ServersOnly.to_string().into();
     }
     if !has_token {
@@ -185,8 +187,8 @@ pub async fn run(
     Ok(with_reason(error.into(), &missing))
 }
 
-/// Adds the reason to the reply for a transaction that a server has refused. That sends only texts,
-/// so this finds the rule by the agent's copy of the permissions.
+/// Adds the reason header to the reply for a transaction that a server has denied. The server sends
+/// only error messages, so the missing permission is derived from the agent's copy of the rules.
 pub async fn with_txn_reason(
     api: &Api,
     caller: &Caller,
@@ -206,7 +208,9 @@ pub async fn with_txn_reason(
         return reply;
     };
     let mut denials = op_denials(&CatalogTables::default(), &rights, ops).into_iter();
-    match denials.find(|(number, why)| outcome.errors.contains(&(*number, why.to_string()))) {
+    match denials
+        .find(|(op_index, denial)| outcome.errors.contains(&(*op_index, denial.to_string())))
+    {
         Some((_, Denial::Missing(missing))) => with_reason(reply, &missing),
         _ => reply,
     }
@@ -217,27 +221,30 @@ fn with_reason(reply: Reply, missing: &MissingRight) -> Reply {
     reply.with_text(HeaderName::from_static(REASON_HEADER), &ascii(&reason))
 }
 
-/// Says that a request has succeeded, but may not do what its sender wants.
+/// Adds a warning header, for a request that succeeded but may not do what its sender intended.
 pub fn with_warning(reply: Reply, text: &str) -> Reply {
     reply.with_text(HeaderName::from_static("x-tribune-warning"), &ascii(text))
 }
 
+/// Makes a string fit for a header: truncates it, and escapes all but printable ASCII characters.
 fn ascii(text: &str) -> String {
-    let shown = |sign: char| {
-        if matches!(sign, ' '..='~') {
-            sign.to_string()
+    let mut escaped = String::new();
+    for character in text.chars().take(REASON_CHARS_MAX) {
+        if matches!(character, ' '..='~') {
+            escaped.push(character);
         } else {
-            format!("\\u{:04x}", u32::from(sign))
+            escaped += &format!("\\u{:04x}", u32::from(character));
         }
-    };
-    text.chars().take(REASON_CHARS_MAX).map(shown).collect()
+    }
+    escaped
 }
 
+/// Checks on this agent that the caller has the permission that a route demands.
 async fn check(api: &Api, permission: Permission, call: &Call) -> Result<(), HttpError> {
     let Err(denial) = decide(api, permission, call, &rights(api, &call.caller).await?) else {
         return Ok(());
     };
-    // The right may be newer than what this agent knows.
+    // The permission may have been granted after this agent cached the token, so ask the leader.
     if api.cluster.contact().known_leader
         && let Ok(newest) = api
             .cluster
@@ -255,7 +262,7 @@ fn decide(api: &Api, permission: Permission, call: &Call, rights: &Rights) -> Re
         Permission::Needs(resource, access) => {
             rights.require(resource.need(access, &api.config.node.name))
         }
-        // The handler refuses a path without a name.
+        // A path without a name is let through, because the handler refuses it with its own error.
         Permission::OfPath(resource, access) if !call.rest.is_empty() => {
             rights.require(resource.need(access, &call.rest_text()))
         }
@@ -271,12 +278,13 @@ fn decide(api: &Api, permission: Permission, call: &Call, rights: &Rights) -> Re
     }
 }
 
-/// Notes who sends requests without a token, for the report before `deny`.
+/// Records the client address of a request without a token. The usage report shows operators who
+/// would be locked out if they changed the default policy to `deny`.
 fn note_anonymous(api: &Api, permission: Permission, call: &Call) {
     let need = match permission {
         Permission::Open | Permission::Token | Permission::Named([], _) => return,
         Permission::Needs(resource, access) => resource.need(access, &api.config.node.name),
-        // The path has the id of a session, and the rule needs the name of its node.
+        // The path contains a session id, but session rules are written for node names.
         Permission::Named([Resource::Session], access) => {
             Resource::Session.need(access, &api.config.node.name)
         }

@@ -2,15 +2,17 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// A longer name or path is cut.
+/// A name or path in the audit log is truncated to this length.
 pub const NAME_CHARS_MAX: usize = 1024;
 
-/// The names of one line: the largest push with keys of 200 bytes. Further ones are counted.
+/// The total size of the names in one audit line. It fits the largest push, with keys of 200 bytes.
+/// Names beyond this limit are only counted.
 pub const NAMES_BYTES_MAX: usize = 2 << 20;
 
 pub const DENIED: &str = "denied";
 
-/// What only the handler of a request knows. Without an audit log it notes nothing.
+/// Collects the facts for a request's audit line that only its handler knows. It holds `None`, and
+/// records nothing, if there is no audit log.
 #[derive(Clone, Debug, Default)]
 pub struct AuditNotes(pub Option<Arc<Mutex<Notes>>>);
 
@@ -18,31 +20,32 @@ pub struct AuditNotes(pub Option<Arc<Mutex<Notes>>>);
 pub struct Notes {
     pub names: Vec<String>,
     pub names_bytes: usize,
-    /// The number of names beyond the limit.
+    /// How many names were left out because of `NAMES_BYTES_MAX`.
     pub omitted: usize,
     pub verdict: Option<&'static str>,
 }
 
 impl AuditNotes {
-    /// Names something that the body or the answer names, such as `service` and `web`.
+    /// Records an object that the request body or the response refers to, such as the `kind`
+    /// `service` with the `name` `web`.
     pub fn name(&self, kind: &str, name: &str) {
         self.change(|notes| {
             if notes.names_bytes > NAMES_BYTES_MAX {
                 notes.omitted += 1;
             } else if !name.is_empty() {
-                let named = format!("{kind} {}", cut(name));
-                notes.names_bytes += named.len();
-                notes.names.push(named);
+                let entry = format!("{kind} {}", cut(name));
+                notes.names_bytes += entry.len();
+                notes.names.push(entry);
             }
         });
     }
 
-    /// Access control has refused the request, whatever its status is.
+    /// Records that access control refused the request, whatever the response's status is.
     pub fn denied(&self) {
         self.change(|notes| notes.verdict = Some(DENIED));
     }
 
-    /// The request has changed nothing, whatever its status is.
+    /// Records that the request changed nothing, whatever the response's status is.
     pub fn failed(&self) {
         self.change(|notes| notes.verdict = Some("failed"));
     }
@@ -54,6 +57,7 @@ impl AuditNotes {
     }
 }
 
+/// Truncates a name or path to the length that the audit log allows.
 pub fn cut(text: &str) -> String {
     text.chars().take(NAME_CHARS_MAX).collect()
 }

@@ -1,7 +1,7 @@
-//! Names the keys that are deleted with their sessions in the audit log.
+//! Records in the audit log which keys are deleted when their session ends.
 //!
-//! The line of a request names those that it has deleted by the time of its response. But many
-//! sessions end later, or without any request, so each server also writes a line for each end.
+//! The audit line of a request lists the keys that were deleted by the time of its response. Many
+//! sessions end later, or without a request, so each server also logs a line when a session ends.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,31 +19,35 @@ use crate::Api;
 use crate::audit_notes::AuditNotes;
 use crate::dispatch::audit::AuditLine;
 
-/// The routes for an agent's own services and checks must answer without a server too.
+/// How long a request waits for the reads behind its audit line. The wait is short, because the
+/// routes for an agent's own services and checks must respond even without a server.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// The sessions that a request may end. It is empty without an audit log, or if no server answers.
+/// Tracks the sessions that a request may end, to list their deleted keys in its audit line. It
+/// does nothing if there is no audit log, or if no server answers.
 pub struct EndingSessions(Option<Box<Ending>>);
 
 struct Ending {
     notes: AuditNotes,
     read: Read,
-    /// The index of the sessions before the request.
+    /// The index of the session table before the request. Only later deletions are listed.
     since: Index,
     cause: EndCause,
 }
 
 impl EndingSessions {
-    /// `cause` returns none if the request can end no session.
+    /// Starts tracking, before the request writes. `cause` is called only if there is an audit log,
+    /// and returns `None` if the request cannot end any session.
     pub fn before(
         api: &Api,
         notes: &AuditNotes,
         caller: &Caller,
         cause: impl FnOnce() -> Option<EndCause>,
     ) -> impl Future<Output = EndingSessions> + Send {
-        EndingSessions::read(api, notes, caller, notes.0.as_ref().and_then(|_| cause()))
+        let cause = if notes.0.is_some() { cause() } else { None };
+        EndingSessions::read(api, notes, caller, cause)
     }
 
     async fn read(
@@ -55,7 +59,8 @@ impl EndingSessions {
         let Some(cause) = cause else {
             return EndingSessions(None);
         };
-        // A client agent can read only the keys that the caller can.
+        // A server reads its own state with full permissions. A client agent has to use the
+        // caller's token, so it sees only the keys that the caller may read.
         let has_state = api.config.role.server && !api.membership.is_remote;
         let read = stale_read(if has_state { &Caller::Server } else { caller });
         let sessions = api
@@ -74,7 +79,8 @@ impl EndingSessions {
         })))
     }
 
-    /// To be called after the write.
+    /// Adds the keys that were deleted with their sessions to the audit line. Call this after the
+    /// request's write.
     pub fn name_keys(self, api: &Api) -> impl Future<Output = ()> + Send {
         async move {
             let Some(ending) = self.0 else { return };
@@ -88,21 +94,23 @@ impl EndingSessions {
                 .cluster
                 .read(query::session_deletions(since, cause), read);
             if let Ok(Ok(deletions)) = Box::pin(timeout(READ_TIME_MAX, deletions)).await {
-                deletions.iter().for_each(|deletion| name(&notes, deletion));
+                for deletion in deletions.iter() {
+                    note_deletion(&notes, deletion);
+                }
             }
         }
     }
 }
 
-/// Writes a line whenever the end of a session deletes keys. For a server; it never returns.
+/// Writes an audit line whenever the end of a session deletes keys. Runs on servers, forever.
 pub async fn audit_session_ends(api: Arc<Api>) {
     let mut index = Index(0);
     loop {
         match next_deletions(&api, index).await {
             Ok(deletions) => {
-                deletions
-                    .iter()
-                    .for_each(|deletion| write_line(&api, deletion));
+                for deletion in deletions.iter() {
+                    write_line(&api, deletion);
+                }
                 index = index_of(&deletions);
             }
             Err(_) => sleep(RETRY_PAUSE).await,
@@ -110,6 +118,7 @@ pub async fn audit_session_ends(api: Arc<Api>) {
     }
 }
 
+/// Waits for the sessions to change after `index`, and returns the deletions since that index.
 async fn next_deletions(
     api: &Api,
     index: Index,
@@ -132,7 +141,7 @@ async fn next_deletions(
 
 fn write_line(api: &Api, deletion: &SessionDeletion) {
     let notes = AuditNotes(Some(Arc::default()));
-    name(&notes, deletion);
+    note_deletion(&notes, deletion);
     let line = AuditLine {
         wall_ms: deletion.wall_ms,
         accessor: None,
@@ -148,15 +157,15 @@ fn write_line(api: &Api, deletion: &SessionDeletion) {
     line.write(api);
 }
 
-fn name(notes: &AuditNotes, deletion: &SessionDeletion) {
+fn note_deletion(notes: &AuditNotes, deletion: &SessionDeletion) {
     notes.name("end session", &deletion.session.to_string());
-    deletion
-        .keys
-        .iter()
-        .for_each(|key| notes.name("delete key", &key.to_string()));
+    for key in &deletion.keys {
+        notes.name("delete key", &key.to_string());
+    }
 }
 
-/// Any server shows an agent its own writes.
+/// Returns the options for a stale read. A stale read is enough, because every server lets an agent
+/// read its own writes.
 fn stale_read(caller: &Caller) -> Read {
     Read {
         source: Source::Agent,

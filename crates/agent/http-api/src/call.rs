@@ -1,4 +1,4 @@
-//! One request, as handlers get it.
+//! An HTTP request in the form in which a route's handler receives it.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -24,16 +24,16 @@ pub struct Call {
     pub query: String,
     pub params: Params,
     pub headers: HeaderMap,
-    /// The token of the request. For handlers, the default token stands in for a missing one.
+    /// The token of the request. If it has none, a handler sees the agent's default token here.
     pub caller: tribune_state::Caller,
     pub body: RequestBody,
     pub notes: crate::audit_notes::AuditNotes,
-    /// The client, and the progress of its transfer.
+    /// The request's connection: its client's address, and how fast that client sends and reads.
     pub transfer: Arc<Transfer>,
 }
 
 impl Call {
-    /// An anonymous request from within this process.
+    /// Creates an anonymous request that comes from within this process.
     pub fn in_process(method: Method, query: &str, body: Bytes) -> Call {
         Call {
             notes: Default::default(),
@@ -48,15 +48,15 @@ impl Call {
         }
     }
 
-    /// The rest of the path as text. Bytes that are not UTF-8 become U+FFFD.
+    /// Returns the rest of the path as a string. Bytes that are not UTF-8 become U+FFFD.
     pub fn rest_text(&self) -> String {
         String::from_utf8_lossy(&self.rest).into_owned()
     }
 
-    /// The same, or the error `missing` if it is empty.
+    /// Returns the rest of the path as a string, which must not be empty.
     ///
     /// # Errors
-    /// 400 with that text.
+    /// 400 with the message `missing` if the rest of the path is empty.
     pub fn rest_or(&self, missing: &str) -> Result<String, HttpError> {
         if self.rest.is_empty() {
             return Err(HttpError::bad(missing.to_owned()));
@@ -64,10 +64,11 @@ impl Call {
         Ok(self.rest_text())
     }
 
-    /// The same, or else the parameter `name`: no path can hold `..` or a control character.
+    /// Returns the rest of the path or, if that is empty, the `name` parameter. The parameter
+    /// exists because a path cannot contain `..` or a control character.
     ///
     /// # Errors
-    /// 400 with the text `missing`.
+    /// 400 with the message `missing` if both are empty.
     pub fn name_or(&self, missing: &str) -> Result<String, HttpError> {
         match self.params.get("name") {
             name if self.rest.is_empty() && !name.is_empty() => Ok(name.to_owned()),

@@ -1,7 +1,7 @@
 //! The errors of requests: the status and the text for the client.
 //! Invariant: an error's body is plain text, never JSON.
 
-// A new error does not compile until it has a status.
+// Wildcard match arms are denied, so that a new error variant must be given a status.
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use std::borrow::Cow;
@@ -23,21 +23,23 @@ use tribune_state::filter::FilterError;
 
 use crate::meta::Meta;
 
+/// A failed request: the status and the message for the client, and how to send them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpError {
     pub status: StatusCode,
     pub text: Cow<'static, str>,
-    /// True to add the headers of a read.
+    /// True if the response gets the metadata headers of a read, such as `X-Consul-KnownLeader`.
     pub has_meta: bool,
     /// True to close the connection without an answer, as Consul does; the log says why.
     pub hangs_up: bool,
-    /// True if the cluster has no leader. The cause is added to the text later.
+    /// True if the cluster has no leader. The dispatcher later appends the reason to the message.
     pub lacks_leader: bool,
-    /// Tells apart errors that have the same status.
+    /// Distinguishes errors that have the same status.
     pub cause: Option<ErrorCause>,
     /// Why access control refuses the request.
     pub denial: Option<Denial>,
-    /// Where a policy is wrong. It goes into a header, since the text is Consul's.
+    /// The location of a mistake in a policy. It is sent in a header, because the body must match
+    /// Consul's.
     pub hint: Option<Box<str>>,
 }
 
@@ -69,7 +71,7 @@ impl HttpError {
         HttpError::new(StatusCode::TOO_MANY_REQUESTS, text)
     }
 
-    /// A feature that does not exist yet.
+    /// Status 501, for a feature that is not implemented yet.
     pub fn not_yet(feature: &str) -> Self {
         HttpError::new(
             StatusCode::NOT_IMPLEMENTED,
@@ -85,6 +87,7 @@ impl HttpError {
         &self.text
     }
 
+    /// An error that closes the connection without a response. `reason` is only logged.
     pub fn hang_up(reason: &'static str) -> Self {
         HttpError {
             hangs_up: true,
@@ -100,7 +103,7 @@ impl HttpError {
         }
     }
 
-    /// The same error to a read, with the headers of a read.
+    /// Makes the response carry the metadata headers of a read.
     #[must_use]
     pub fn with_meta(self) -> Self {
         HttpError {
@@ -116,12 +119,13 @@ impl std::fmt::Display for HttpError {
     }
 }
 
-/// The error of a body that does not decode.
+/// Status 400, for a request body that cannot be decoded.
 pub fn undecodable(error: DecodeError) -> HttpError {
     HttpError::bad(format!("Request decode failed: {error}"))
 }
 
-/// Archives and profiles. Consul answers 500 to a bad archive too.
+/// I/O errors come from snapshot archives and profiles. They get status 500, which Consul also
+/// sends for an invalid archive.
 impl From<std::io::Error> for HttpError {
     fn from(error: std::io::Error) -> Self {
         HttpError::internal(error.to_string())
@@ -150,13 +154,13 @@ impl From<RequestError> for HttpError {
             RequestError::Invalid(_) => HttpError::bad(text),
             RequestError::NotFound(_) => HttpError::new(StatusCode::NOT_FOUND, text),
             RequestError::Refused(_) | RequestError::NotSaved(_) => HttpError::internal(text),
-            RequestError::Denied(why) => why.into(),
+            RequestError::Denied(denial) => denial.into(),
             RequestError::Stopping => ClusterError::Stopping.into(),
         }
     }
 }
 
-/// A syntax error has Consul's status and text. A filter beyond our own limits is a bad request.
+/// An invalid filter gets Consul's status and message. One that exceeds Tribune's limits gets 400.
 impl From<FilterError> for HttpError {
     fn from(error: FilterError) -> Self {
         match error {
@@ -183,7 +187,7 @@ impl From<ClusterError> for HttpError {
             ClusterError::Overloaded | ClusterError::TooManyWait | ClusterError::RateLimited => {
                 StatusCode::TOO_MANY_REQUESTS
             }
-            ClusterError::Denied(why) => return why.into(),
+            ClusterError::Denied(denial) => return denial.into(),
             ClusterError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             ClusterError::AnswerTooLong => StatusCode::BAD_REQUEST,
             ClusterError::Stopping => {
@@ -193,7 +197,7 @@ impl From<ClusterError> for HttpError {
             ClusterError::DiskFull | ClusterError::DiskSpent | ClusterError::Unsaved => {
                 StatusCode::INSUFFICIENT_STORAGE
             }
-            // Consul sends 500 for these, and clients decide by the text.
+            // Consul sends 500 for these errors, and clients recognise them by their message.
             ClusterError::NoPathToDatacenter | ClusterError::UnknownRequest => {
                 StatusCode::INTERNAL_SERVER_ERROR
             }
@@ -211,7 +215,9 @@ impl From<ControlError> for HttpError {
             ControlError::SigningLimit | ControlError::OverBudget(_) => {
                 StatusCode::TOO_MANY_REQUESTS
             }
-            ControlError::Failed(ref why) if why.contains(OVER_LIMIT) => StatusCode::BAD_REQUEST,
+            ControlError::Failed(ref message) if message.contains(OVER_LIMIT) => {
+                StatusCode::BAD_REQUEST
+            }
             ControlError::Disabled | ControlError::OldServers | ControlError::Failed(_) => {
                 StatusCode::INTERNAL_SERVER_ERROR
             }
@@ -221,17 +227,17 @@ impl From<ControlError> for HttpError {
 }
 
 impl From<Denial> for HttpError {
-    fn from(why: Denial) -> Self {
-        let status = match why {
+    fn from(denial: Denial) -> Self {
+        let status = match denial {
             Denial::UnknownToken
             | Denial::NotBootstrapped
             | Denial::Missing(_)
             | Denial::ServersOnly => StatusCode::FORBIDDEN,
             Denial::Disabled => StatusCode::UNAUTHORIZED,
         };
-        let error = HttpError::new(status, why.to_string());
+        let error = HttpError::new(status, denial.to_string());
         HttpError {
-            denial: Some(why),
+            denial: Some(denial),
             ..error
         }
     }
@@ -245,12 +251,10 @@ impl From<HttpError> for Reply {
         if let Some(hint) = error.hint {
             reply = reply.with_text(HeaderName::from_static(REASON_HEADER), &hint);
         }
-        if [
-            StatusCode::TOO_MANY_REQUESTS,
-            StatusCode::SERVICE_UNAVAILABLE,
-        ]
-        .contains(&error.status)
-        {
+        if matches!(
+            error.status,
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE
+        ) {
             reply
                 .headers
                 .insert(RETRY_AFTER, HeaderValue::from_static("1"));
@@ -263,10 +267,10 @@ impl From<HttpError> for Reply {
     }
 }
 
-/// An error may repeat what the caller sent. It must not put the token into the caller's logs, and
-/// no browser may take it for a page.
+/// Sanitises an error response, which may echo the caller's input. The token is hidden so that it
+/// cannot reach the caller's logs, and browsers are told not to treat the body as a web page.
 pub fn make_safe(reply: &mut Reply, token: &str) {
-    /// A shorter token may be a word of the text itself.
+    /// A shorter token is not hidden, because it might also be an ordinary word of the message.
     const TOKEN_BYTES_MIN: usize = 12;
     let Some(text) = str::from_utf8(&reply.body)
         .ok()
@@ -282,14 +286,14 @@ pub fn make_safe(reply: &mut Reply, token: &str) {
         .insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
 }
 
-/// The error when the budget for long targets is used up.
+/// The error message for when the memory budget for long request paths and queries is exhausted.
 pub const TARGETS_BUSY: &str =
     "too many requests with long paths or parameters at a time: try again later";
-/// The error when the budget for long answers is used up.
+/// The error message for when the memory budget for large responses is exhausted.
 pub const ANSWERS_BUSY: &str =
     "too many large responses are waiting to be read: try again later, or ask for less";
 
-/// The answer to an unknown path.
+/// Returns the 404 response for a path that matches no route.
 ///
 /// Source: transcripts/status/paths.txt, agent/runs.txt.
 pub fn unknown_path(path: &[u8]) -> Reply {
@@ -299,7 +303,7 @@ pub fn unknown_path(path: &[u8]) -> Reply {
     } else {
         messages::NOT_V1
     };
-    // An HTTP check shows this body unchanged, with its line feed.
+    // The line feed matters, because an HTTP health check shows this body as its output.
     Reply::text(StatusCode::NOT_FOUND, format!("{text}\n"))
 }
 

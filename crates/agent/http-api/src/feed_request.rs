@@ -1,4 +1,4 @@
-//! The parameters of `/v1/feed`, and the ids of its events.
+//! Parses the parameters of `/v1/feed`, and formats and parses the ids of its events.
 
 use tribune_ordering::Order as _;
 use tribune_state::feed::{EncodedPosition, EncodedScope, FeedTopic, Position};
@@ -9,14 +9,15 @@ use crate::filter::filter;
 use crate::options::parse_u64;
 use crate::{Api, Call, HttpError, access};
 
-/// The most topics of one stream. Each change is compared with all of them.
+/// The most topics in one stream. It is limited because each change is compared with every topic.
 const TOPICS_MAX: usize = 64;
 
 const TOPICS: &str = "service:NAME, services, nodes, kv:PREFIX, key:NAME, checks, \
     checks:node:NAME, checks:service:NAME, config, config:KIND, intentions or \
                       ca-roots";
 
-/// What an event has of its row.
+/// Which values of a changed row an event contains: the new value, both the old and the new value,
+/// or only a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Values {
     New,
@@ -24,6 +25,7 @@ pub enum Values {
     Hash,
 }
 
+/// Where a stream starts: with a snapshot of all rows, at the present, or after an earlier event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     Snapshot,
@@ -31,7 +33,7 @@ pub enum Start {
     After(Position),
 }
 
-/// The filter for each kind of row but keys.
+/// The request's filter, compiled for each kind of row that can be filtered. Keys cannot be.
 #[derive(Clone, Debug, Default)]
 pub struct Filters {
     pub instances: Option<Filter>,
@@ -48,8 +50,10 @@ pub struct FeedRequest {
 }
 
 impl FeedRequest {
+    /// Parses the parameters and headers of a request to `/v1/feed`.
+    ///
     /// # Errors
-    /// 400 for a mistake; 403 if `block_endpoints` has a route with the same data.
+    /// 400 for an invalid parameter; 403 if `block_endpoints` blocks a route with the same data.
     pub fn parse(api: &Api, call: &Call) -> Result<FeedRequest, HttpError> {
         let topics = call.params.all("topic").map(|text| {
             topic(text)
@@ -63,9 +67,10 @@ impl FeedRequest {
                 "give topic= 1 to {TOPICS_MAX} times: {TOPICS}"
             )));
         }
+
         let mut filters = Filters::default();
         for topic in &topics {
-            let (same_data, filtered): (&[&str], _) = match topic {
+            let (equivalent_paths, filter_slot): (&[&str], _) = match topic {
                 FeedTopic::Key(_) | FeedTopic::Prefix(_) => (&["/v1/kv/"], None),
                 FeedTopic::Service(_) | FeedTopic::Services => (
                     &["/v1/health/service/", "/v1/catalog/service/"],
@@ -83,16 +88,17 @@ impl FeedRequest {
                     Some((&mut filters.checks, &CHECK)),
                 ),
             };
-            same_data
-                .iter()
-                .try_for_each(|path| access::refuse_blocked(api, path))?;
-            if let Some((slot @ None, model)) = filtered {
+            for path in equivalent_paths {
+                access::refuse_blocked(api, path)?;
+            }
+            if let Some((slot, model)) = filter_slot
+                && slot.is_none()
+            {
                 *slot = filter(call, model).map_err(|error| HttpError::bad(error.text))?;
             }
         }
-        let has_filter = [&filters.instances, &filters.nodes, &filters.checks]
-            .iter()
-            .any(|it| it.is_some());
+        let has_filter =
+            filters.instances.is_some() || filters.nodes.is_some() || filters.checks.is_some();
         if !has_filter && !call.params.get("filter").is_empty() {
             return Err(HttpError::bad(if topics.iter().any(FeedTopic::has_keys) {
                 "keys cannot be filtered: use a longer prefix"
@@ -100,6 +106,7 @@ impl FeedRequest {
                 "these topics cannot be filtered"
             }));
         }
+
         let values = match call.params.get("values") {
             "" | "new" => Values::New,
             "both" => Values::Both,
@@ -110,13 +117,15 @@ impl FeedRequest {
                 )));
             }
         };
-        // A browser that connects again sends the header, and the parameter of its first request.
+
+        // A browser that reconnects repeats its original `from` parameter and adds the header
+        // `Last-Event-ID`, so the header takes precedence.
         let header = call
             .headers
             .get("last-event-id")
-            .map(|it| String::from_utf8_lossy(it.as_bytes()));
+            .map(|value| String::from_utf8_lossy(value.as_bytes()));
         let from = header
-            .filter(|it| !it.is_empty())
+            .filter(|id| !id.is_empty())
             .unwrap_or(call.params.get("from").into());
         let start = start(&from).ok_or_else(|| {
             HttpError::bad(format!(
@@ -132,10 +141,18 @@ impl FeedRequest {
     }
 }
 
+/// Parses the name of a service. Returns `None` if it is empty.
+fn service(name: &str) -> Option<ServiceName> {
+    if name.is_empty() {
+        return None;
+    }
+    Some(ServiceName::from(name).folded())
+}
+
+/// Parses one `topic` parameter.
 fn topic(text: &str) -> Option<FeedTopic> {
-    let service = |name: &str| (!name.is_empty()).then(|| ServiceName::from(name).folded());
     let (kind, name) = text.split_once(':').unwrap_or((text, ""));
-    // A path of the API has no slash before its key either.
+    // Leading slashes are ignored, as they are for a key in the path of `/v1/kv/`.
     let key = name.trim_start_matches('/');
     Some(match (kind, name.split_once(':')) {
         ("service", _) => FeedTopic::Service(service(name)?),
@@ -160,7 +177,7 @@ fn topic(text: &str) -> Option<FeedTopic> {
     })
 }
 
-/// `INDEX[.PLACE]-ORIGIN[-RIGHTS]`
+/// Formats a position in the feed as an event id, in the form `INDEX[.PLACE]-ORIGIN[-RIGHTS]`.
 pub fn id(position: Position) -> String {
     let EncodedPosition {
         index,
@@ -177,6 +194,7 @@ pub fn id(position: Position) -> String {
     format!("{}{place}-{origin:x}{rights}", index.0)
 }
 
+/// Parses where a stream starts: `now`, an index, or an event id. Empty and `0` mean a snapshot.
 fn start(text: &str) -> Option<Start> {
     match text {
         "" | "0" => return Some(Start::Snapshot),
@@ -197,14 +215,12 @@ fn start(text: &str) -> Option<Start> {
         }),
         None => None,
     };
-    Some(Start::After(
-        EncodedPosition {
-            index,
-            place,
-            scope,
-        }
-        .into(),
-    ))
+    let position = EncodedPosition {
+        index,
+        place,
+        scope,
+    };
+    Some(Start::After(position.into()))
 }
 
 #[cfg(test)]

@@ -1,21 +1,22 @@
-//! The parameter `filter`. The state applies it to replicated rows; this file applies it to rows
-//! that only the agent has.
+//! The `filter` parameter. `tribune_state` applies it to replicated rows; this module applies it
+//! to rows that only the agent has.
 
 use serde::Serialize;
 use tribune_state::filter::{Budget, CHECK, Filter, FilterError, Model};
 
 use crate::{Call, HttpError};
 
-/// The filter of a request, if it has one that is not empty.
+/// Parses the `filter` parameter of a request. Returns `None` if it is missing or empty.
 ///
 /// # Errors
-/// 500 with Consul's text if it is refused; 400 beyond a limit.
+/// 500 with Consul's message if the filter is invalid; 400 if it exceeds a limit.
 pub fn filter(call: &Call, model: &'static Model) -> Result<Option<Filter>, HttpError> {
     let text = call.params.find("filter").filter(|text| !text.is_empty());
     Ok(text.map(|text| Filter::new(text, model)).transpose()?)
 }
 
-/// The rows that match a filter, which sees their JSON form; all rows without a filter.
+/// Collects the rows that match a filter, or all rows if there is none. `shown` converts a row to
+/// the JSON form against which the filter is evaluated.
 ///
 /// # Errors
 /// 400 if the filter takes too many steps.
@@ -27,7 +28,8 @@ pub fn matching<T, N: Serialize, L: FromIterator<T>>(
     with_matching(filter, rows, shown, |matches| matches.collect())
 }
 
-/// The same for a caller that takes the rows one at a time.
+/// Filters rows like `matching`, but passes the matches to `take` as an iterator, so that they need
+/// not be collected.
 ///
 /// # Errors
 /// 400 if the filter takes too many steps.
@@ -51,10 +53,11 @@ pub fn with_matching<T, N: Serialize, R>(
     }
 }
 
-/// The filter for the agent's own checks. Consul has other error texts here.
+/// Parses the `filter` parameter for the agent's own checks. It is separate from `filter` because
+/// Consul words the errors of this route differently.
 ///
 /// # Errors
-/// 500 if it is refused; 400 beyond a limit.
+/// 500 if the filter is invalid; 400 if it exceeds a limit.
 ///
 /// Source: transcripts agent/types.
 pub fn filter_of_checks(call: &Call) -> Result<Option<Filter>, HttpError> {

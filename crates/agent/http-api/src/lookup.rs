@@ -1,5 +1,5 @@
-//! Reads that handlers need for their own decisions: stale ones, which a server answers from its
-//! own state. The reads of clients are in `Api::read`.
+//! Reads that handlers make for their own decisions. They are stale reads, which any server answers
+//! from its own state. Reads on behalf of a client go through `Api::read` instead.
 
 use tribune_cluster::Read;
 use tribune_cluster::shared_answer::Rows;
@@ -10,7 +10,7 @@ use tribune_state::{Caller, NodeName, Query};
 
 use crate::{Api, HttpError};
 
-/// The newest answer that needs no leader.
+/// Runs a query as a stale read, which works without a leader.
 ///
 /// # Errors
 /// If the cluster fails the request.
@@ -22,17 +22,18 @@ pub async fn ask<T>(
     Ok(api.cluster.read(query, Read::stale(caller)).await?)
 }
 
-/// The id and the servers of the cluster.
+/// Reads the id of the cluster and the list of its servers.
 pub async fn system(api: &Api) -> Result<Rows<SystemInfo>, HttpError> {
     ask(api, &Caller::Anonymous, query::system()).await
 }
 
-/// A registered node with its services.
+/// Reads a registered node with its services.
 pub async fn node(api: &Api, caller: &Caller, name: NodeName) -> Result<NodeServices, HttpError> {
     Ok(ask(api, caller, query::node(name)).await?.clone())
 }
 
-/// All rows, to count them. Servers of versions without access control know only the whole rows.
+/// Returns a query for all nodes with their services and checks, in order to count them. Servers
+/// that predate access control do not know the census query, so it is used only with ACLs enabled.
 pub fn census(api: &Api) -> TypedQuery<Vec<NodeInfo>, Catalog> {
     if api.config.security.acl_enabled {
         query::census()

@@ -1,11 +1,11 @@
-//! The headers of a read: index, leader, age and backend.
-//! Invariant: X-Consul-Index is at least 1.
+//! The metadata headers in the response to a read: index, leader, age and query backend.
+//! Invariant: `X-Consul-Index` is at least 1.
 
 use hyper::header::{HeaderName, HeaderValue};
 use tribune_cluster::{Consistency, Contact};
 use tribune_http_server::reply::Reply;
 
-/// The contents of a read's headers.
+/// The values of the metadata headers in the response to a read.
 ///
 /// Source: transcripts/kv/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,17 +13,17 @@ pub struct Meta {
     pub index: u64,
     pub known_leader: bool,
     pub last_contact_ms: u64,
-    /// True for an answer that a Consul agent takes from its streaming cache. It has no leader,
-    /// and an age only if the cluster has no leader.
+    /// True if a Consul agent would serve this read from its streaming cache. Such a response
+    /// reports no known leader and no age, as Consul's does, while the cluster has a leader.
     pub is_streamed: bool,
-    /// True if access control left rows out.
+    /// True if rows were left out because the token may not read them.
     pub is_filtered: bool,
-    /// Only some endpoints have this header.
+    /// The value of `X-Consul-Effective-Consistency`, which only some endpoints send.
     pub effective: Option<Consistency>,
 }
 
 impl Meta {
-    /// The headers of an answer with this index.
+    /// Creates the metadata for an answer with this index. Only a stale read reports an age.
     pub fn new(index: u64, contact: Contact, consistency: Consistency) -> Meta {
         let stale = consistency == Consistency::Stale;
         let last_contact_ms = if stale { contact.last_contact_ms } else { 0 };
@@ -35,7 +35,7 @@ impl Meta {
         }
     }
 
-    /// The headers that Consul sends with an error before the read.
+    /// The metadata that Consul sends if a request fails before anything was read.
     ///
     /// Source: transcripts/catalog/basic.txt (a bad filter), transcripts/connect/off.txt.
     pub fn unread() -> Meta {
@@ -45,10 +45,12 @@ impl Meta {
         }
     }
 
+    /// Adds the metadata headers to a reply.
     pub fn put(&self, mut reply: Reply) -> Reply {
-        let (known_leader, last_contact_ms) = match self.is_streamed {
-            true if self.known_leader => (false, 0),
-            _ => (self.known_leader, self.last_contact_ms),
+        let (known_leader, last_contact_ms) = if self.is_streamed && self.known_leader {
+            (false, 0)
+        } else {
+            (self.known_leader, self.last_contact_ms)
         };
         let backend = if self.is_streamed {
             "streaming"
@@ -73,7 +75,7 @@ impl Meta {
         mark_filtered(reply, self.is_filtered)
     }
 
-    /// The name of the consistency mode.
+    /// Returns the name of the effective consistency mode, as its header spells it.
     pub fn mode(&self) -> Option<&'static str> {
         self.effective.map(|consistency| match consistency {
             Consistency::Default => "leader",
@@ -83,7 +85,7 @@ impl Meta {
     }
 }
 
-/// Says that access control left rows out.
+/// If `is_filtered`, adds the header that tells the client that access control left rows out.
 pub fn mark_filtered(reply: Reply, is_filtered: bool) -> Reply {
     if is_filtered {
         reply.with(FILTERED, flag(true))
@@ -92,7 +94,7 @@ pub fn mark_filtered(reply: Reply, is_filtered: bool) -> Reply {
     }
 }
 
-/// A boolean as a header.
+/// Converts a boolean to a header value.
 pub fn flag(value: bool) -> HeaderValue {
     HeaderValue::from_static(if value { "true" } else { "false" })
 }

@@ -1,6 +1,6 @@
-//! The parameters and headers for the way of a read or write: datacenter, consistency, wait. Each
-//! handler parses the others itself.
-//! Invariant: mistakes are reported in Consul's order, with its texts.
+//! Parses the parameters and headers that control how a read or write is carried out: datacenter,
+//! consistency and wait. Each handler parses its other parameters itself.
+//! Invariant: invalid parameters are reported in the same order and words as by Consul.
 
 use std::time::Duration;
 
@@ -17,25 +17,27 @@ use tribune_state::{Index, Source};
 
 use crate::{Call, HttpError};
 
+/// The options that all read requests share.
+///
 /// Source: Consul 2.1 documentation, "Consistency Modes", "Blocking Queries", "Filtering".
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     pub read: Read,
-    /// The longest age of a stale answer. The leader answers if the local data is older.
+    /// The maximum age of a stale answer. If the local data is older, the leader answers instead.
     pub stale_max: Option<Duration>,
-    /// The request has `cached`, and the agent may answer from its own view.
+    /// True if the request has the `cached` parameter, and the agent's configuration allows it.
     pub cached: bool,
 }
 
 impl Options {
-    /// The options of a read.
+    /// Parses the options of a read request.
     ///
     /// # Errors
-    /// 400 with the text of the first mistake.
+    /// 400 with a message about the first invalid parameter.
     pub fn parse(call: &Call, config: &RuntimeConfig) -> Result<Options, HttpError> {
         let params = &call.params;
         let stale_max = stale_max(params)?;
-        // Only the presence counts: `?stale=false` is stale.
+        // As in Consul, only the presence of `stale` counts: even `?stale=false` is a stale read.
         let is_stale = params.has("stale") || stale_max.is_some();
         let consistency = match (is_stale, params.has("consistent")) {
             (true, true) => return Err(HttpError::bad(messages::STALE_AND_CONSISTENT)),
@@ -43,27 +45,29 @@ impl Options {
             (false, true) => Consistency::Consistent,
             (false, false) => Consistency::Default,
         };
+
         let cached = config.http.use_cache && params.has("cached");
         if cached && consistency == Consistency::Consistent {
             return Err(HttpError::bad(messages::CACHED_AND_CONSISTENT));
         }
         let age_max = cached_age_max(&call.headers)?;
         let is_cached = cached && age_max != Some(Duration::ZERO);
-        let stale_max = stale_max.or(age_max.filter(|_| is_cached));
+        let stale_max = if is_cached {
+            stale_max.or(age_max)
+        } else {
+            stale_max
+        };
+
         let wait = wait(params, config)?;
         refuse_tenancy(call)?;
-        let datacenter = datacenter(params, config);
-        let caller = call.caller.clone();
-        let source = Source::Http;
-        let client = Some(call.transfer.client);
         let read = Read {
-            datacenter,
-            caller,
+            datacenter: datacenter(params, config),
+            caller: call.caller.clone(),
             consistency,
             is_cached,
             wait,
-            source,
-            client,
+            source: Source::Http,
+            client: Some(call.transfer.client),
         };
         Ok(Options {
             read,
@@ -73,10 +77,10 @@ impl Options {
     }
 }
 
-/// The options of a write.
+/// Parses the options of a write request.
 ///
 /// # Errors
-/// 400 for a parameter of the Enterprise edition.
+/// 400 if the request specifies a namespace or a partition, which need Consul Enterprise.
 pub fn write(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
     refuse_tenancy(call)?;
     Ok(Write {
@@ -88,11 +92,11 @@ pub fn write(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
     })
 }
 
-/// The options of a write that the history of keys records. A client on the agent's own machine
-/// has the agent's address there.
+/// Parses the options of a write that is recorded in the history of keys, with its reason and its
+/// client's address. For a client on loopback, the agent's advertised address is recorded.
 ///
 /// # Errors
-/// As [`write()`], and for a long `reason`.
+/// 400 if `reason` is too long, or if the request specifies a namespace or a partition.
 pub fn write_of_keys(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpError> {
     let client = call.transfer.client.to_canonical();
     let reason = call.params.public("reason");
@@ -116,7 +120,7 @@ pub fn write_of_keys(call: &Call, config: &RuntimeConfig) -> Result<Write, HttpE
     })
 }
 
-/// The datacenter of the parameters, if it is another one.
+/// Returns the datacenter that the parameters ask for, unless it is the agent's own.
 pub fn datacenter(params: &Params, config: &RuntimeConfig) -> Option<String> {
     let name = params
         .find("datacenter")
@@ -125,16 +129,18 @@ pub fn datacenter(params: &Params, config: &RuntimeConfig) -> Option<String> {
     other_datacenter(name, config)
 }
 
-/// The datacenter `name`, if it is another one.
+/// Returns `name`, unless it is empty or the name of the agent's own datacenter.
 pub fn other_datacenter(name: &str, config: &RuntimeConfig) -> Option<String> {
-    let is_own = name.is_empty() || is_same_datacenter(name, &config.node.datacenter);
-    (!is_own).then(|| name.to_owned())
+    if name.is_empty() || is_same_datacenter(name, &config.node.datacenter) {
+        return None;
+    }
+    Some(name.to_owned())
 }
 
-/// Refuses another datacenter, for routes that the agent answers itself.
+/// Refuses a request for another datacenter. Routes that the agent answers itself call this.
 ///
 /// # Errors
-/// 500 with Consul's text.
+/// 500 with Consul's message if the parameters ask for another datacenter.
 pub fn own_datacenter(params: &Params, config: &RuntimeConfig) -> Result<(), HttpError> {
     match datacenter(params, config) {
         None => Ok(()),
@@ -148,69 +154,80 @@ pub const PARTITION: HeaderName = HeaderName::from_static("x-consul-partition");
 /// Refuses namespaces and partitions, which belong to the Enterprise edition.
 ///
 /// # Errors
-/// 400 if the request names one.
+/// 400 if the request specifies a namespace or a partition.
 ///
 /// Source: transcripts/kv/errors.txt.
 pub fn refuse_tenancy(call: &Call) -> Result<(), HttpError> {
-    let named = |param, header: HeaderName| {
-        let in_header = call
-            .headers
-            .get(header)
-            .is_some_and(|value| !value.is_empty());
-        in_header || !call.params.get(param).is_empty()
-    };
-    if named("ns", NAMESPACE) {
+    if has_param_or_header(call, "ns", NAMESPACE) {
         return Err(HttpError::bad(messages::NAMESPACES_ENTERPRISE));
     }
-    if named("partition", PARTITION) {
+    if has_param_or_header(call, "partition", PARTITION) {
         return Err(HttpError::bad(messages::PARTITIONS_ENTERPRISE));
     }
     Ok(())
 }
 
-/// The longest age of a cached answer by Cache-Control; zero if it forbids one.
+fn has_param_or_header(call: &Call, param: &str, header: HeaderName) -> bool {
+    let in_header = call
+        .headers
+        .get(header)
+        .is_some_and(|value| !value.is_empty());
+    in_header || !call.params.get(param).is_empty()
+}
+
+/// Returns the maximum age of a cached answer according to the `Cache-Control` header. Zero means
+/// that the client refuses cached answers, and `None` that it sets no limit.
 ///
 /// # Errors
-/// 400 if a number in it is invalid.
+/// 400 if a number in the header is invalid.
 ///
 /// Source: Consul 2.1 documentation, "Agent Caching".
 pub fn cached_age_max(headers: &HeaderMap) -> Result<Option<Duration>, HttpError> {
     let mut revalidate = false;
     let mut max_age = None;
-    let mut if_error = 0;
+    let mut stale_if_error = 0;
     for value in headers.get_all(CACHE_CONTROL) {
         let text = String::from_utf8_lossy(value.as_bytes());
         for directive in text.split(',').map(str::trim) {
             let (name, number) = directive.split_once('=').unwrap_or((directive, ""));
-            let seconds = || {
-                let number = number.trim();
-                parse_u64(number)
-                    .filter(|seconds| i64::try_from(*seconds).is_ok())
-                    .ok_or_else(|| HttpError::bad(messages::invalid_cache_control(name, number)))
-            };
             match name.trim().to_ascii_lowercase().as_str() {
                 "must-revalidate" => revalidate = true,
-                "max-age" => max_age = Some(seconds()?),
-                "stale-if-error" => if_error = seconds()?,
+                "max-age" => max_age = Some(directive_seconds(name, number)?),
+                "stale-if-error" => stale_if_error = directive_seconds(name, number)?,
                 _ => {}
             }
         }
     }
-    // A view is old only while servers fail, so the longer of both times counts.
-    let seconds = max_age.map(|age| if age == 0 { 0 } else { age.max(if_error) });
-    Ok(if revalidate { Some(0) } else { seconds }.map(Duration::from_secs))
+
+    if revalidate {
+        return Ok(Some(Duration::ZERO));
+    }
+    // The agent's copy ages only while the servers are failing, so `stale-if-error` always applies
+    // to it, and the longer of the two limits counts.
+    let seconds = max_age.map(|age| if age == 0 { 0 } else { age.max(stale_if_error) });
+    Ok(seconds.map(Duration::from_secs))
+}
+
+/// Parses the number of a `Cache-Control` directive, such as `max-age=30`.
+fn directive_seconds(name: &str, number: &str) -> Result<u64, HttpError> {
+    let number = number.trim();
+    parse_u64(number)
+        .filter(|seconds| i64::try_from(*seconds).is_ok())
+        .ok_or_else(|| HttpError::bad(messages::invalid_cache_control(name, number)))
 }
 
 fn stale_max(params: &Params) -> Result<Option<Duration>, HttpError> {
     let text = params.get("max_stale");
-    let parsed = (!text.is_empty())
-        .then(|| text.parse::<GoDuration>())
-        .transpose();
-    let invalid = |_| HttpError::bad(format!("Invalid max_stale value {text:?}"));
-    Ok(parsed.map_err(invalid)?.map(GoDuration::to_std))
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let duration: GoDuration = text
+        .parse()
+        .map_err(|_| HttpError::bad(format!("Invalid max_stale value {text:?}")))?;
+    Ok(Some(duration.to_std()))
 }
 
-/// True if the request names the index or the hash of an answer that the client already has.
+/// Returns true if the request may be a blocking query, because it has an `index` or a `hash`.
 pub(crate) fn may_block(params: &Params) -> bool {
     ["index", "hash"]
         .iter()
@@ -229,7 +246,8 @@ fn wait(params: &Params, config: &RuntimeConfig) -> Result<Option<Wait>, HttpErr
     }))
 }
 
-/// How long a request may wait: its `wait`, or `default` if that is absent or zero.
+/// Returns how long a request may block: its `wait` parameter, or `default` if that is absent or
+/// zero.
 ///
 /// # Errors
 /// 400 if `wait` is not a duration.
@@ -252,10 +270,10 @@ pub fn wait_time(
 
 /// Parses an unsigned integer as Go does: only digits, no sign.
 pub fn parse_u64(text: &str) -> Option<u64> {
-    text.bytes()
-        .all(|byte| byte.is_ascii_digit())
-        .then(|| text.parse().ok())
-        .flatten()
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok()
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! One blocking query over two reads.
+//! Combines two reads into one blocking query.
 //!
-//! Invariant: a client that waits on the index of the response misses no change of either.
+//! Invariant: a client that waits on the index of the response misses no change to either read.
 
 use tribune_cluster::Read;
 use tribune_cluster::shared_answer::Rows;
@@ -14,11 +14,11 @@ use crate::{Api, HttpError};
 pub struct Both<A, B> {
     pub first: Rows<A>,
     pub second: Rows<B>,
-    /// That of the first read, with an index for both.
+    /// The metadata of the first read, with an index that covers both reads.
     pub meta: Meta,
 }
 
-/// Waits as the options say until either answer changes.
+/// Reads two queries. If `options` has a wait, this first blocks until either answer changes.
 ///
 /// # Errors
 /// If one of the reads fails.
@@ -36,20 +36,26 @@ pub async fn read_both<A, B>(
             changed = api.ask(second_query.clone(), options) => changed?,
         };
     }
-    let at_once = Options {
+
+    let without_wait = Options {
         read: Read {
             wait: None,
             ..options.read.clone()
         },
         ..*options
     };
-    let first = Rows::of(api.ask(first_query.clone(), &at_once).await?, first.rows)?;
-    let second = Rows::of(api.ask(second_query, &at_once).await?, second.rows)?;
+    let first = Rows::of(
+        api.ask(first_query.clone(), &without_wait).await?,
+        first.rows,
+    )?;
+    let second = Rows::of(api.ask(second_query, &without_wait).await?, second.rows)?;
+
     let first_index = first.shared().answer().index.0;
     let mut index = second.shared().answer().index.0.max(first_index);
     if index > first_index {
-        // If the first has changed between the two reads, the client must come back for that.
-        let newest = api.ask(first_query, &at_once).await?.answer().index.0;
+        // The first answer may have changed while the second was read. The index must then stay
+        // below that change, so that the client's next blocking query returns it.
+        let newest = api.ask(first_query, &without_wait).await?.answer().index.0;
         if newest > first_index {
             index = index.min(newest - 1);
         }

@@ -1,8 +1,9 @@
-//! Requests between agents. The caller's agent leaves a request with the leader, and names the node
-//! in a gossip event. The agent of that node fetches the request, and leaves the answer.
+//! Requests between agents. The caller's agent deposits a request with the leader, and announces
+//! the target node in a gossip event. That node's agent fetches the request from the leader, and
+//! deposits its answer there.
 //!
-//! Invariant: the event is only a hint. An agent carries out what the leader holds, and a server
-//! has checked the caller's right for that.
+//! Invariant: the event is only a hint. An agent carries out only requests that the leader holds,
+//! for which a server has checked the caller's permission.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,20 +25,21 @@ use tribune_state::Caller;
 use crate::api::relays::Relays;
 use crate::{Api, HttpError, access};
 
-/// Its payload is the name of a node.
+/// The gossip event that tells an agent to fetch its requests. The payload is the node's name.
 pub const EVENT: &str = "tribune:relay";
 pub const DRAIN_NAME: &str = "Drain";
 pub const DRAIN_NOTES: &str = "Load balancers prefer other instances.";
 
-/// Gossip reaches 10,000 nodes within a few seconds.
+/// How long to wait for the other agent's answer. Gossip reaches 10,000 nodes in a few seconds.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
-/// The time between two questions to the leader, and between two events.
+/// How often the leader is polled for the other agent's answer.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often the gossip event is repeated until the other agent answers.
 const EVENT_INTERVAL: Duration = Duration::from_secs(3);
-/// A drain is a TTL check that never ends by itself.
+/// Draining registers a TTL check in the warning state. Its TTL is so long that it never expires.
 const DRAIN_TTL: GoDuration = GoDuration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// Gets the answer of another agent.
+/// Sends a request to the agent of another node, and waits for its answer.
 ///
 /// # Errors
 /// If the cluster fails the request, and 504 if the agent does not answer in time.
@@ -47,23 +49,23 @@ pub async fn ask(
     request: RelayedRequest,
 ) -> Result<RelayedAnswer, HttpError> {
     let Relays { reads, writes, .. } = &*api.relays;
-    let turns = if request.work.is_write() {
+    let permits = if request.work.is_write() {
         writes
     } else {
         reads
     };
     let node = &request.node;
-    let _turn = timeout(ANSWER_TIME_MAX, turns.acquire())
+    let _permit = timeout(ANSWER_TIME_MAX, permits.acquire())
         .await
         .map_err(|_| {
             HttpError::busy("too many requests for other nodes are in progress: try again later")
         })?;
-    let asking = async {
+
+    let polling = async {
         let mut event_due = Instant::now();
         loop {
-            if let SignalOutcome::Relayed(Some(answer)) =
-                signal(api, Relay::Ask(request.clone()), caller.clone()).await?
-            {
+            let outcome = signal(api, Relay::Ask(request.clone()), caller.clone()).await?;
+            if let SignalOutcome::Relayed(Some(answer)) = outcome {
                 return Ok(answer);
             }
             if Instant::now() >= event_due {
@@ -77,7 +79,7 @@ pub async fn ask(
             sleep(ASK_INTERVAL).await;
         }
     };
-    timeout(ANSWER_TIME_MAX, asking).await.map_err(|_| {
+    timeout(ANSWER_TIME_MAX, polling).await.map_err(|_| {
         let text = format!(
             "the agent of {:?} did not answer in {} s. It needs this version of Tribune, a server, \
              and an agent token with node:write. It may have carried the request out",
@@ -123,21 +125,17 @@ async fn answer_all(api: &Api) -> Result<(), ClusterError> {
         } else {
             carry_out(api, &request).await
         };
-        signal(
-            api,
-            Relay::Answer {
-                node: request.node,
-                id: request.id,
-                answer,
-            },
-            token(),
-        )
-        .await?;
+        let relay = Relay::Answer {
+            node: request.node,
+            id: request.id,
+            answer,
+        };
+        signal(api, relay, token()).await?;
     }
     Ok(())
 }
 
-/// Carries out a request for this node. The caller has the right for it.
+/// Carries out a request for this node. The caller's permission must have been checked already.
 pub async fn carry_out(api: &Api, request: &RelayedRequest) -> RelayedAnswer {
     match run(api, request).await {
         Ok(body) => RelayedAnswer {
@@ -159,7 +157,7 @@ fn refusal(setting: &str) -> RelayedAnswer {
     }
 }
 
-/// The path of the agent's own API that does the same.
+/// Returns the path in the agent's own API that does the same as a relayed request.
 pub fn own_route(request: &RelayedRequest) -> String {
     let id = request.instance.as_ref().map(|(_, id)| id.as_str());
     match (&request.work, id.unwrap_or_default()) {
@@ -174,35 +172,18 @@ pub fn own_route(request: &RelayedRequest) -> String {
     }
 }
 
-/// Returns the body of the answer.
+/// Performs the work of a relayed request, and returns the body of its answer.
 async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
     let local = api.local.as_ref().ok_or(ClusterError::Stopping)?;
     let id = own_instance(local, request)?;
     let drain_check = format!("{SERVICE_DRAIN_CHECK}{id}");
     let change = match &request.work {
         NodeWork::Runs => return json(&local.runs(id).await?),
-        NodeWork::LoadBalancers if !id.is_empty() => {
-            let streams = api
-                .monitoring
-                .xds
-                .status()
-                .into_iter()
-                .filter(|own| own.is_proxy && own.id == id);
-            let row = |state| XdsClient {
-                id: id.to_owned(),
-                is_proxy: true,
-                state: Some(state),
-                ..XdsClient::default()
-            };
-            return json(
-                &streams
-                    .chain(api.caches.mesh.roster.fault(id).map(row))
-                    .collect::<Vec<_>>(),
-            );
-        }
+        NodeWork::LoadBalancers if !id.is_empty() => return json(&proxy_status(api, id)),
         NodeWork::LoadBalancers => return json(&api.monitoring.load_balancers.status()),
         NodeWork::Maintain { enable, reason } => {
-            // The check of an instance is written with the token of that instance.
+            // An instance's maintenance check is written with the token that registered the
+            // instance, so the request needs no token of its own.
             let (service, token) = match id {
                 "" => (None, api.security.access.agent_token()),
                 id => (Some(id.into()), Caller::Anonymous),
@@ -231,7 +212,8 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
         NodeWork::Deregister => Request::DeregisterService(id.into()),
     };
     local.request(change).await?;
-    let service = Some(id).filter(|id| !id.is_empty());
+
+    let service = if id.is_empty() { None } else { Some(id) };
     let request = match request.work {
         NodeWork::Maintain { enable: true, .. } => "start maintenance",
         NodeWork::Maintain { .. } => "end maintenance",
@@ -243,7 +225,24 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
     Ok(String::new())
 }
 
-/// The id of the instance; empty for the node. The right was checked for the name of its service.
+/// Returns the xDS streams of a proxy, and one more row if it lacks a part of its configuration.
+fn proxy_status(api: &Api, id: &str) -> Vec<XdsClient> {
+    let mut clients = api.monitoring.xds.status();
+    clients.retain(|client| client.is_proxy && client.id == id);
+    if let Some(state) = api.caches.mesh.roster.fault(id) {
+        clients.push(XdsClient {
+            id: id.to_owned(),
+            is_proxy: true,
+            state: Some(state),
+            ..XdsClient::default()
+        });
+    }
+    clients
+}
+
+/// Returns the id of the instance that a request is for, or an empty string if it is for the node.
+/// The instance must belong to the service in the request, because the caller's permission was
+/// checked for that service's name.
 fn own_instance<'a>(local: &Local, request: &'a RelayedRequest) -> Result<&'a str, HttpError> {
     let Some((service, id)) = &request.instance else {
         return Ok("");

@@ -1,4 +1,4 @@
-//! One route: its pattern and cost, and its methods with their permissions and handlers.
+//! A route of the HTTP API: its pattern, its cost, and the permission and handler of each method.
 
 use std::fmt::Write as _;
 use std::pin::Pin;
@@ -22,13 +22,15 @@ pub struct Route {
     pub actions: &'static [Action],
 }
 
+/// How much work a route's handlers do, which decides on which threads they run.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Cost {
     Quick,
-    /// It lists or searches all rows of a kind, or parses a long text.
+    /// The route lists or searches all rows of a kind, or parses a long document.
     Long,
 }
 
+/// The handler of a route for some HTTP methods, and the permission that it needs.
 #[derive(Debug)]
 pub struct Action {
     pub methods: &'static [Method],
@@ -36,20 +38,22 @@ pub struct Action {
     pub handler: Handler,
 }
 
-/// What a request needs while access control is on.
+/// The permission that a request needs while access control is on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permission {
     Open,
-    /// A token that exists.
+    /// The request needs a valid token, but no particular permission.
     Token,
-    /// This right; if it has names, for the agent's node. It is checked before the handler runs.
+    /// The request needs this permission, which is checked before the handler runs. If the resource
+    /// has names, the permission must cover the name of the agent's node.
     Needs(Resource, Access),
-    /// The same for the name in the path.
+    /// The request needs this permission for the name in its path, which is checked before the
+    /// handler runs.
     OfPath(Resource, Access),
-    /// One of these permissions, for a name that the owner of the data finds: a server, or the
-    /// agent.
+    /// The request needs access to one of these resources. Whoever owns the data, a server or the
+    /// agent, finds the name of the resource and checks the permission.
     Named(&'static [Resource], Access),
-    /// The owner of the data leaves out the rows that the token may not read.
+    /// The request is allowed, but its response omits the rows that the token may not read.
     Rows(Resource),
 }
 
@@ -60,26 +64,31 @@ impl Route {
             .find(|action| action.methods.contains(method))
     }
 
-    /// True if it exists only while access control is on.
+    /// Returns true if the route works only while access control is on.
     pub fn is_about_acl(&self) -> bool {
         ["/v1/acl/", "/v1/internal/acl/", "/v1/agent/token/"]
             .iter()
             .any(|path| self.pattern.starts_with(path))
     }
 
-    /// True if the work for a request grows with the stored data, or with an expression in the
-    /// request. It then runs on the threads for long work.
+    /// Returns true if the work for a request grows with the stored data, or with an expression in
+    /// the request. Such a request runs on the threads for long work.
     pub fn takes_long(&self, call: &Call) -> bool {
-        let given = |name: &&str| !call.params.get(name).is_empty();
+        let has_value = |name: &&str| !call.params.get(name).is_empty();
         let is_listing =
             |name: &str| matches!(name, "recurse" | "keys") || OWN_READS.contains(&name);
-        self.cost == Cost::Long
-            || given(&"filter")
-            || call.params.all("tag").nth(1).is_some()
-            || call.params.names().any(is_listing)
-            || self.pattern == EVENT_PATTERN && ["node", "service", "tag"].iter().any(given)
+        if self.cost == Cost::Long || has_value(&"filter") {
+            return true;
+        }
+        let has_several_tags = call.params.all("tag").nth(1).is_some();
+        if has_several_tags || call.params.names().any(is_listing) {
+            return true;
+        }
+        // These parameters of an event are regular expressions that select its recipients.
+        self.pattern == EVENT_PATTERN && ["node", "service", "tag"].iter().any(has_value)
     }
 
+    /// Starts the handler, on the threads for long work if the request may take long.
     pub fn run(&self, api: &Arc<Api>, action: &Action, mut call: Call) -> ReplyFuture {
         if call.caller.is_anonymous() {
             call.caller = api.security.access.default_token();
@@ -94,7 +103,7 @@ impl Route {
         }
     }
 
-    /// The Allow header: OPTIONS first, then the others in the order of the table.
+    /// Returns the value of the `Allow` header: `OPTIONS`, then the methods of the route's actions.
     pub fn allow(&self) -> String {
         let mut allow = "OPTIONS".to_owned();
         for method in self.actions.iter().flat_map(|action| action.methods) {
@@ -104,11 +113,11 @@ impl Route {
     }
 }
 
-/// Events have regular expressions that select their recipients.
+/// The pattern of the route that fires a user event.
 pub(crate) const EVENT_PATTERN: &str = "/v1/event/fire/";
 
 /// The pattern of the UI, which is served at `ui_config.content_path`.
 pub const UI_PATTERN: &str = "/ui/";
 
-/// The parameters of reads that Consul does not have.
+/// The parameters of KV reads that Tribune adds to Consul's API.
 pub const OWN_READS: [&str; 4] = ["history", "at", "diff", "applied"];

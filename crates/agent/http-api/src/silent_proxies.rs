@@ -1,5 +1,5 @@
-//! Which proxies report their calls. An idle proxy is as quiet as one that never reports, so each
-//! agent names its silent proxies in a gossip tag.
+//! Tracks which mesh proxies report their traffic. An idle proxy looks the same as a "silent" one,
+//! which never reports, so each agent lists its silent proxies in a gossip tag.
 //!
 //! Invariant: a proxy counts as reporting only if its agent has said so.
 
@@ -18,36 +18,36 @@ use tribune_state::catalog::{CheckRow, CheckStatus, Instance, SERF_HEALTH};
 
 use crate::Api;
 
-/// The changes within this time cause one message of gossip.
+/// The gossip tag is updated at most this often, so that a burst of changes causes one message.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
-/// All tags of an agent share 512 bytes. Beyond this, all of its proxies count as silent.
+/// The most silent proxies that a tag lists, because all tags of an agent share 512 bytes. If an
+/// agent has more, all of its proxies count as silent.
 const LISTED_PROXIES_MAX: usize = 12;
 
-/// The running proxies of one agent that have no session with it, no valid token, or are Envoys.
+/// The running proxies of one agent that do not report their traffic, because they are not
+/// connected to the agent, lack a valid token, or are Envoy proxies.
 #[derive(Debug, PartialEq, Eq)]
 enum SilentProxies {
     All,
-    /// By the digests of their ids.
+    /// The silent proxies, each given by the digest of its id.
     Listed(SortedSet<u16>),
 }
 
 impl SilentProxies {
-    /// None for an agent without proxies.
+    /// Finds the silent proxies of this agent. Returns `None` if the agent has no proxies at all.
     fn of_agent(api: &Api, local: &Local, node_id: &NodeId) -> Option<SilentProxies> {
         let proxies = local.services_where(|row| !row.kind.is_empty());
         if proxies.is_empty() {
             return None;
         }
+
         let mut reporting = api.caches.mesh.roster.authorized();
-        for envoy in api
-            .monitoring
-            .xds
-            .status()
-            .iter()
-            .filter(|client| client.is_proxy)
-        {
-            reporting.remove(&envoy.id);
+        for xds_client in api.monitoring.xds.status() {
+            if xds_client.is_proxy {
+                reporting.remove(&xds_client.id);
+            }
         }
+
         let checks = local.checks();
         let down = checks.values().filter(|check| shows_proxy_down(check));
         let down: SortedSet<&str> = down.map(|check| check.service_id.as_str()).collect();
@@ -79,6 +79,8 @@ impl SilentProxies {
         }
     }
 
+    /// Parses a gossip tag. `all`, like any other value that is not a list of digests, means that
+    /// all proxies are silent.
     fn of_tag(tag: &str) -> SilentProxies {
         let listed = tag.split(',').filter(|word| *word != "none");
         let digests: Result<_, _> = listed.map(|word| u16::from_str_radix(word, 16)).collect();
@@ -95,8 +97,8 @@ impl SilentProxies {
     }
 }
 
-/// The id of a node, as its tags have it. It salts the digests, so that proxies with equal ids have
-/// different ones on different nodes.
+/// The id of a node, from its gossip tags. It salts the digests of proxy ids, so that the same
+/// proxy id has different digests on different nodes.
 struct NodeId(String);
 
 impl NodeId {
@@ -127,7 +129,7 @@ impl NodeId {
     }
 }
 
-/// Keeps the tag of this agent current.
+/// Keeps this agent's gossip tag of silent proxies up to date.
 pub async fn announce_silent_proxies(api: Arc<Api>, local: Local) {
     let mut changes = local.changed();
     loop {
@@ -139,61 +141,72 @@ pub async fn announce_silent_proxies(api: Arc<Api>, local: Local) {
             .set_tags([(SILENT_PROXIES, tag.as_deref())])
             .await
             .is_ok();
-        if !is_set || tag.is_none() && changes.changed().await.is_err() {
+        if !is_set {
+            return;
+        }
+        // An agent without proxies has nothing to announce until its registrations change.
+        if tag.is_none() && changes.changed().await.is_err() {
             return;
         }
         sleep(ANNOUNCE_INTERVAL).await;
     }
 }
 
-/// What the agents of a datacenter say of their proxies, by their names in lower case.
+/// The silent proxies that each agent of a datacenter has announced, by lower-case node name.
 pub struct Announcements(HashMap<String, (NodeId, SilentProxies)>);
 
 impl Announcements {
-    /// Empty for another datacenter, whose agents are not in this pool.
+    /// Collects the announcements from gossip. The result is empty for a request to another
+    /// datacenter, whose agents are not in this agent's pool.
     pub fn read(api: &Api) -> Announcements {
         let mut by_node = HashMap::new();
         for member in api.membership.agents() {
-            let silent = member.tags.get(SILENT_PROXIES).map(SilentProxies::of_tag);
-            by_node.extend(
-                silent.map(|silent| (member.name.to_lowercase(), (NodeId::of(&member), silent))),
-            );
+            if let Some(tag) = member.tags.get(SILENT_PROXIES) {
+                let announcement = (NodeId::of(&member), SilentProxies::of_tag(tag));
+                by_node.insert(member.name.to_lowercase(), announcement);
+            }
         }
-        // The own tag may be seconds old, and an agent without gossip has none.
-        let local = api.local.as_ref().filter(|_| !api.membership.is_remote);
+
+        // This agent's entry is computed afresh, because its tag may be seconds old, and an agent
+        // without gossip has no tag.
         let node_id = NodeId::own(api);
-        let own = local.and_then(|local| SilentProxies::of_agent(api, local, &node_id));
-        by_node.extend(own.map(|silent| (api.config.node.name.to_lowercase(), (node_id, silent))));
+        if !api.membership.is_remote
+            && let Some(local) = &api.local
+            && let Some(silent) = SilentProxies::of_agent(api, local, &node_id)
+        {
+            by_node.insert(api.config.node.name.to_lowercase(), (node_id, silent));
+        }
         Announcements(by_node)
     }
 
-    /// None if no agent speaks for a running one of these proxies. `hides_others` is true if the
-    /// reader may not see all proxies, so that a silent one may be missing.
+    /// Returns whether all, some or none of the running `proxies` report their traffic, or `None`
+    /// if none of their agents has announced anything. `hides_others` is true if the reader may not
+    /// see all proxies, in which case a silent one may be missing from the list.
     pub fn reporting(&self, proxies: &[&Instance], hides_others: bool) -> Option<Reporting> {
-        let is_running = |proxy: &&&Instance| !proxy.checks.iter().any(|row| shows_proxy_down(row));
-        let of_proxy = |proxy: &&Instance| {
-            let (node_id, silent) = self.0.get(&proxy.node.node.as_str().to_lowercase())?;
-            let is_silent = silent.contains(node_id, proxy.service.id.as_str());
-            Some(if is_silent {
-                Reporting::Silent
-            } else {
-                Reporting::Complete
-            })
-        };
-        match proxies
+        let reporting = proxies
             .iter()
-            .filter(is_running)
-            .map(of_proxy)
+            .filter(|proxy| !proxy.checks.iter().any(|check| shows_proxy_down(check)))
+            .map(|proxy| self.reporting_of(proxy))
             .reduce(together)
-            .flatten()
-        {
+            .flatten();
+        match reporting {
             Some(Reporting::Complete) if hides_others => Some(Reporting::Partial),
             reporting => reporting,
         }
     }
+
+    /// Returns whether one proxy reports its traffic, or `None` if its agent has announced nothing.
+    fn reporting_of(&self, proxy: &Instance) -> Option<Reporting> {
+        let (node_id, silent) = self.0.get(&proxy.node.node.as_str().to_lowercase())?;
+        if silent.contains(node_id, proxy.service.id.as_str()) {
+            Some(Reporting::Silent)
+        } else {
+            Some(Reporting::Complete)
+        }
+    }
 }
 
-/// None stands for proxies of which nothing is known.
+/// Combines the reporting states of two groups of proxies. `None` means that a state is unknown.
 fn together(one: Option<Reporting>, other: Option<Reporting>) -> Option<Reporting> {
     if one == other {
         one
@@ -202,11 +215,14 @@ fn together(one: Option<Reporting>, other: Option<Reporting>) -> Option<Reportin
     }
 }
 
-/// True if the port of a proxy is closed, or its agent is dead. With any other failing check, it
-/// still makes calls.
+/// Returns true if a check shows that a proxy's port is closed, or that its agent is dead. A proxy
+/// with any other failing check still makes calls.
 fn shows_proxy_down(check: &CheckRow) -> bool {
-    let is_of_port = check.kind == "tcp" && !check.service_id.is_empty();
-    check.status == CheckStatus::Critical && (is_of_port || check.id.as_str() == SERF_HEALTH)
+    if check.status != CheckStatus::Critical {
+        return false;
+    }
+    let is_port_check = check.kind == "tcp" && !check.service_id.is_empty();
+    is_port_check || check.id.as_str() == SERF_HEALTH
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Reads request bodies, with limits of bytes and time.
+//! Reads request bodies, with limits on their size and on the time they take to arrive.
 //! Invariants: at most the limit plus one chunk is in memory, however the body is sent; after a
 //! body that was not read to its end, the connection is closed.
 
@@ -20,31 +20,32 @@ use tribune_base::task::boxed;
 
 use super::memory::{MemoryBudget, Transfer, held};
 
-/// The longest pause within a body. Other clients need its memory.
+/// The longest pause within a request body. A stalled body holds memory that other clients need.
 pub const BODY_SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// The time limit for a whole body: half a MiB, the largest usual one, at 5 KiB/s.
+/// The time limit for a whole body. It allows 512 KiB, the largest usual body, at 5 KiB/s.
 pub const BODY_TIME_MAX: Duration = Duration::from_secs(100);
 
-/// How long an answer waits for the rest of an unread body, so that the connection can be reused.
-/// A client sends a short body together with its head, or right after it.
+/// How long a response waits for the rest of an unread body, so that the connection can be reused.
+/// The wait is brief, because a client sends a short body with its headers or right after them.
 pub const UNWANTED_TIME_MAX: Duration = Duration::from_millis(100);
 
-/// The most bytes of such a rest. Above this, a new connection costs less.
+/// The most bytes of an unread body that are drained in order to reuse the connection. For a larger
+/// body, a new connection costs less.
 pub const UNWANTED_BYTES_MAX: u64 = 64 << 10;
 
 /// How long the rest of a refused body is read and discarded. Closing a connection with unread
-/// bytes resets it, and the client would not see the answer.
+/// bytes resets it, and the client would not see the response.
 pub const LINGER_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Longer bodies share [`BODIES_BYTES_MAX`].
+/// A body up to this size needs no reservation. Larger bodies share [`BODIES_BYTES_MAX`].
 pub const BODY_BYTES_FREE: usize = 16 << 10;
 
-/// The memory budget for all long bodies, from their first byte until their command is in the log:
-/// 64 of the largest usual size.
+/// The memory budget for all large bodies, from their first byte until their command is in the log.
+/// It holds 64 bodies of the largest usual size.
 pub const BODIES_BYTES_MAX: usize = 32 << 20;
 
-/// How long a body waits for memory of that budget.
+/// How long a large body waits for room in the memory budget before its request is refused.
 pub const BODY_ROOM_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A body that may not have arrived yet.
@@ -53,11 +54,12 @@ pub enum RequestBody {
     Incoming(IncomingBody),
     /// A body from a caller inside the program.
     Whole(Bytes),
-    /// The same for one that arrives in parts, over another protocol.
+    /// A body that arrives in chunks through a channel, from a protocol other than HTTP/1.1.
     Parts(mpsc::Receiver<io::Result<Bytes>>),
 }
 
-/// A body from a connection. One clone reads it; another discards the rest after the answer.
+/// A body that arrives on a connection. The handler reads it through one clone, and another clone
+/// discards whatever is left once the response is ready.
 #[derive(Clone, Debug)]
 pub struct IncomingBody {
     state: Arc<Mutex<State>>,
@@ -72,12 +74,13 @@ struct State {
     is_at_end: bool,
     /// True if the client waits for 100 Continue.
     awaits_continue: bool,
-    /// A long body keeps its memory until the answer: the decoded value takes about as much.
+    /// Keeps a large body's memory reserved until the response, because the value that is decoded
+    /// from it takes about as much.
     _read: Bytes,
 }
 
 impl RequestBody {
-    /// True if it is known to need no memory of the shared budget.
+    /// Returns true if the body is known to be so short that it needs no memory from the budget.
     pub fn is_short(&self) -> bool {
         let RequestBody::Incoming(incoming) = self else {
             return true;
@@ -90,7 +93,7 @@ impl RequestBody {
             .is_some_and(|bytes| bytes <= BODY_BYTES_FREE as u64)
     }
 
-    /// A body of any length, part by part.
+    /// Converts the body to a stream of chunks, without a limit on its length.
     pub fn into_parts(self) -> BoxStream<'static, io::Result<Bytes>> {
         let incoming = match self {
             RequestBody::Whole(bytes) => return Box::pin(stream::iter([Ok(bytes)])),
@@ -99,43 +102,45 @@ impl RequestBody {
             }
             RequestBody::Incoming(incoming) => incoming,
         };
-        Box::pin(
-            stream::try_unfold(incoming, |incoming| async {
-                let frame = timeout(BODY_SILENCE_MAX, incoming.frame()).await;
-                let frame = frame.map_err(|_| io::Error::other(BodyError::TooSlow))?;
-                let frame = frame.transpose().map_err(io::Error::other)?;
-                Ok(frame.map(|frame| (frame.into_data().unwrap_or_default(), incoming)))
-            })
-            .fuse(),
-        )
+        let chunks = stream::try_unfold(incoming, |incoming| async {
+            let frame = timeout(BODY_SILENCE_MAX, incoming.frame()).await;
+            let frame = frame.map_err(|_| io::Error::other(BodyError::TooSlow))?;
+            let frame = frame.transpose().map_err(io::Error::other)?;
+            // A frame of trailers has no data, and becomes an empty chunk.
+            Ok(frame.map(|frame| (frame.into_data().unwrap_or_default(), incoming)))
+        });
+        Box::pin(chunks.fuse())
     }
 
     /// Reads the whole body. A Content-Length above the limit is refused before a byte is read, so
     /// that a client that waits for 100 Continue does not send it.
     ///
     /// # Errors
-    /// If it is too long, with the text that `too_large` makes of its length and the limit; if it
-    /// is too slow, or there is no memory for it.
+    /// If the body is too large, arrives too slowly, or finds no free memory. `too_large` builds
+    /// the message for the first case from the body's length and the limit.
     pub fn read(
         self,
         bytes_max: usize,
         too_large: fn(usize, usize) -> String,
     ) -> impl Future<Output = Result<Bytes, BodyError>> + Send {
         async move {
-            let check = |bytes: usize| {
+            let check_length = |bytes: usize| {
                 if bytes > bytes_max {
                     return Err(BodyError::TooLarge(too_large(bytes, bytes_max)));
                 }
                 Ok(bytes)
             };
             match self {
-                RequestBody::Whole(bytes) => check(bytes.len()).map(|_| bytes),
-                RequestBody::Incoming(incoming) => incoming.read(bytes_max, check).await,
+                RequestBody::Whole(bytes) => {
+                    check_length(bytes.len())?;
+                    Ok(bytes)
+                }
+                RequestBody::Incoming(incoming) => incoming.read(bytes_max, check_length).await,
                 RequestBody::Parts(mut parts) => {
                     let mut read = BytesMut::new();
                     while let Some(part) = parts.recv().await {
                         read.extend_from_slice(&part.map_err(|_| BodyError::EndedEarly)?);
-                        check(read.len())?;
+                        check_length(read.len())?;
                     }
                     Ok(read.freeze())
                 }
@@ -180,7 +185,8 @@ impl IncomingBody {
         frame
     }
 
-    async fn late_frame(
+    /// Waits for a frame that has not arrived yet. Fails if the client is too slow.
+    async fn wait_for_frame(
         &self,
         deadline: Instant,
     ) -> Result<Option<Result<Frame<Bytes>, hyper::Error>>, BodyError> {
@@ -195,43 +201,49 @@ impl IncomingBody {
     async fn read(
         &self,
         bytes_max: usize,
-        check: impl Fn(usize) -> Result<usize, BodyError>,
+        check_length: impl Fn(usize) -> Result<usize, BodyError>,
     ) -> Result<Bytes, BodyError> {
         let announced = self.lock().body.size_hint().exact();
         let announced = announced.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
-        let whole = announced
-            .map_or(Ok(bytes_max), &check)?
+        let expected_bytes = announced
+            .map_or(Ok(bytes_max), &check_length)?
             .min(BODIES_BYTES_MAX);
         let deadline = Instant::now() + BODY_TIME_MAX;
         let mut reservation = None;
         let mut read = BytesMut::new();
         loop {
-            // Most bodies have arrived with their head, and need no timers.
+            // Most bodies arrive together with their headers, so try first without a timer.
             let next = match self.frame().now_or_never() {
                 Some(next) => next,
-                None => Box::pin(self.late_frame(deadline)).await?,
+                None => Box::pin(self.wait_for_frame(deadline)).await?,
             };
             let Some(frame) = next else { break };
             let frame = frame.map_err(|_| BodyError::EndedEarly)?;
             let Ok(chunk) = frame.into_data() else {
                 continue;
             };
-            let bytes = check(read.len() + chunk.len())?;
+
+            let bytes = check_length(read.len() + chunk.len())?;
             if read.is_empty() && bytes <= BODY_BYTES_FREE && self.lock().body.is_end_stream() {
-                // With a copy, hyper can use its buffer again, and no queued write holds it.
+                // The chunk is copied so that hyper can reuse its buffer, which a queued write
+                // would otherwise keep alive.
                 return Ok(Bytes::copy_from_slice(&chunk));
             }
             if bytes > BODY_BYTES_FREE && reservation.is_none() {
-                // Reserve all of it at once: a client that holds a part must not wait for more.
-                let mut new = self.budget.reservation(&self.transfer);
-                if !Box::pin(new.grow_to_within(whole, BODY_ROOM_TIME_MAX)).await {
+                // Reserve memory for the whole body at once, so that a client never waits for more
+                // while it holds a part.
+                let mut reserved = self.budget.reservation(&self.transfer);
+                let has_room =
+                    Box::pin(reserved.grow_to_within(expected_bytes, BODY_ROOM_TIME_MAX)).await;
+                if !has_room {
                     return Err(BodyError::Busy);
                 }
-                read.reserve(whole.saturating_sub(read.len()));
-                reservation = Some(new);
+                read.reserve(expected_bytes.saturating_sub(read.len()));
+                reservation = Some(reserved);
             }
             read.extend_from_slice(&chunk);
         }
+
         let Some(reservation) = reservation else {
             return Ok(read.freeze());
         };
@@ -241,37 +253,41 @@ impl IncomingBody {
         Ok(read)
     }
 
-    /// Call this once the answer is known. True if the connection can be reused, because the body
-    /// was read to its end, or its short rest arrives now. Otherwise a task reads and discards the
-    /// rest while the answer is sent, so that the client sees the answer. A client that waits for
-    /// 100 Continue does not have to send its body.
+    /// Deals with the unread rest of the body once the response is ready, and returns true if the
+    /// connection can be reused.
+    ///
+    /// That is the case if the body was read to its end, or if a short rest arrives promptly.
+    /// Otherwise a task discards the rest while the response is sent, so that the client sees the
+    /// response. A client that waits for 100 Continue does not have to send its body.
     pub async fn is_at_end(self, lingering: &TaskTracker) -> bool {
-        let (is_at_end, awaits_continue, is_short) = {
+        let is_at_end;
+        let awaits_continue;
+        let rest_bytes;
+        {
             let state = self.lock();
-            let rest_bytes = state.body.size_hint().exact();
-            let is_short = rest_bytes.is_none_or(|bytes| bytes <= UNWANTED_BYTES_MAX);
-            (
-                state.is_at_end || state.body.is_end_stream(),
-                state.awaits_continue,
-                is_short,
-            )
-        };
+            is_at_end = state.is_at_end || state.body.is_end_stream();
+            awaits_continue = state.awaits_continue;
+            rest_bytes = state.body.size_hint().exact();
+        }
         if is_at_end || awaits_continue {
             return is_at_end;
         }
-        if is_short && timeout(UNWANTED_TIME_MAX, self.ends_soon()).await == Ok(true) {
+
+        let is_short = rest_bytes.is_none_or(|bytes| bytes <= UNWANTED_BYTES_MAX);
+        if is_short && timeout(UNWANTED_TIME_MAX, self.drain_short_rest()).await == Ok(true) {
             return true;
         }
+
         lingering.spawn(boxed(async move {
             let rest = async { while let Some(Ok(_)) = self.frame().await {} };
-            // A client that still sends after this does not read.
+            // A client that is still sending after this time is not reading the response anyway.
             let _ = timeout(LINGER_TIME_MAX, rest).await;
         }));
         false
     }
 
-    /// Reads a short rest; true if the body ended.
-    async fn ends_soon(&self) -> bool {
+    /// Discards about `UNWANTED_BYTES_MAX` bytes at most. Returns true if the body ended by then.
+    async fn drain_short_rest(&self) -> bool {
         let mut bytes = 0;
         while bytes <= UNWANTED_BYTES_MAX {
             match self.frame().await {
@@ -287,14 +303,14 @@ impl IncomingBody {
 /// Why the body of a request cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
-    /// With the text that the route gives to this error.
+    /// The body exceeds the route's limit. The string is the route's message for that error.
     #[error("{0}")]
     TooLarge(String),
     #[error("request body arrived too slowly")]
     TooSlow,
     #[error("request body ended early")]
     EndedEarly,
-    /// The budget for long bodies is used up.
+    /// The memory budget for large bodies is exhausted.
     #[error("too many large request bodies at a time: try again later")]
     Busy,
 }
@@ -310,7 +326,7 @@ impl BodyError {
     }
 }
 
-/// The default error text for a body that is too long.
+/// Formats the default error message for a body that exceeds its limit.
 pub fn too_large(bytes: usize, bytes_max: usize) -> String {
     format!("request body of {bytes} bytes is too large: the limit is {bytes_max} bytes")
 }

@@ -1,4 +1,4 @@
-//! Counts the connections of each client address, and of all together.
+//! Limits the connections from each client address, and from all clients together.
 //! Invariant: a connection counts until its [`Slot`] is dropped.
 
 use std::collections::HashMap;
@@ -7,31 +7,31 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The connections of one listener.
+/// The number of open connections to one listener, by client address.
 #[derive(Debug, Default)]
 pub struct Clients(Mutex<HashMap<IpAddr, usize>>);
 
-/// Counts one connection while it lives.
+/// A guard that counts one connection against the limits until it is dropped.
 #[derive(Debug)]
 pub struct Slot {
     clients: Arc<Clients>,
     client: IpAddr,
-    _of_all: OwnedSemaphorePermit,
+    _total_permit: OwnedSemaphorePermit,
 }
 
 impl Clients {
-    /// A slot for one more connection of `client`, if the client has fewer than `per_client_max` (0
-    /// means no limit), and `all` has a permit.
+    /// Takes a slot for one more connection from `client`. That succeeds if the client has fewer
+    /// than `per_client_max` connections (0 means no limit), and if `all` has a permit left.
     ///
     /// # Errors
-    /// The HTTP response that refuses the connection.
+    /// If a limit is reached. The error is the raw HTTP response that refuses the connection.
     pub fn take(
         self: &Arc<Self>,
         client: IpAddr,
         per_client_max: usize,
         all: &Arc<Semaphore>,
     ) -> Result<Slot, &'static str> {
-        let of_all = all
+        let total_permit = all
             .clone()
             .try_acquire_owned()
             .map_err(|_| TOO_MANY_IN_ALL)?;
@@ -44,7 +44,7 @@ impl Clients {
         Ok(Slot {
             clients: self.clone(),
             client,
-            _of_all: of_all,
+            _total_permit: total_permit,
         })
     }
 }

@@ -11,8 +11,8 @@ use tribune_cluster::shared_answer::SharedAnswer;
 use super::memory::Reservation;
 use super::reply::{self, PackedBody, Reply};
 
-/// An answer as JSON, encoded once for all requests that share it. `view` is the number of the
-/// JSON form, for queries whose answers have several.
+/// Encodes an answer as JSON, only once for all requests that share it. An answer may have several
+/// JSON representations, and `view` is the number of the one that `render` produces.
 pub fn encode<T: Serialize>(
     shared: &Arc<SharedAnswer>,
     view: usize,
@@ -24,7 +24,8 @@ pub fn encode<T: Serialize>(
     reply
 }
 
-/// The same with bytes from `render`, and the memory that it has reserved for them.
+/// Encodes a shared answer like `encode`, but `render` returns the finished bytes, together with
+/// any memory that it has reserved for them.
 ///
 /// # Errors
 /// If `render` fails.
@@ -38,8 +39,8 @@ pub fn encode_with<B: Into<Bytes>, E>(
     let mut reading = None;
     let plain = shared.try_encoded(form, |_| {
         let (bytes, reservation) = render()?;
-        let (bytes, share) = reply::shared(bytes.into(), reservation);
-        reading = share;
+        let (bytes, guard) = reply::shared(bytes.into(), reservation);
+        reading = guard;
         Ok(bytes)
     })?;
     let packed = Some(PackedBody {
@@ -53,7 +54,8 @@ pub fn encode_with<B: Into<Bytes>, E>(
     })
 }
 
-/// The number under which a shared answer keeps its JSON; the next number is its compressed form.
+/// Returns the key under which a shared answer caches its uncompressed JSON. The compressed JSON is
+/// cached under the next higher number.
 pub fn plain_form(view: usize, layout: Layout) -> usize {
     (view * 2 + usize::from(layout == Layout::Pretty)) * 2
 }

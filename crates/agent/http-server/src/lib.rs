@@ -1,8 +1,8 @@
-//! The HTTP protocol with the rules of Go's server: connections, paths, parameters, bodies,
-//! answers.
-//! It knows no route: `http-api` and `http-endpoints` have those.
-//! Invariant: whatever bytes a client sends, it gets an answer or a closed connection, within
-//! limits.
+//! An HTTP server that follows the rules of Go's server for connections, paths, parameters, bodies
+//! and responses. It knows nothing about routes, which are in `http-api` and `http-endpoints`.
+//!
+//! Invariant: whatever bytes a client sends, it gets a response or a closed connection, within
+//! limits on time and memory.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 #![allow(

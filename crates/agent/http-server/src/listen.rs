@@ -1,5 +1,5 @@
-//! Listeners and their sockets: TCP, TCP with TLS, or a unix socket. server.rs serves HTTP on them;
-//! listeners.rs loads and reloads the certificate.
+//! Listeners and their sockets: TCP, TCP with TLS, or a unix socket. The `server` module serves
+//! HTTP on them. The agent loads and reloads the certificate, and passes it in through [`Tls`].
 //! Invariant: a client that sends nothing needs no buffer and no TLS state.
 
 use std::io;
@@ -28,7 +28,7 @@ pub enum Listener {
     Unix(UnixListener),
 }
 
-/// The TLS of a listener. A new configuration applies to later connections.
+/// The TLS settings of a listener. A new configuration applies to later connections.
 #[derive(Clone, Debug)]
 pub struct Tls {
     pub config: watch::Receiver<Arc<ServerConfig>>,
@@ -37,8 +37,8 @@ pub struct Tls {
 }
 
 impl Listener {
-    /// The next connection, its TLS settings, and the address of its client. Clients of a unix
-    /// socket have the loopback address.
+    /// Accepts the next connection, and returns it with its TLS settings and its client's address.
+    /// Clients of a unix socket get the loopback address.
     ///
     /// # Errors
     /// If the system refuses, usually because the process has no file descriptors left.
@@ -113,7 +113,7 @@ async fn refuse_plain_http(mut stream: TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// A TCP connection, the same with TLS, or a unix socket.
+/// A connection: plain TCP, TCP with TLS, or a unix socket.
 pub type Socket = Either<TcpStream, Either<Box<TlsStream<TcpStream>>, UnixStream>>;
 
 impl Stream for Socket {
@@ -131,8 +131,8 @@ impl Stream for Socket {
             }
             Either::Right(Either::Right(stream)) => {
                 let peek = || SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]);
-                let came = stream.async_io(Interest::READABLE, peek).await;
-                came.is_ok_and(|bytes| bytes > 0)
+                let peeked = stream.async_io(Interest::READABLE, peek).await;
+                peeked.is_ok_and(|bytes| bytes > 0)
             }
         }
     }

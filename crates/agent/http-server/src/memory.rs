@@ -21,17 +21,18 @@ use tribune_base::client_slots::counted_address;
 /// machine does not make a client slow.
 pub const SPEED_TIME_MIN: Duration = Duration::from_millis(500);
 
-/// The minimum speed in bytes per second. Slower clients lose their memory if others need it. Every
-/// network between servers has half a megabit.
+/// The speed, in bytes per second, below which a client loses its memory if others need it. This is
+/// half a megabit per second, which any network between servers provides.
 pub const SPEED_BYTES_MIN: u64 = 64 << 10;
 
-/// One address may hold half of a budget, or more with a single reservation.
-const CLIENT_PART: usize = 2;
+/// The reservations of one client address may hold at most `1 / CLIENT_SHARE_DIVISOR` of a budget,
+/// unless a single reservation needs more.
+const CLIENT_SHARE_DIVISOR: usize = 2;
 
 /// The progress of a connection: its transferred bytes, and whether it must give up its memory.
 #[derive(Debug)]
 pub struct Transfer {
-    /// The address whose share the memory counts for.
+    /// The client's address. Memory that this connection reserves counts towards its share.
     pub client: IpAddr,
     port: u16,
     moved_bytes: AtomicU64,
@@ -56,7 +57,7 @@ impl Transfer {
         }
     }
 
-    /// The same for a client at this port.
+    /// Creates the transfer for a client whose port is known, so that logs can show it.
     pub fn of(client: SocketAddr) -> Transfer {
         Transfer {
             port: client.port(),
@@ -69,28 +70,28 @@ impl Transfer {
         SocketAddr::new(self.client, self.port)
     }
 
-    /// Bytes were read from the client, or written to it.
+    /// Records that `bytes` bytes were read from the client or written to it.
     pub fn moved(&self, bytes: usize) {
         self.moved_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// The head of a request is complete, and its handler starts.
+    /// Records that a request's headers have arrived, and that its handler starts.
     pub fn request_begins(&self) {
         self.requests.fetch_add(1, Ordering::Relaxed);
         self.in_request.store(true, Ordering::Relaxed);
     }
 
-    /// The request is answered. The next bytes belong to another head.
+    /// Records that the request has been answered, so that further bytes belong to the next one.
     pub fn request_ends(&self) {
         self.in_request.store(false, Ordering::Relaxed);
     }
 
-    /// True from the end of a head until its request is answered.
+    /// Returns true from the end of a request's headers until the request is answered.
     pub fn is_in_request(&self) -> bool {
         self.in_request.load(Ordering::Relaxed)
     }
 
-    /// Whether a client that closes its side now still gets its answer.
+    /// Sets whether the client still gets its response if it half-closes the connection now.
     pub fn set_awaits_answer(&self, awaits_answer: bool) {
         self.awaits_answer.store(awaits_answer, Ordering::Relaxed);
     }
@@ -99,7 +100,7 @@ impl Transfer {
         self.awaits_answer.load(Ordering::Relaxed)
     }
 
-    /// The number of requests so far.
+    /// Returns how many requests this connection has started.
     pub fn requests(&self) -> u64 {
         self.requests.load(Ordering::Relaxed)
     }
@@ -114,7 +115,7 @@ impl Transfer {
         }
     }
 
-    /// The same as a future.
+    /// Waits until the client must give up its memory, because it is too slow and others need it.
     pub async fn gives_way(&self) {
         poll_fn(|context| self.poll_gives_way(context)).await;
     }
@@ -125,7 +126,7 @@ impl Transfer {
     }
 }
 
-/// A number of bytes that clients share.
+/// A limited amount of memory from which all clients make reservations.
 #[derive(Debug)]
 pub struct MemoryBudget {
     bytes_max: usize,
@@ -136,25 +137,28 @@ pub struct MemoryBudget {
 #[derive(Debug, Default)]
 struct State {
     held_bytes: usize,
+    /// The bytes that each client address holds.
     clients: HashMap<IpAddr, usize>,
+    /// The state of each reservation, by its number.
     holdings: BTreeMap<u64, Holding>,
-    next: u64,
+    next_number: u64,
 }
 
-/// The memory of one reservation.
+/// The budget's record of one reservation: its size, and the speed of its client.
 #[derive(Debug)]
 struct Holding {
     client: IpAddr,
     bytes: usize,
-    /// None while the server works: the client then cannot free the memory.
+    /// The connection whose speed is measured. This is `None` while the server works on the
+    /// request, because the client then has no influence on when the memory is freed.
     transfer: Option<Arc<Transfer>>,
     measured_at: Instant,
     measured_bytes: u64,
-    /// Bytes per second; None until it was measured.
+    /// The client's speed in bytes per second, or `None` until it has been measured.
     speed: Option<u64>,
 }
 
-/// Reserved memory of a budget. Dropping it frees the memory.
+/// Memory that is reserved in a budget. Dropping the reservation frees the memory.
 #[derive(Debug)]
 pub struct Reservation {
     budget: Arc<MemoryBudget>,
@@ -181,11 +185,11 @@ impl MemoryBudget {
         })
     }
 
-    /// An empty reservation.
+    /// Creates a reservation of zero bytes for a connection, which can then grow.
     pub fn reservation(self: &Arc<Self>, transfer: &Arc<Transfer>) -> Reservation {
         let mut state = self.lock();
-        let number = state.next;
-        state.next += 1;
+        let number = state.next_number;
+        state.next_number += 1;
         let holding = Holding {
             client: counted_address(transfer.client),
             bytes: 0,
@@ -208,8 +212,8 @@ impl MemoryBudget {
 }
 
 impl Reservation {
-    /// Grows to at least `bytes`, and takes memory from slow clients if necessary. False if there
-    /// is no memory, or if this client has lost its own.
+    /// Grows the reservation to at least `bytes`, taking memory from slow clients if necessary.
+    /// Returns false if there is not enough memory, or if this reservation has been revoked.
     #[must_use]
     pub fn grow_to(&mut self, bytes: usize) -> bool {
         self.budget
@@ -217,18 +221,24 @@ impl Reservation {
             .grow(self.number, bytes, self.budget.bytes_max)
     }
 
-    /// Grows beyond the budget. False if any other reservation holds a part of it.
+    /// Grows the reservation to `bytes`, even beyond the budget's limit. Returns false if any other
+    /// reservation holds memory.
     #[must_use]
     pub fn grow_alone_to(&mut self, bytes: usize) -> bool {
         let mut state = self.budget.lock();
-        let own = state
+        let own_bytes = state
             .holdings
             .get(&self.number)
             .map(|holding| holding.bytes);
-        own == Some(state.held_bytes) && state.grow(self.number, bytes, usize::MAX)
+        let is_only_holder = own_bytes == Some(state.held_bytes);
+        if !is_only_holder {
+            return false;
+        }
+        state.grow(self.number, bytes, usize::MAX)
     }
 
-    /// The same as [`Reservation::grow_to`], but waits up to `time_max` for others to finish.
+    /// Grows the reservation like [`Reservation::grow_to`], but waits up to `time_max` for other
+    /// reservations to free their memory.
     #[must_use]
     pub async fn grow_to_within(&mut self, bytes: usize, time_max: Duration) -> bool {
         let budget = self.budget.clone();
@@ -244,20 +254,22 @@ impl Reservation {
             if now >= deadline {
                 return false;
             }
-            // Try again even without a release: a client may be too slow by then.
+            // Retry even if nothing is freed, because by then a client may have proved too slow.
             let _ = timeout_at(deadline.min(now + SPEED_TIME_MIN), freed).await;
         }
     }
 
-    /// The client has sent everything: now only the server can free the memory.
+    /// Records that the client has nothing left to send or read. Only the server can free the
+    /// memory now, so the client's speed no longer matters.
     pub fn client_is_done(&self) {
         if let Some(holding) = self.budget.lock().holdings.get_mut(&self.number) {
             holding.transfer = None;
         }
     }
 
-    /// The server has made its answer of `bytes`: now the client determines how long they are in
-    /// memory. They count even above the budget, because they exist.
+    /// Records that the response is built and takes `bytes` bytes. From now on, the client's speed
+    /// determines how long they stay in memory. They count even if they exceed the budget, because
+    /// they already exist.
     pub fn server_is_done(&mut self, bytes: usize) {
         self.budget
             .lock()
@@ -273,7 +285,7 @@ impl Drop for Reservation {
     }
 }
 
-/// A body that keeps its memory until the last reader drops it.
+/// Wraps a body so that the guard `memory` lives until the last clone of the body is dropped.
 pub fn held(body: impl AsRef<[u8]> + Send + 'static, memory: impl Send + 'static) -> Bytes {
     Bytes::from_owner(Held {
         body,
@@ -293,31 +305,37 @@ impl<B: AsRef<[u8]>, M> AsRef<[u8]> for Held<B, M> {
 }
 
 impl State {
+    /// Grows reservation `number` to `bytes`, revoking the reservations of slow clients until it
+    /// fits. Returns false if it does not fit even then.
     fn grow(&mut self, number: u64, bytes: usize, bytes_max: usize) -> bool {
         let Some(holding) = self.holdings.get(&number) else {
             return false;
         };
         let client = holding.client;
         let held = holding.bytes;
-        let Some(more) = bytes.checked_sub(held).filter(|more| *more > 0) else {
+        if bytes <= held {
             return true;
-        };
+        }
+        let more = bytes - held;
+
         loop {
             let client_bytes = self.clients.get(&client).copied().unwrap_or_default();
+            let client_holds_more = client_bytes != held;
             let client_is_full =
-                client_bytes != held && client_bytes + more > bytes_max / CLIENT_PART;
+                client_holds_more && client_bytes + more > bytes_max / CLIENT_SHARE_DIVISOR;
             if !client_is_full && self.held_bytes + more <= bytes_max {
                 break;
             }
-            // If only this address has too much, take memory from its own connections.
-            let among = client_is_full.then_some(client);
-            let Some(slowest) = self.slowest(number, among) else {
+            // If this address is over its share, take memory only from its own connections.
+            let only_client = client_is_full.then_some(client);
+            let Some(slowest) = self.slowest(number, only_client) else {
                 return false;
             };
             if let Some(transfer) = self.release(slowest) {
                 transfer.give_way();
             }
         }
+
         self.held_bytes += more;
         *self.clients.entry(client).or_default() += more;
         if let Some(holding) = self.holdings.get_mut(&number) {
@@ -330,6 +348,7 @@ impl State {
         true
     }
 
+    /// Sets the size of a reservation regardless of the limits, and restarts its speed measurement.
     fn replace(&mut self, number: u64, bytes: usize, transfer: &Arc<Transfer>) {
         let Some(holding) = self.holdings.get_mut(&number) else {
             return;
@@ -342,17 +361,28 @@ impl State {
         holding.measure_from_now();
     }
 
-    /// The slowest of the clients that are too slow, optionally only of one address.
-    fn slowest(&mut self, besides: u64, among: Option<IpAddr>) -> Option<u64> {
+    /// Finds the slowest reservation below the minimum speed, other than `except`. With
+    /// `only_client`, only the reservations of that address are considered.
+    fn slowest(&mut self, except: u64, only_client: Option<IpAddr>) -> Option<u64> {
         let now = Instant::now();
-        self.holdings
-            .iter_mut()
-            .filter(|(number, holding)| **number != besides && holding.bytes > 0)
-            .filter(|(_, holding)| among.is_none_or(|client| client == holding.client))
-            .filter_map(|(number, holding)| Some((holding.speed(now)?, *number)))
-            .filter(|(speed, _)| *speed < SPEED_BYTES_MIN)
-            .min()
-            .map(|(_, number)| number)
+        let mut slowest_number = None;
+        let mut slowest_speed = SPEED_BYTES_MIN;
+        for (&number, holding) in &mut self.holdings {
+            if number == except || holding.bytes == 0 {
+                continue;
+            }
+            if only_client.is_some_and(|client| client != holding.client) {
+                continue;
+            }
+            let Some(speed) = holding.speed(now) else {
+                continue;
+            };
+            if speed < slowest_speed {
+                slowest_speed = speed;
+                slowest_number = Some(number);
+            }
+        }
+        slowest_number
     }
 
     fn release(&mut self, number: u64) -> Option<Arc<Transfer>> {
@@ -376,7 +406,8 @@ impl Holding {
         self.speed = None;
     }
 
-    /// The bytes per second of its client. None if unknown, or while the server works.
+    /// Updates and returns the client's speed in bytes per second. Returns `None` before the first
+    /// measurement, and while the server works on the request.
     fn speed(&mut self, now: Instant) -> Option<u64> {
         let moved_bytes = self.transfer.as_ref()?.moved_bytes.load(Ordering::Relaxed);
         let time = now.saturating_duration_since(self.measured_at);

@@ -11,18 +11,20 @@ use super::params::decode_percent;
 /// The length of an escape such as `%2F`.
 const ESCAPE_BYTES: usize = 3;
 
-/// The patterns with their numbers. One that ends with a slash also matches all paths below it.
+/// Maps each pattern to its index in the route table. A pattern that ends with a slash also matches
+/// all paths below it.
 #[derive(Debug)]
 pub struct Mux {
     patterns: HashMap<String, usize>,
-    /// The length of the longest pattern if all of it is escaped. No more of a path is compared.
+    /// The length of the longest pattern with every byte percent-encoded. Longer prefixes of a path
+    /// cannot match, so they are not looked up.
     prefix_bytes_max: usize,
 }
 
-/// The result for a path.
+/// The result of matching a path against the patterns.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Matched {
-    /// The pattern's number, and the decoded rest of the path.
+    /// A pattern matches. `route` is its index, and `rest` is the decoded remainder of the path.
     Found {
         route: usize,
         rest: Vec<u8>,
@@ -42,7 +44,7 @@ impl Mux {
         }
     }
 
-    /// Matches an encoded path. The caller has refused malformed escapes.
+    /// Matches a percent-encoded path. The caller must already have refused malformed escapes.
     pub fn find(&self, path: &str) -> Matched {
         if !path.starts_with('/') {
             return Matched::Redirect(cleaned(&format!("/{path}")).into_owned());
@@ -50,18 +52,20 @@ impl Mux {
         if let Cow::Owned(cleaned) = cleaned(path) {
             return Matched::Redirect(cleaned);
         }
-        let route = |end: usize| self.patterns.get(&*decoded_prefix(path, end)?).copied();
-        if let Some(route) = route(path.len()) {
+
+        let route_of_prefix = |end: usize| self.patterns.get(&*decoded_prefix(path, end)?).copied();
+        if let Some(route) = route_of_prefix(path.len()) {
             return Matched::Found {
                 route,
                 rest: Vec::new(),
             };
         }
+
         // The longest pattern wins. The first slash is skipped, because `/` has no paths below it.
         let bytes = path.as_bytes();
         for slash in (1..bytes.len().min(self.prefix_bytes_max)).rev() {
             if bytes.get(slash) == Some(&b'/')
-                && let Some(route) = route(slash + 1)
+                && let Some(route) = route_of_prefix(slash + 1)
             {
                 let rest = bytes
                     .get(slash + 1..)
@@ -73,6 +77,8 @@ impl Mux {
                 };
             }
         }
+
+        // A path that lacks only the trailing slash of a pattern is redirected to that pattern.
         match decoded_prefix(path, path.len()) {
             Some(whole) if self.patterns.contains_key(&format!("{whole}/")) => {
                 Matched::Redirect(format!("{path}/"))
@@ -82,15 +88,19 @@ impl Mux {
     }
 }
 
-/// The first `end` bytes decoded. None if they have an escaped slash or are not UTF-8, because no
-/// pattern matches that.
+/// Decodes the first `end` bytes of a path. Returns `None` if they contain an escaped slash or are
+/// not UTF-8, because no pattern can match those.
 fn decoded_prefix(path: &str, end: usize) -> Option<Cow<'_, str>> {
     let prefix = path.get(..end)?;
     if !prefix.contains('%') {
         return Some(prefix.into());
     }
     let decoded = String::from_utf8(decode_percent(prefix.as_bytes())?.into_owned()).ok()?;
-    (decoded.matches('/').count() == prefix.matches('/').count()).then(|| decoded.into())
+    let has_escaped_slash = decoded.matches('/').count() != prefix.matches('/').count();
+    if has_escaped_slash {
+        return None;
+    }
+    Some(decoded.into())
 }
 
 fn cleaned(path: &str) -> Cow<'_, str> {
@@ -100,7 +110,7 @@ fn cleaned(path: &str) -> Cow<'_, str> {
     }
 }
 
-/// The path without empty, `.` or `..` segments. A slash at either end stays.
+/// Resolves the empty, `.` and `..` segments of a path. A leading or trailing slash is kept.
 pub fn clean(path: &[u8]) -> Cow<'_, [u8]> {
     let (rooted, body) = match path.strip_prefix(b"/") {
         Some(body) => (true, body),
@@ -111,11 +121,14 @@ pub fn clean(path: &[u8]) -> Cow<'_, [u8]> {
     if body.is_empty() || segments().all(|segment| !matches!(segment, b"" | b"." | b"..")) {
         return Cow::Borrowed(path);
     }
+
     let mut kept: Vec<&[u8]> = Vec::new();
     for segment in segments() {
         match segment {
             b"" | b"." => {}
-            b".." => drop(kept.pop()),
+            b".." => {
+                kept.pop();
+            }
             name => kept.push(name),
         }
     }

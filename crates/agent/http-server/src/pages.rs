@@ -1,4 +1,4 @@
-//! A small server for a command: one function answers each request from its URL alone.
+//! A small HTTP server for CLI commands, in which one function answers each request by its URL.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,11 @@ use crate::reply::ReplyBody;
 use crate::{HangUp, Listener, Reply, Server, ServerLimits, Service};
 
 const CONNECTIONS_MAX: usize = 256;
-/// More than browsers send, with all their cookies.
+/// The limit on a request's headers. It is more than a browser sends, even with many cookies.
 const HEADER_BYTES_MAX: usize = 256 << 10;
 
-/// Serves until `end` has its result, and completes the answers that have begun.
+/// Serves pages until the future `end` completes, finishes the responses in progress, and returns
+/// the result of `end`.
 pub async fn serve<T>(
     listener: TcpListener,
     page: impl Fn(&Uri) -> Reply + Send + Sync + 'static,
@@ -28,10 +29,11 @@ pub async fn serve<T>(
     let shutdown = CancellationToken::new();
     let server = run(listener, Pages(Box::new(page)), shutdown.clone());
     let end = async {
-        let _cancels = shutdown.drop_guard();
+        let _cancel_on_drop = shutdown.drop_guard();
         end.await
     };
-    tokio::join!(server, end).1
+    let ((), result) = tokio::join!(server, end);
+    result
 }
 
 fn run(listener: TcpListener, pages: Pages, shutdown: CancellationToken) -> Task {

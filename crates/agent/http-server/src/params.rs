@@ -11,7 +11,7 @@ use tribune_ordering::Order as _;
 pub struct Params(Vec<(String, String)>);
 
 impl Params {
-    /// Bytes that are not UTF-8 become U+FFFD: no parameter is binary.
+    /// Parses a query string. Bytes that are not UTF-8 become U+FFFD, since no parameter is binary.
     pub fn parse(query: &str) -> Params {
         let pairs = query
             .split('&')
@@ -28,19 +28,21 @@ impl Params {
         self.0.push((name.to_owned(), value));
     }
 
-    /// The first value of `name`; empty if it is absent.
+    /// Returns the first value of `name`, or an empty string if it is absent.
     #[inline]
     pub fn get(&self, name: &str) -> &str {
         self.find(name).unwrap_or_default()
     }
 
-    /// The same for a value that others can read later: it ends before a misplaced token.
+    /// Returns the first value of `name`, cut off before any misplaced `?token=`. Use this for a
+    /// value that is stored or logged, where others can read it.
     pub fn public(&self, name: &str) -> &str {
         split_at_token(self.get(name)).0
     }
 
-    /// A script that appends `?token=` to a URL with parameters makes it a part of the last one:
-    /// of its name, if that has no value and the `=` is escaped.
+    /// Finds a token that has ended up inside another parameter. That happens if a script appends
+    /// `?token=` to a URL that already has a query. The token is then part of the last parameter's
+    /// value, or of its name if that parameter has no value and the `=` is escaped.
     pub fn misplaced_token(&self) -> Option<&str> {
         self.0
             .iter()
@@ -53,13 +55,14 @@ impl Params {
         self.find(name).is_some()
     }
 
-    /// True if a switch is present, and not turned off. Consul's own routes use `has` instead.
+    /// Returns true if a boolean parameter is present and not set to false. Consul's routes use
+    /// `has` instead, because Consul ignores the value.
     #[inline]
     pub fn is_on(&self, name: &str) -> bool {
         self.has(name) && !self.is_off(name)
     }
 
-    /// True for a value such as `false` or `0`.
+    /// Returns true if the parameter has a value that means false, such as `false` or `0`.
     pub fn is_off(&self, name: &str) -> bool {
         let value = self.get(name);
         ["false", "f", "0", "no", "off"]
@@ -91,7 +94,8 @@ impl Params {
             .map(|(_, value)| value.as_str())
     }
 
-    /// The query string Go would write: sorted by name, escaped. It has no token.
+    /// Encodes the parameters as Go would, sorted by name and escaped. Parameters whose name
+    /// contains `token` are left out.
     pub fn encode(&self) -> String {
         let mut pairs: Vec<_> = self
             .0
@@ -99,22 +103,27 @@ impl Params {
             .filter(|(name, _)| !name.to_lowercase().contains("token"))
             .collect();
         pairs.order_by(|one, other| one.0.cmp(&other.0));
-        let texts: Vec<_> = pairs
+        let encoded: Vec<_> = pairs
             .iter()
             .map(|(name, value)| format!("{}={}", escape(name), escape(value)))
             .collect();
-        texts.join("&")
+        encoded.join("&")
     }
 }
 
+/// Splits a value into the part before `?token=` and the token after it, if it contains one.
 fn split_at_token(value: &str) -> (&str, Option<&str>) {
     const NAME: &str = "token=";
-    let split = value.match_indices('?').find_map(|(at, _)| {
-        let (name, token) = value.get(at + 1..)?.split_at_checked(NAME.len())?;
-        name.eq_ignore_ascii_case(NAME)
-            .then_some((value.get(..at)?, Some(token)))
-    });
-    split.unwrap_or((value, None))
+    for (position, _) in value.match_indices('?') {
+        if let Some(before) = value.get(..position)
+            && let Some(after) = value.get(position + 1..)
+            && let Some((name, token)) = after.split_at_checked(NAME.len())
+            && name.eq_ignore_ascii_case(NAME)
+        {
+            return (before, Some(token));
+        }
+    }
+    (value, None)
 }
 
 /// The characters that Go escapes in a query.
@@ -131,14 +140,14 @@ fn escape(text: &str) -> String {
         .replace(' ', "+")
 }
 
-/// The target of a request for the log, without secrets: tokens are in the query or, by an old API,
-/// in the path.
+/// Formats a request's path and query for the log, with secrets hidden. A token can be in the query
+/// or, in Consul's legacy ACL API, in the path.
 pub fn shown_target(path: &str, query: &str) -> String {
     let mut target = match path.match_indices('/').nth(3) {
         Some((end, _)) if path.starts_with("/v1/acl/") => {
             format!("{}/{HIDDEN}", path.get(..end).unwrap_or_default())
         }
-        // A client library escapes the `?` of what it takes for a path.
+        // A client library may treat `?token=` as part of the path, and escape the question mark.
         _ => match path.to_ascii_lowercase().find("%3ftoken") {
             Some(end) => format!("{}%3F{HIDDEN}", path.get(..end).unwrap_or_default()),
             None => path.to_owned(),
@@ -148,12 +157,17 @@ pub fn shown_target(path: &str, query: &str) -> String {
         target.push(if number == 0 { '?' } else { '&' });
         let name = pair.split('=').next().unwrap_or_default();
         let is_secret = |name: String| name == "accessor" || name.to_lowercase().contains("token");
-        // A client may put `?` or `;` in place of `&`.
+        // A client may separate parameters with `?` or `;` by mistake, which puts a token inside
+        // another pair.
         let has_token = |pair: String| pair.to_lowercase().contains("token=");
-        match decode_plus(name).is_none_or(is_secret) || decode_plus(pair).is_none_or(has_token) {
-            true if decode_plus(name).is_some_and(has_token) => target.push_str(HIDDEN),
-            true => target.extend([name, "=", HIDDEN]),
-            false => target.push_str(pair),
+        let must_hide =
+            decode_plus(name).is_none_or(is_secret) || decode_plus(pair).is_none_or(has_token);
+        if !must_hide {
+            target.push_str(pair);
+        } else if decode_plus(name).is_some_and(has_token) {
+            target.push_str(HIDDEN);
+        } else {
+            target.extend([name, "=", HIDDEN]);
         }
     }
     target
@@ -161,6 +175,7 @@ pub fn shown_target(path: &str, query: &str) -> String {
 
 const HIDDEN: &str = "<hidden>";
 
+/// Decodes a name or value from a query string, in which `+` stands for a space.
 fn decode_plus(text: &str) -> Option<String> {
     if !text.bytes().any(|byte| matches!(byte, b'+' | b'%')) {
         return Some(text.to_owned());
@@ -170,7 +185,7 @@ fn decode_plus(text: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// The bytes of a percent-encoded text; `None` if an escape is malformed.
+/// Decodes percent-encoded bytes. Returns `None` if an escape is malformed.
 pub fn decode_percent(text: &[u8]) -> Option<Cow<'_, [u8]>> {
     if !text.contains(&b'%') {
         return Some(Cow::Borrowed(text));
@@ -197,8 +212,8 @@ fn hex(digit: u8) -> Option<u8> {
         .and_then(|value| u8::try_from(value).ok())
 }
 
-/// False if the path has control characters, which would end up in logs and terminals. Bytes that
-/// are not UTF-8 are allowed, because existing keys have them.
+/// Returns false if the path contains control or invisible characters, which would end up in logs
+/// and terminals. Bytes that are not UTF-8 are allowed, because existing keys contain them.
 pub fn is_printable(path: &[u8]) -> bool {
     path.iter().all(u8::is_ascii_graphic)
         || !String::from_utf8_lossy(path).chars().any(is_unprintable)

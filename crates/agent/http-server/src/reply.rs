@@ -21,48 +21,49 @@ use tribune_cluster::shared_answer::SharedAnswer;
 
 use super::memory::{MemoryBudget, Reservation, Transfer, held};
 
-/// Shorter bodies are not compressed, as in Consul 2.1.
+/// A body shorter than this is not compressed, as in Consul 2.1.
 pub const GZIP_BYTES_MIN: usize = 1400;
 
-/// Longer answers share [`ANSWERS_BYTES_MAX`].
+/// A response up to this size needs no reservation. Larger responses share [`ANSWERS_BYTES_MAX`].
 pub const ANSWER_BYTES_FREE: usize = 64 << 10;
 
-/// Longer answers count for each reader, even if readers share them: a slow reader may be the last
-/// one that holds a shared answer.
+/// A body that several responses share needs no reservation up to this size. A larger one counts
+/// for each reader, because a slow reader may be the last to keep it in memory.
 pub const SHARED_BYTES_FREE: usize = 1 << 20;
 
-/// The memory budget for all long answers, until their clients have read them.
+/// The memory budget for all large responses, until their clients have read them.
 pub const ANSWERS_BYTES_MAX: usize = 256 << 20;
 
-/// How long an answer waits for memory of that budget.
+/// How long a large response waits for room in the memory budget before its request is refused.
 pub const ANSWER_ROOM_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The initial capacity for headers: most answers need no more.
+/// The initial capacity of a response's header map, which is enough for most responses.
 const HEADERS_USUAL: usize = 12;
 
 pub const TYPE_JSON: HeaderValue = HeaderValue::from_static("application/json");
 pub const TYPE_JSON_UTF8: HeaderValue = HeaderValue::from_static("application/json; charset=utf-8");
 pub const TYPE_TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
-/// The type of the health answers for load balancers, which has no character set.
+/// The content type of the health responses for load balancers, which has no charset.
 pub const TYPE_PLAIN: HeaderValue = HeaderValue::from_static("text/plain");
 pub const TYPE_HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
 
+/// A response as a handler returns it, before it is compressed and given to hyper.
 #[derive(Debug, Default)]
 pub struct Reply {
     pub status: StatusCode,
     pub headers: HeaderMap,
     pub body: Bytes,
-    /// The compressed body, which all readers share.
+    /// Where the compressed body is cached, if other requests share this response's answer.
     pub packed: Option<PackedBody>,
-    /// A streamed body, which replaces the other one.
+    /// A streamed body. If it is set, it is sent instead of `body`.
     pub stream: Option<UnsyncBoxBody<Bytes, io::Error>>,
-    /// The memory of a long body, if it was reserved before the body was made.
+    /// The memory for a large body, if it was reserved before the body was built.
     pub reservation: Option<Reservation>,
-    /// Set for the client whose request created a long shared body.
+    /// Set if this request created a large shared body, whose memory then counts for its client.
     pub reading: Option<Reading>,
     /// True to send nothing and close the connection.
     pub hangs_up: bool,
-    /// For a caller within the process. It is not sent.
+    /// The cause of an error, for callers within this process. It is not sent to HTTP clients.
     pub cause: Option<ErrorCause>,
 }
 
@@ -74,22 +75,23 @@ pub enum ErrorCause {
     LeadershipLost,
     Standby,
     Stopping,
-    /// The request names a token that does not exist, which is not the caller's own.
+    /// A token that the request refers to, other than the caller's own, does not exist.
     MissingToken,
 }
 
-/// The answer that the body was encoded from, and the number of its compressed form.
+/// The cache entry for a compressed body: the shared answer that the body was encoded from, and the
+/// key under which that answer caches the compressed bytes.
 #[derive(Debug)]
 pub struct PackedBody {
     pub answer: Arc<SharedAnswer>,
     pub form: usize,
 }
 
-/// The body of a response: whole, or in parts. It is dropped when the client disconnects.
+/// The body of a response, either complete or streamed. It is dropped when the client disconnects.
 pub type ReplyBody = Either<Full<Bytes>, UnsyncBoxBody<Bytes, io::Error>>;
 
 impl Reply {
-    /// A status and nothing else.
+    /// Creates a reply with a status, but without headers or a body.
     pub fn status(status: StatusCode) -> Reply {
         Reply {
             status,
@@ -97,7 +99,7 @@ impl Reply {
         }
     }
 
-    /// Success without a body. Consul sends a Content-Type anyway.
+    /// Creates a successful reply without a body. It has a Content-Type anyway, as in Consul.
     ///
     /// Source: transcripts/agent/service.txt.
     pub fn done() -> Reply {
@@ -105,7 +107,6 @@ impl Reply {
     }
 
     pub fn bytes(status: StatusCode, content_type: HeaderValue, body: Bytes) -> Reply {
-        // Enough capacity for most answers, so that the map does not grow.
         let mut headers = HeaderMap::with_capacity(HEADERS_USUAL);
         headers.insert(CONTENT_TYPE, content_type);
         Reply {
@@ -116,7 +117,7 @@ impl Reply {
         }
     }
 
-    /// Success with a streamed body, which is not compressed.
+    /// Creates a successful reply with a streamed body, which is not compressed.
     pub fn streaming(
         content_type: HeaderValue,
         parts: impl Stream<Item = Bytes> + Send + 'static,
@@ -124,7 +125,8 @@ impl Reply {
         Reply::download(content_type, parts.map(Ok))
     }
 
-    /// The same for a body that may fail. Then the connection breaks, so that the client knows.
+    /// Creates a successful reply with a streamed body that may fail. On a failure the connection
+    /// is aborted, so that the client can tell that the body is incomplete.
     pub fn download(
         content_type: HeaderValue,
         parts: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
@@ -145,7 +147,8 @@ impl Reply {
         Reply::encoded(Bytes::from(to_json(value, layout)))
     }
 
-    /// The answer to most writes. It has few headers, and small blocks are quick to allocate.
+    /// Creates the reply `true` or `false`, which most writes return. It gets few headers, so the
+    /// header map is not preallocated: a small one is quicker to allocate.
     pub fn flag(value: bool, layout: Layout) -> Reply {
         let text = if value { "true\n" } else { "false\n" };
         let text = if layout == Layout::Pretty {
@@ -160,7 +163,7 @@ impl Reply {
         .with(CONTENT_TYPE, TYPE_JSON)
     }
 
-    /// JSON that is already encoded.
+    /// Creates a successful reply from JSON that is already encoded.
     pub fn encoded(body: Bytes) -> Reply {
         Reply::bytes(StatusCode::OK, TYPE_JSON, body)
     }
@@ -180,7 +183,7 @@ impl Reply {
         self
     }
 
-    /// Compresses a long body.
+    /// Compresses the body with gzip, unless it is short or already has a content encoding.
     #[must_use]
     pub fn gzipped(mut self) -> Reply {
         self.headers
@@ -188,10 +191,12 @@ impl Reply {
         if self.body.len() < GZIP_BYTES_MIN || self.headers.contains_key(CONTENT_ENCODING) {
             return self;
         }
+
+        // If compression fails, the result is empty and the body is sent uncompressed.
         let packed = match &self.packed {
-            Some(kept) => kept
+            Some(cached) => cached
                 .answer
-                .encoded(kept.form, |_| gzip(&self.body).unwrap_or_default()),
+                .encoded(cached.form, |_| gzip(&self.body).unwrap_or_default()),
             None => gzip(&self.body).unwrap_or_default(),
         };
         if !packed.is_empty() {
@@ -202,15 +207,16 @@ impl Reply {
         self
     }
 
-    /// Reserves the memory that the answer needs until its client has read it; false if there is
-    /// none. A shared body does not count for its readers, unless it is very long.
+    /// Reserves the memory that the response needs until its client has read it. Returns false if
+    /// none is available. A shared body does not count for its readers, unless it is very large.
     pub async fn reserve(&mut self, budget: &Arc<MemoryBudget>, transfer: &Arc<Transfer>) -> bool {
-        // The body is already compressed: drop its source.
+        // Compression is finished, so the shared answer need not be kept alive any longer.
         self.packed = None;
         if let Some(reading) = self.reading.take() {
             self.body = held(mem::take(&mut self.body), reading);
             return true;
         }
+
         let bytes = self.body.len();
         let reservation = match self.reservation.take() {
             Some(mut reservation) => {
@@ -221,10 +227,10 @@ impl Reply {
             None if bytes <= SHARED_BYTES_FREE && !self.body.is_unique() => return true,
             None => {
                 let mut reservation = budget.reservation(transfer);
-                if !reservation
+                let has_room = reservation
                     .grow_to_within(bytes, ANSWER_ROOM_TIME_MAX)
-                    .await
-                {
+                    .await;
+                if !has_room {
                     return false;
                 }
                 reservation
@@ -246,8 +252,8 @@ impl Reply {
     }
 }
 
-/// Held until the client whose request created a shared body has read it. Until then, the client
-/// loses the memory of the body if it is too slow.
+/// A guard that lives until the client whose request created a shared body has read it. While the
+/// guard lives, that client loses the body's reservation if it is too slow.
 #[derive(Debug)]
 pub struct Reading(Arc<Reservation>);
 
@@ -257,7 +263,8 @@ impl Drop for Reading {
     }
 }
 
-/// A body that keeps its reserved memory until its last reader drops it.
+/// Ties a reservation to a body that several requests will share, so that the memory stays reserved
+/// until the last reader drops the body.
 pub fn shared(body: Bytes, reservation: Option<Reservation>) -> (Bytes, Option<Reading>) {
     let Some(mut reservation) = reservation else {
         return (body, None);
@@ -280,12 +287,15 @@ pub fn accepts_gzip(headers: &HeaderMap) -> bool {
         .iter()
         .filter_map(|value| value.to_str().ok())
         .flat_map(|text| text.split(','))
-        .any(|coding| {
-            let (name, parameters) = coding.split_once(';').unwrap_or((coding, ""));
-            let refused = parameters
-                .trim()
-                .strip_prefix("q=")
-                .is_some_and(|quality| quality.parse::<f32>().is_ok_and(|quality| quality <= 0.0));
-            name.trim().eq_ignore_ascii_case("gzip") && !refused
-        })
+        .any(allows_gzip)
+}
+
+/// Returns true if one entry of `Accept-Encoding`, such as `gzip;q=0.8`, allows gzip.
+fn allows_gzip(coding: &str) -> bool {
+    let (name, parameters) = coding.split_once(';').unwrap_or((coding, ""));
+    let is_refused = parameters
+        .trim()
+        .strip_prefix("q=")
+        .is_some_and(|quality| quality.parse::<f32>().is_ok_and(|quality| quality <= 0.0));
+    name.trim().eq_ignore_ascii_case("gzip") && !is_refused
 }

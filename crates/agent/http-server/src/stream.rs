@@ -1,6 +1,6 @@
 //! The stream between a connection and hyper. It counts bytes, disconnects a client that does not
-//! read its answer, escapes request lines, and lets a client that has closed its side wait for its
-//! answer.
+//! read its response, escapes request lines, and lets a client that has half-closed its connection
+//! wait for its response. A "head" is the request line together with the headers.
 //! Invariant: outside of request lines, hyper gets exactly the bytes that the client sent.
 
 use std::io;
@@ -17,28 +17,29 @@ use tribune_os::net::short_write::poll_write_parts;
 
 use super::memory::{MemoryBudget, Reservation, Transfer};
 
-/// The period in which a client must read at least [`WRITE_BYTES_MIN`] of its answer.
+/// The period in which a client must read at least [`WRITE_BYTES_MIN`] of its response.
 pub const WRITE_STALL_MAX: Duration = Duration::from_secs(30);
 
-/// The bytes that a client must read in each [`WRITE_STALL_MAX`], unless the answer ends. Otherwise
-/// a client could hold memory forever by reading single bytes.
+/// The bytes that a client must read in each [`WRITE_STALL_MAX`], unless the response ends first.
+/// Without this minimum, a client could hold memory forever by reading single bytes.
 pub const WRITE_BYTES_MIN: usize = 64 << 10;
 
-/// How long a client that has closed its side waits for its answer to begin. No request without a
-/// wait takes longer.
+/// How long a half-closed connection is kept open for its response to begin. Only a blocking query
+/// can take longer than this.
 const HALF_CLOSE_HEAD_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// The same for each further part. The client of a quiet stream has more likely left.
+/// How long a half-closed connection is kept open for each further chunk of a streamed response.
+/// The time is short, because the client of a quiet stream has most likely gone away.
 const HALF_CLOSE_PART_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The size of hyper's initial buffer, which every connection has. Longer heads share
-/// [`HEADS_BYTES_MAX`].
+/// A request head up to this size needs no reservation, because it fits hyper's initial buffer,
+/// which every connection has. Longer heads share [`HEADS_BYTES_MAX`].
 pub const HEAD_BYTES_FREE: usize = 8 << 10;
 
-/// The memory budget for the buffers of all connections that sent a long head.
+/// The memory budget for the buffers of all connections that have sent long request headers.
 pub const HEADS_BYTES_MAX: usize = 64 << 20;
 
-/// The stream between a connection and hyper.
+/// Wraps a client's connection for hyper, and enforces the limits on slow clients and long headers.
 #[derive(Debug)]
 pub struct ClientStream<S> {
     stream: S,
@@ -48,33 +49,34 @@ pub struct ClientStream<S> {
     pending: Bytes,
     heads: Heads,
     stall: Option<Stall>,
-    /// Runs from the client's half close, or from the last part of its answer after that.
+    /// The timer that starts when the client half-closes, and restarts with each write after that.
     half_close: Option<Pin<Box<Sleep>>>,
 }
 
-/// The memory of the request heads of one connection.
+/// Accounts for the memory of one connection's request heads (request line and headers).
 #[derive(Debug)]
 pub struct Heads {
     budget: Arc<MemoryBudget>,
-    /// The longest head that hyper accepts.
+    /// The maximum size of a request line and its headers, as configured for hyper.
     bytes_max: usize,
-    /// The bytes since the last request was answered.
+    /// The bytes received since the last request was answered.
     bytes: usize,
-    /// The number of requests up to then.
+    /// The connection's request count when `bytes` was last reset.
     requests: u64,
-    /// Held while the connection is served: hyper's buffer does not shrink.
+    /// The memory for a long head. It is kept after the request, as hyper's buffer never shrinks.
     reservation: Option<Reservation>,
 }
 
-/// The time and progress since the client stopped reading.
+/// Measures the progress of a client that reads too slowly for a write to complete.
 #[derive(Debug)]
 struct Stall {
     timer: Pin<Box<Sleep>>,
-    taken_bytes: usize,
+    /// The bytes that the client has accepted since `timer` was last started.
+    written_bytes: usize,
 }
 
 impl<S> ClientStream<S> {
-    /// `begun` has the bytes of the next request that `lines` has seen already.
+    /// `begun` holds the first bytes of the next request, which `lines` has already processed.
     pub fn new(
         stream: S,
         transfer: Arc<Transfer>,
@@ -97,39 +99,44 @@ impl<S> ClientStream<S> {
         (self.stream, self.lines)
     }
 
-    /// Counts the new bytes beyond `before`, and escapes the request lines in them.
-    fn take(&mut self, buffer: &mut ReadBuf<'_>, before: usize) -> io::Result<()> {
-        let came = buffer.filled().get(before..).unwrap_or_default();
-        self.transfer.moved(came.len());
-        self.heads.take(came.len(), &self.transfer)?;
-        if let Some(escaped) = self.lines.encode(came) {
+    /// Counts the bytes that were just read into `buffer` after position `before`, and escapes the
+    /// request lines in them.
+    fn process_input(&mut self, buffer: &mut ReadBuf<'_>, before: usize) -> io::Result<()> {
+        let received = buffer.filled().get(before..).unwrap_or_default();
+        self.transfer.moved(received.len());
+        self.heads.take(received.len(), &self.transfer)?;
+        if let Some(escaped) = self.lines.encode(received) {
             buffer.set_filled(before);
             self.pending = escaped.into();
-            self.give(buffer);
+            self.copy_pending(buffer);
         }
         Ok(())
     }
 
-    /// Ready when hyper is to learn that the client has closed its side: it then drops the request.
+    /// Delays the end of input after a client has half-closed its connection, because hyper drops
+    /// the request as soon as it sees that. Becomes ready when hyper should be told.
     ///
     /// Source: RFC 9112, section 9.6.
     fn poll_half_close(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        if self.lines.is_inside() || !self.transfer.awaits_answer() && self.stall.is_none() {
+        if self.lines.is_inside() {
             return Poll::Ready(());
         }
-        let has_begun = !self.transfer.is_in_request();
-        let time = if has_begun {
-            HALF_CLOSE_PART_TIME_MAX
-        } else {
+        let has_response_pending = self.transfer.awaits_answer() || self.stall.is_some();
+        if !has_response_pending {
+            return Poll::Ready(());
+        }
+
+        let time_max = if self.transfer.is_in_request() {
             HALF_CLOSE_HEAD_TIME_MAX
+        } else {
+            HALF_CLOSE_PART_TIME_MAX
         };
-        ready!(
-            self.half_close
-                .get_or_insert_with(|| Box::pin(sleep(time)))
-                .as_mut()
-                .poll(context)
-        );
-        // A client that is slow to read has its own limit.
+        let timer = self
+            .half_close
+            .get_or_insert_with(|| Box::pin(sleep(time_max)));
+        ready!(timer.as_mut().poll(context));
+
+        // While a write is stalled, `poll_overdue` decides when to give up on the client.
         if self.stall.is_some() {
             Poll::Pending
         } else {
@@ -138,12 +145,13 @@ impl<S> ClientStream<S> {
     }
 
     /// Moves pending bytes into the buffer, as many as fit.
-    fn give(&mut self, buffer: &mut ReadBuf<'_>) {
+    fn copy_pending(&mut self, buffer: &mut ReadBuf<'_>) {
         let bytes = self.pending.len().min(buffer.remaining());
         buffer.put_slice(&self.pending.split_to(bytes));
     }
 
-    fn wrote(
+    /// Updates the counters and timers with the result of a write, and passes that result on.
+    fn after_write(
         &mut self,
         polled: Poll<io::Result<usize>>,
         context: &mut Context<'_>,
@@ -153,30 +161,30 @@ impl<S> ClientStream<S> {
         }
         if let Poll::Ready(Ok(bytes)) = polled {
             self.transfer.moved(bytes);
-            if self.half_close.take().is_some() {
-                // hyper reads again only if it is woken.
+            let half_close_timer = self.half_close.take();
+            if half_close_timer.is_some() {
+                // The next read restarts the timer, but hyper reads again only if it is woken.
                 context.waker().wake_by_ref();
             }
-            self.stall
-                .iter_mut()
-                .for_each(|stall| stall.taken_bytes += bytes);
+            if let Some(stall) = &mut self.stall {
+                stall.written_bytes += bytes;
+            }
         }
         polled
     }
 
-    /// Ready with an error once the client has read too little for too long, or too slowly while
-    /// others need the memory of its answer.
+    /// Returns an error once the client has read too little for too long, or is too slow while
+    /// other clients need the memory of its response.
     fn poll_overdue(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
-        let new = || Stall {
+        let stall = self.stall.get_or_insert_with(|| Stall {
             timer: Box::pin(sleep(WRITE_STALL_MAX)),
-            taken_bytes: 0,
-        };
-        let stall = self.stall.get_or_insert_with(new);
+            written_bytes: 0,
+        });
         while stall.timer.as_mut().poll(context).is_ready() {
-            if stall.taken_bytes < WRITE_BYTES_MIN {
+            if stall.written_bytes < WRITE_BYTES_MIN {
                 return Poll::Ready(too_slow());
             }
-            stall.taken_bytes = 0;
+            stall.written_bytes = 0;
             stall.timer.as_mut().reset(Instant::now() + WRITE_STALL_MAX);
         }
         self.transfer.poll_gives_way(context).map(|()| too_slow())
@@ -194,12 +202,13 @@ impl Heads {
         }
     }
 
-    /// Counts bytes that have arrived, and reserves memory if they belong to a long head.
+    /// Counts bytes that have arrived, and reserves memory if they belong to long request headers.
     ///
     /// # Errors
-    /// If the budget has no room for the head.
+    /// If the memory budget has no room for the headers.
     pub fn take(&mut self, bytes: usize, transfer: &Arc<Transfer>) -> io::Result<()> {
-        // Most clients send a head at once, and nothing more until the answer.
+        // The count restarts with each request. That is accurate for most clients, which send a
+        // head at once and then nothing more until the response.
         if transfer.requests() != self.requests {
             self.bytes = 0;
             self.requests = transfer.requests();
@@ -211,8 +220,10 @@ impl Heads {
         if self.bytes <= HEAD_BYTES_FREE {
             return Ok(());
         }
-        let new = || self.budget.reservation(transfer);
-        if self.reservation.get_or_insert_with(new).grow_to(self.bytes) {
+        let reservation = self
+            .reservation
+            .get_or_insert_with(|| self.budget.reservation(transfer));
+        if reservation.grow_to(self.bytes) {
             Ok(())
         } else {
             Err(io::Error::other("too many large request headers at a time"))
@@ -231,7 +242,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ClientStream<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if !self.pending.is_empty() {
-            self.give(buffer);
+            self.copy_pending(buffer);
             return Poll::Ready(Ok(()));
         }
         let before = buffer.filled().len();
@@ -239,7 +250,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ClientStream<S> {
             Poll::Ready(Ok(())) if buffer.filled().len() == before => {
                 self.poll_half_close(context).map(Ok)
             }
-            Poll::Ready(Ok(())) => Poll::Ready(self.take(buffer, before)),
+            Poll::Ready(Ok(())) => Poll::Ready(self.process_input(buffer, before)),
             Poll::Pending if self.heads.reservation.is_some() => self
                 .transfer
                 .poll_gives_way(context)
@@ -256,7 +267,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.wrote(polled, context)
+        self.after_write(polled, context)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -264,8 +275,13 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
         if polled.is_pending() {
             return self.poll_overdue(context).map(Err);
         }
-        if self.stall.take().is_some() && self.half_close.take().is_some() {
-            context.waker().wake_by_ref();
+        if self.stall.is_some() {
+            self.stall = None;
+            // The stall has suspended the half-close timer. Wake hyper so that a read restarts it.
+            let half_close_timer = self.half_close.take();
+            if half_close_timer.is_some() {
+                context.waker().wake_by_ref();
+            }
         }
         polled
     }
@@ -284,6 +300,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = poll_write_parts(&mut self.stream, context, slices);
-        self.wrote(polled, context)
+        self.after_write(polled, context)
     }
 }

@@ -1,13 +1,12 @@
-//! Turns registrations into commands of the catalog, and limits what a read may ask for.
-//! Invariant: a registration that reaches the cluster names a node, and every service in it has a
-//! name. Mistakes are reported in Consul's order: datacenter, node, address, service, checks.
+//! Converts registrations to catalog commands, and limits what a read may ask for.
+//! Invariant: a registration that reaches the cluster has a node name, and every service in it has
+//! a name. Errors are reported in Consul's order: datacenter, node, address, service, checks.
 
 use std::collections::HashSet;
 
 use tribune_api::catalog::{
     CatalogDeregistration, CatalogRegistration, Node, NodeService, definition_complaint,
 };
-use tribune_api::health::HealthCheck;
 use tribune_api::messages;
 use tribune_http_api::{Api, HttpError, convert, lookup};
 use tribune_state::Caller;
@@ -17,46 +16,51 @@ use tribune_state::ids::ServiceId;
 pub use crate::validation::WAN_FEDERATION;
 use crate::validation::{self, RegistrationError};
 
-/// The command for the registration of another program.
+/// Validates a registration that a program sends directly to the catalog, and converts it to a
+/// command.
 ///
 /// # Errors
-/// If the registration is invalid. The error names the first mistake.
+/// If the registration is invalid. The error describes the first problem.
 pub async fn checked_registration(
     api: &Api,
     caller: &Caller,
     body: CatalogRegistration,
 ) -> Result<Register, HttpError> {
-    let sent_service = body.service.as_ref();
-    let meta = sent_service.map_or(Ok(()), |sent_service| {
-        validation::check_service_meta(&body.node, sent_service)
-    });
+    let meta_check = match &body.service {
+        Some(service) => validation::check_service_meta(&body.node, service),
+        None => Ok(()),
+    };
     let command = to_register(body, &api.config.node.datacenter)?;
-    if let Err(meta) = meta {
-        // Consul refuses unsuitable checks first, by the rows that are registered now.
-        let node = lookup::node(api, caller, command.node.node.clone()).await?;
-        let services = node.map(|(_, services)| services).unwrap_or_default();
-        let service_ids: HashSet<&ServiceId> = services.iter().map(|row| &row.id).collect();
-        let has_service = |id: &ServiceId| service_ids.contains(id);
-        let checks = refuse_strange_checks(has_service, &command);
-        let why = checks
-            .err()
-            .map_or_else(|| meta.to_string(), |why| why.to_string());
-        return Err(HttpError::internal(why));
-    }
-    Ok(command)
+    let Err(meta_error) = meta_check else {
+        return Ok(command);
+    };
+
+    // Consul reports an unsuitable check before invalid metadata. Whether a check is suitable
+    // depends on the services that the node has now.
+    let node = lookup::node(api, caller, command.node.node.clone()).await?;
+    let services = node.map(|(_, services)| services).unwrap_or_default();
+    let service_ids: HashSet<&ServiceId> = services.iter().map(|row| &row.id).collect();
+    let has_service = |id: &ServiceId| service_ids.contains(id);
+    let message = match refuse_strange_checks(has_service, &command) {
+        Ok(()) => meta_error.to_string(),
+        Err(refusal) => refusal.to_string(),
+    };
+    Err(HttpError::internal(message))
 }
 
-/// The command for a registration, without the checks that need the registered rows.
+/// Converts a registration to a command. Unlike `checked_registration`, this does not validate the
+/// service's metadata, and reads nothing from the catalog.
 ///
 /// # Errors
-/// If the registration is invalid. The error names the first mistake.
+/// If the registration is invalid. The error describes the first problem.
 pub fn to_register(body: CatalogRegistration, datacenter: &str) -> Result<Register, HttpError> {
     registration(body, datacenter, validation::check_service)
 }
 
-/// The command for a registration through a Consul agent on its own node. The rules for ports and
-/// proxies differ by version. The agent has applied its own, and would send a refused service again
-/// and again.
+/// Converts a registration that a Consul agent sends for its own node to a command.
+///
+/// Ports and proxy settings are not validated, because their rules differ between Consul versions.
+/// The agent has applied its own rules, and would resend a refused service forever.
 ///
 /// # Errors
 /// If a name, an address or the metadata is invalid, or a limit is exceeded.
@@ -66,7 +70,7 @@ pub fn agent_registration(
 ) -> Result<Register, HttpError> {
     if let Some(service) = &body.service {
         validation::check_agent_service_meta(&body.node, service)
-            .map_err(|why| HttpError::internal(why.to_string()))?;
+            .map_err(|error| HttpError::internal(error.to_string()))?;
     }
     registration(body, datacenter, validation::check_name_and_address)
 }
@@ -77,11 +81,13 @@ fn registration(
     check_service: fn(&NodeService) -> Result<(), RegistrationError>,
 ) -> Result<Register, HttpError> {
     validation::check_node(&body.node, &body.id)
-        .map_err(|why| HttpError::internal(why.to_string()))?;
+        .map_err(|error| HttpError::internal(error.to_string()))?;
     if body.address.is_empty() && !body.skip_node_update {
         return Err(HttpError::internal(messages::MUST_PROVIDE_ADDRESS));
     }
-    // The single check comes last. Source: recording random/catalog5.
+
+    // As in Consul, the `Check` field comes after the `Checks` list.
+    // Source: recording random/catalog5.
     let checks: Vec<_> = body
         .checks
         .into_iter()
@@ -94,7 +100,7 @@ fn registration(
         .collect();
     peers.push(&body.peer_name);
     if let Some(service) = &body.service {
-        check_service(service).map_err(|why| HttpError::internal(why.to_string()))?;
+        check_service(service).map_err(|error| HttpError::internal(error.to_string()))?;
         peers.insert(0, &service.peer_name);
     }
     let tags = body
@@ -106,17 +112,18 @@ fn registration(
     }
     for peer in peers {
         validation::check_tenancy("", &body.partition, peer)
-            .map_err(|why| HttpError::bad(why.to_string()))?;
+            .map_err(|error| HttpError::bad(error.to_string()))?;
     }
-    let to_row = |mut check: HealthCheck| {
+
+    // The rows go into a new vector. `collect` would reuse and shrink the larger allocation of
+    // `checks`, which leaves a hole in the heap for each registration.
+    let mut rows = Vec::with_capacity(checks.len());
+    for mut check in checks {
         if check.kind.is_empty() {
             convert::kind_of(&check.definition).clone_into(&mut check.kind);
         }
-        check.into()
-    };
-    // `collect` would shrink the large list in place, and leave a hole in the heap for each row.
-    let mut rows = Vec::with_capacity(checks.len());
-    rows.extend(checks.into_iter().map(to_row));
+        rows.push(check.into());
+    }
     let node = Node {
         id: body.id,
         node: body.node,
@@ -135,24 +142,28 @@ fn registration(
     })
 }
 
+/// Validates a deregistration, and converts it to a command.
+///
 /// # Errors
-/// Without a node, or for a partition or a peer.
+/// If the node's name is missing, or if the request specifies a partition or a peer.
 pub fn deregistration(request: CatalogDeregistration) -> Result<Deregister, HttpError> {
     if request.node.is_empty() {
         return Err(HttpError::internal(messages::MUST_PROVIDE_NODE));
     }
     validation::check_tenancy("", &request.partition, &request.peer_name)
-        .map_err(|why| HttpError::bad(why.to_string()))?;
-    let named = |text: String| (!text.is_empty()).then_some(text);
+        .map_err(|error| HttpError::bad(error.to_string()))?;
+    let non_empty = |id: String| if id.is_empty() { None } else { Some(id) };
     Ok(Deregister {
         node: request.node.into(),
-        service_id: named(request.service_id).map(Into::into),
-        check_id: named(request.check_id).map(Into::into),
+        service_id: non_empty(request.service_id).map(Into::into),
+        check_id: non_empty(request.check_id).map(Into::into),
     })
 }
 
+/// Checks the number of tags by which a read filters instances, and returns the tags unchanged.
+///
 /// # Errors
-/// 400 for more tags than one read may require.
+/// 400 if there are too many tags.
 pub fn limit_tags(tags: Vec<String>) -> Result<Vec<String>, HttpError> {
     if tags.len() > TAGS_MAX {
         let text = format!("more than {TAGS_MAX} tags in one request");
@@ -161,6 +172,6 @@ pub fn limit_tags(tags: Vec<String>) -> Result<Vec<String>, HttpError> {
     Ok(tags)
 }
 
-/// The most tags of one read. Each is compared with every instance, and `why` lists the missing
-/// ones for each instance.
+/// The most tags that one read may filter by. Each tag is compared with every instance, and
+/// `tribune why service` lists the missing tags for each instance.
 const TAGS_MAX: usize = 64;

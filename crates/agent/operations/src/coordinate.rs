@@ -8,40 +8,50 @@ use tribune_http_api::{Api, HttpError};
 use tribune_state::coordinate::{Coordinate, CoordinateRow, DIMENSIONS};
 use tribune_state::{Caller, NodeName};
 
-/// The pool of servers across datacenters, as Consul names it.
+/// Consul's area id for the WAN pool, which contains the servers of all datacenters.
 const AREA_WAN: &str = "wan";
 
+/// Returns the WAN coordinates of the servers in each datacenter. Without a WAN pool, the result
+/// contains only this agent, at the origin.
+///
 /// # Errors
-/// If coordinates are off.
+/// 401 if coordinates are disabled.
 pub async fn datacenter_maps(api: &Api) -> Result<Vec<wire::DatacenterMap>, HttpError> {
     enabled(api)?;
-    // Names lack the datacenter, so that clients find them among the nodes. `rtt -wan` adds it.
-    let of_node = |node: &str, coordinate| {
-        entry(&CoordinateRow {
-            node: node.into(),
-            segment: String::new(),
-            coordinate,
-        })
-    };
-    let map = |datacenter: &str, coordinates| wire::DatacenterMap {
+    let mut maps = Vec::new();
+    for datacenter in api.membership.datacenters().await.iter() {
+        let mut entries = Vec::new();
+        for server in &datacenter.servers {
+            if let Some(coordinate) = &server.coordinate {
+                entries.push(wan_entry(&server.node, coordinate.clone()));
+            }
+        }
+        maps.push(wan_map(&datacenter.name, entries));
+    }
+    if maps.is_empty() {
+        let node = &api.config.node;
+        let entries = vec![wan_entry(&node.name, Coordinate::default())];
+        maps.push(wan_map(&node.datacenter, entries));
+    }
+    Ok(maps)
+}
+
+fn wan_map(datacenter: &str, coordinates: Vec<wire::CoordinateEntry>) -> wire::DatacenterMap {
+    wire::DatacenterMap {
         datacenter: datacenter.to_owned(),
         area_id: AREA_WAN.to_owned(),
         coordinates,
-    };
-    let mut maps = Vec::new();
-    for datacenter in api.membership.datacenters().await.iter() {
-        let servers = datacenter.servers.iter();
-        let measured = servers.filter_map(|it| Some(of_node(&it.node, it.coordinate.clone()?)));
-        maps.push(map(&datacenter.name, measured.collect()));
     }
-    if maps.is_empty() {
-        let own = &api.config.node;
-        maps.push(map(
-            &own.datacenter,
-            vec![of_node(&own.name, Coordinate::default())],
-        ));
-    }
-    Ok(maps)
+}
+
+/// Builds the entry for one server. Its name has no datacenter suffix, so that clients can match it
+/// with the catalog's nodes. The command `rtt -wan` adds the suffix itself.
+fn wan_entry(node: &str, coordinate: Coordinate) -> wire::CoordinateEntry {
+    entry(&CoordinateRow {
+        node: node.into(),
+        segment: String::new(),
+        coordinate,
+    })
 }
 
 pub fn entry(row: &CoordinateRow) -> wire::CoordinateEntry {
@@ -58,10 +68,10 @@ pub fn entry(row: &CoordinateRow) -> wire::CoordinateEntry {
     }
 }
 
-/// Gives the leader a new coordinate of a node.
+/// Sends a node's new coordinate to the leader.
 ///
 /// # Errors
-/// If it is invalid, or the cluster refuses it.
+/// If the coordinate is invalid, or the cluster refuses it.
 pub async fn store(
     api: &Api,
     entry: wire::CoordinateEntry,
@@ -80,6 +90,8 @@ pub async fn store(
     Ok(())
 }
 
+/// Validates a coordinate that a client has sent.
+///
 /// Source: transcripts/status/paths.txt.
 fn coordinate(sent: Option<wire::Coordinate>) -> Result<Coordinate, HttpError> {
     let sent = sent.ok_or(HttpError::hang_up(messages::MISSING_COORDINATE))?;
@@ -87,26 +99,22 @@ fn coordinate(sent: Option<wire::Coordinate>) -> Result<Coordinate, HttpError> {
         .vec
         .try_into()
         .map_err(|_| HttpError::internal(messages::INCOMPATIBLE_COORDINATE))?;
-    let wire::Coordinate {
-        error,
-        adjustment,
-        height,
-        ..
-    } = sent;
-    let found = Coordinate {
+    let coordinate = Coordinate {
         vec,
-        error,
-        adjustment,
-        height,
+        error: sent.error,
+        adjustment: sent.adjustment,
+        height: sent.height,
     };
-    if found.is_finite() {
-        return Ok(found);
+    if !coordinate.is_finite() {
+        return Err(HttpError::internal(messages::INVALID_COORDINATE));
     }
-    Err(HttpError::internal(messages::INVALID_COORDINATE))
+    Ok(coordinate)
 }
 
+/// Checks that this agent has network coordinates enabled.
+///
 /// # Errors
-/// 401 if coordinates are off.
+/// 401 if coordinates are disabled.
 pub fn enabled(api: &Api) -> Result<(), HttpError> {
     if api.config.role.disable_coordinates {
         return Err(HttpError::new(

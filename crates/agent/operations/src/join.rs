@@ -1,4 +1,4 @@
-//! Finds the address of an agent to join. The errors have Consul's texts.
+//! Finds a reachable address of an agent to join. The error messages match Consul's.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tribune_api::messages;
 use tribune_http_api::options::parse_u64;
 
-/// How long a join waits for an address, as in Consul.
+/// How long a join waits to resolve a name, and then to connect. Consul waits as long.
 const REACH_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Why an agent to join cannot be reached.
@@ -23,7 +23,8 @@ pub enum ReachError {
     NoConnection { address: SocketAddr, why: String },
 }
 
-/// The first address of `name` that accepts a connection. `port` is for a name without one.
+/// Resolves `name`, and returns the first of its addresses that accepts a connection. `port` is
+/// used if `name` does not include a port.
 ///
 /// # Errors
 /// If the name has no address, or none of them accepts a connection in time.
@@ -50,7 +51,8 @@ pub async fn reach(name: &str, port: u16) -> Result<SocketAddr, ReachError> {
         .map_err(|failure| failure.unwrap_or_else(unresolved))
 }
 
-/// The first address that accepts a connection, or else the first failure, if there is one.
+/// Returns the first address that accepts a connection. If none does, the error is the first
+/// failure, or `None` if the list is empty.
 pub async fn first_reachable(addresses: Vec<SocketAddr>) -> Result<SocketAddr, Option<ReachError>> {
     let deadline = Instant::now() + REACH_TIME_MAX;
     let mut failure = None;

@@ -1,10 +1,10 @@
-//! What the pools have answered to a request about keys: what has failed, and what has changed.
+//! Summarises how the gossip pools answered a keyring request: what failed, and what changed.
 
 use tribune_api::json::decode_base64;
 use tribune_gossip::{KeyAction, KeyError};
 use tribune_gossip_driver::keys::PoolReport;
 
-/// The answer of the agents of one pool, or why there is none.
+/// The answers of one gossip pool's agents to a keyring request, or the error that prevented them.
 pub struct PoolOutcome {
     pub datacenter: String,
     pub report: Result<PoolReport, String>,
@@ -12,16 +12,15 @@ pub struct PoolOutcome {
 
 impl PoolOutcome {
     pub fn name(&self) -> String {
-        pool_name(
-            self.report.as_ref().is_ok_and(|report| report.is_wan),
-            &self.datacenter,
-        )
+        let is_wan = self.report.as_ref().is_ok_and(|report| report.is_wan);
+        pool_name(is_wan, &self.datacenter)
     }
 
+    /// Returns a summary of the pool's failures and each node's message, or nothing on success.
     pub fn errors(&self) -> Vec<String> {
         let report = match &self.report {
             Ok(report) => report,
-            Err(why) => return vec![format!("{} error: {why}", self.name())],
+            Err(error) => return vec![format!("{} error: {error}", self.name())],
         };
         let PoolReport {
             nodes,
@@ -34,46 +33,53 @@ impl PoolOutcome {
             (0, _) => format!("{}/{nodes} nodes reported success", nodes - silent),
             _ => format!("{failed}/{nodes} nodes reported failure"),
         };
-        let of_pool = format!("{} error: {summary}", self.name());
-        let of_nodes = report
-            .messages
-            .iter()
-            .map(|(node, why)| format!("{node}: {why}"));
-        [of_pool].into_iter().chain(of_nodes).collect()
+        let mut errors = vec![format!("{} error: {summary}", self.name())];
+        for (node, message) in report.messages.iter() {
+            errors.push(format!("{node}: {message}"));
+        }
+        errors
     }
 
-    /// For a list of keys: why the pool could not carry out this action.
+    /// Predicts, from the pool's list of keys, why the pool could not apply `action` to `key`.
+    /// The result is empty if nothing stands in the way.
     pub fn obstacles(&self, action: KeyAction, key: &[u8]) -> Vec<String> {
         let errors = self.errors();
-        let Some(report) = self.report.as_ref().ok().filter(|_| errors.is_empty()) else {
+        if !errors.is_empty() {
+            return errors;
+        }
+        let Ok(report) = &self.report else {
             return errors;
         };
+
         let mut keys = report.keys.expose().iter();
         let found = keys.find(|(text, _)| decode_base64(text).is_ok_and(|known| known == key));
         let (installed, used) = found.map(|(_, counts)| *counts).unwrap_or_default();
-        let (count, why) = match action {
+        let (count, reason) = match action {
             KeyAction::Use => (
                 report.nodes.saturating_sub(installed),
                 KeyError::NotInstalled,
             ),
             _ => (used, KeyError::IsPrimary),
         };
-        let text = format!(
-            "{} error: {count}/{} nodes cannot follow: {why}",
+        if count == 0 {
+            return Vec::new();
+        }
+        let message = format!(
+            "{} error: {count}/{} nodes cannot follow: {reason}",
             self.name(),
             report.nodes
         );
-        Vec::from_iter((count > 0).then_some(text))
+        vec![message]
     }
 
-    /// For a change: the pool, if some of its agents have confirmed it.
+    /// Describes where a keyring change took effect: the pool's name, with the number of nodes if
+    /// only some confirmed it. Returns `None` if no node did.
     pub fn change(&self) -> Option<String> {
-        // A server that foresees a failure changes nothing, and reports the keys that it found.
-        let report = self
-            .report
-            .as_ref()
-            .ok()
-            .filter(|report| report.keys.expose().is_empty())?;
+        let report = self.report.as_ref().ok()?;
+        // A server that predicts a failure changes nothing, and reports the keys it found instead.
+        if !report.keys.expose().is_empty() {
+            return None;
+        }
         match report.nodes.saturating_sub(report.failed + report.silent) {
             0 => None,
             count if count == report.nodes => Some(self.name()),

@@ -1,8 +1,8 @@
-//! The operations of an agent that do not depend on a protocol, by noun. Each takes typed
-//! arguments, checks them, and returns a typed result. The HTTP API and Consul's RPC decode the
-//! request before it, and encode the result after it.
+//! The operations of an agent that do not depend on a protocol, with one module per subject. Each
+//! takes typed arguments, validates them, and returns a typed result. The HTTP API and Consul's RPC
+//! protocol decode the request before an operation, and encode the result after it.
 //!
-//! Most errors are an `HttpError` in every protocol, because its status says what kind it is.
+//! Most errors are an `HttpError` in every protocol, because its status classifies the error.
 //! Invariant: no function here reads a request or writes a response.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]

@@ -14,13 +14,13 @@ use tribune_state::prepared_query::{
 };
 use tribune_state::{Caller, Command, Outcome, Refusal, query};
 
-/// The limit of a definition: it has a few names and lists of tags.
+/// The maximum size of a query's definition, which holds only a few names and lists of tags.
 pub const DEFINITION_BYTES_MAX: usize = 64 << 10;
 
 /// Stores a query, and returns its id.
 ///
 /// # Errors
-/// If it has an id already, or the cluster refuses it.
+/// If the query already has an id, or the cluster refuses it.
 pub async fn store_new(api: &Api, query: PreparedQuery, write: Write) -> Result<String, HttpError> {
     if !query.id.is_empty() {
         return Err(HttpError::internal(
@@ -32,11 +32,12 @@ pub async fn store_new(api: &Api, query: PreparedQuery, write: Write) -> Result<
         id: id.clone(),
         ..query
     });
-    propose(api, PreparedCommand::Create(row.into()), write)
-        .await
-        .map(|()| id)
+    propose(api, PreparedCommand::Create(row.into()), write).await?;
+    Ok(id)
 }
 
+/// Creates, updates or deletes a prepared query.
+///
 /// # Errors
 /// If the cluster refuses the command.
 pub async fn propose(api: &Api, command: PreparedCommand, write: Write) -> Result<(), HttpError> {
@@ -44,14 +45,17 @@ pub async fn propose(api: &Api, command: PreparedCommand, write: Write) -> Resul
         Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => Err(
             HttpError::internal("prepared queries need this version on all servers"),
         ),
-        Ok(Outcome::Refused(Refusal::Invalid(why))) if is_over_limit(&why) => {
-            Err(HttpError::bad(why))
+        Ok(Outcome::Refused(Refusal::Invalid(message))) if is_over_limit(&message) => {
+            Err(HttpError::bad(message))
         }
-        Ok(Outcome::Refused(why)) => Err(HttpError::internal(why.to_string())),
-        outcome => Ok(outcome.map(drop)?),
+        Ok(Outcome::Refused(refusal)) => Err(HttpError::internal(refusal.to_string())),
+        Ok(_) => Ok(()),
+        Err(error) => Err(error.into()),
     }
 }
 
+/// Reads the definitions of prepared queries, with the metadata for the response's headers.
+///
 /// # Errors
 /// If there is no such query, or the caller may not read it.
 pub async fn definitions(
@@ -63,23 +67,20 @@ pub async fn definitions(
         .read(query::prepared(read), options)
         .await
         .map_err(HttpError::with_meta)?;
-    let meta = api.meta(rows.shared(), options);
+    let meta = Meta {
+        effective: Some(options.read.consistency),
+        ..api.meta(rows.shared(), options)
+    };
     let queries = rows
         .as_ref()
         .map_err(refused)?
         .iter()
         .map(PreparedRow::query)
         .collect();
-    Ok((
-        queries,
-        Meta {
-            effective: Some(options.read.consistency),
-            ..meta
-        },
-    ))
+    Ok((queries, meta))
 }
 
-/// Lets a server run a query.
+/// Executes a prepared query on a server.
 ///
 /// # Errors
 /// If there is no such query, or the cluster cannot answer.
@@ -89,36 +90,32 @@ pub async fn run(
     consistency: Consistency,
     caller: Caller,
 ) -> Result<Execution, HttpError> {
-    match api
-        .cluster
-        .call(ServerCall::Execute(request.into(), consistency), caller)
-        .await?
-    {
-        CallOutcome::Executed(found) => found.map_err(|why| refused(&why)),
+    let call = ServerCall::Execute(request.into(), consistency);
+    match api.cluster.call(call, caller).await? {
+        CallOutcome::Executed(result) => result.map_err(|error| refused(&error)),
         _ => Err(ClusterError::UnknownRequest.into()),
     }
 }
 
+/// Returns the metadata for the headers of the response to an executed query.
 pub fn meta_of(found: &Execution, index: u64, consistency: Consistency) -> Meta {
     let contact = Contact {
         known_leader: found.last_contact_ms.is_some(),
         last_contact_ms: found.last_contact_ms.unwrap_or_default(),
     };
-    let effective = Some(consistency);
-    let is_filtered = found.is_filtered;
     Meta {
-        effective,
-        is_filtered,
+        effective: Some(consistency),
+        is_filtered: found.is_filtered,
         ..Meta::new(index, contact, consistency)
     }
 }
 
-/// The error for a query that is missing, denied or invalid.
-pub fn refused(why: &PreparedError) -> HttpError {
-    let status = match why {
+/// Converts the error of a query that is missing, denied or invalid to an HTTP error.
+pub fn refused(error: &PreparedError) -> HttpError {
+    let status = match error {
         PreparedError::NotFound => StatusCode::NOT_FOUND,
         PreparedError::Denied => StatusCode::FORBIDDEN,
         PreparedError::Invalid(_) => StatusCode::INTERNAL_SERVER_ERROR,
     };
-    HttpError::new(status, why.to_string()).with_meta()
+    HttpError::new(status, error.to_string()).with_meta()
 }

@@ -1,5 +1,5 @@
-//! Checks the operations of a transaction and their limits, and converts them to the form of the
-//! state. The state decides whether an operation succeeds.
+//! Validates the operations of a transaction and their sizes, and converts them to the types of
+//! `tribune_state`, which decides whether each operation succeeds.
 
 use hyper::StatusCode;
 use tribune_api::catalog::{Node, NodeService, definition_complaint};
@@ -16,17 +16,22 @@ use tribune_state::{Index, Key, query};
 
 use crate::validation;
 
+/// The most operations in one transaction, as in Consul.
+///
 /// Source: transcripts/txn/more.txt.
 pub const OPS_MAX: usize = 128;
 
-/// Names each operation in the audit line.
+/// Records each operation of a transaction in the request's audit line, if there is an audit log.
 pub fn name_operations(notes: &AuditNotes, ops: &[wire::TxnOp]) {
-    for (verb, kind, name) in ops.iter().filter(|_| notes.0.is_some()).filter_map(subject) {
+    if notes.0.is_none() {
+        return;
+    }
+    for (verb, kind, name) in ops.iter().filter_map(subject) {
         notes.name(&format!("{verb:.32} {kind}"), name);
     }
 }
 
-/// The verb of an operation, and the kind and the name of its row.
+/// Returns the verb of an operation, and the kind and the name of the object that it acts on.
 fn subject(op: &wire::TxnOp) -> Option<(&str, &'static str, &str)> {
     Some(match op {
         wire::TxnOp { kv: Some(op), .. } => (&op.verb, "key", &op.key),
@@ -41,26 +46,29 @@ fn subject(op: &wire::TxnOp) -> Option<(&str, &'static str, &str)> {
     })
 }
 
-/// About how many bytes of keys and values the answer will have.
+/// Estimates how many bytes of keys and values the response to a transaction will contain.
 ///
 /// # Errors
 /// If the cluster cannot answer.
 pub async fn answer_bytes(api: &Api, write: &Write, ops: &[TxnOp]) -> Result<usize, HttpError> {
-    let reads = |op: &&TxnOp| {
+    let is_kv_read = |op: &&TxnOp| {
         matches!(
             op,
             TxnOp::Kv(KvOp::Get(_) | KvOp::GetOr(_) | KvOp::GetTree(_))
         )
     };
-    let reads: Vec<TxnOp> = ops.iter().filter(reads).cloned().collect();
+    let reads: Vec<TxnOp> = ops.iter().filter(is_kv_read).cloned().collect();
     if reads.is_empty() {
         return Ok(0);
     }
-    Ok(*lookup::ask(api, &write.caller, query::txn_bytes(encode_ops(&reads))).await?)
+    let query = query::txn_bytes(encode_ops(&reads));
+    Ok(*lookup::ask(api, &write.caller, query).await?)
 }
 
+/// Checks the number of operations in a transaction, and the size of each KV value.
+///
 /// # Errors
-/// 413 for too many operations, or a long value.
+/// 413 if there are too many operations, or if a value is too large.
 ///
 /// Source: transcripts/txn/more.txt.
 pub fn check_sizes(ops: &[wire::TxnOp], value_bytes_max: usize) -> Result<(), HttpError> {
@@ -78,11 +86,12 @@ pub fn check_sizes(ops: &[wire::TxnOp], value_bytes_max: usize) -> Result<(), Ht
     Ok(())
 }
 
-/// The operations of a request, in the form of the state.
+/// The operations of a transaction request, converted to the types of `tribune_state`.
 pub struct TxnOperations {
     pub ops: Vec<TxnOp>,
-    /// The numbers of invalid operations, with the reasons.
+    /// The position of each invalid operation in the transaction, with its error message.
     pub refused: Vec<(usize, String)>,
+    /// True if any operation is a write, even an invalid one.
     pub writes: bool,
 }
 
@@ -93,13 +102,13 @@ impl TxnOperations {
             refused: Vec::new(),
             writes: false,
         };
-        // An empty operation does nothing and has no number.
+        // An empty operation is skipped, and does not count for the positions of the others.
         let present = ops.into_iter().filter_map(|op| to_op(op, datacenter));
         for (number, (writes, op)) in present.enumerate() {
             plan.writes |= writes;
             match op {
                 Ok(op) => plan.ops.push(op),
-                Err(why) => plan.refused.push((number, why.to_string())),
+                Err(error) => plan.refused.push((number, error.to_string())),
             }
         }
         plan
@@ -119,6 +128,7 @@ enum OpError {
     Definition(String),
 }
 
+/// Whether an operation is a write, and the converted operation or the reason why it is invalid.
 type PlannedOp = (bool, Result<TxnOp, OpError>);
 
 fn to_op(sent: wire::TxnOp, datacenter: &str) -> Option<PlannedOp> {
@@ -135,7 +145,7 @@ fn to_op(sent: wire::TxnOp, datacenter: &str) -> Option<PlannedOp> {
     Some((op.verb != "get", check_op(&op.verb, op.check)))
 }
 
-/// A KV operation with an unknown verb counts as a read, as in Consul.
+/// Converts a KV operation. One with an unknown verb counts as a read, as in Consul.
 fn kv_op(op: wire::KvOp) -> PlannedOp {
     let key = Key::from(op.key.as_str());
     let set = KvSet {
@@ -155,34 +165,29 @@ fn kv_op(op: wire::KvOp) -> PlannedOp {
         "delete-cas" => write(KvCommand::DeleteCas(key.clone(), index)),
         "get" => (false, KvOp::Get(key.clone())),
         "get-or-empty" => {
-            let flags = op.flags;
-            let session = op.session;
-            (
-                false,
-                KvOp::GetOr(MissingKv {
-                    key: key.clone(),
-                    flags,
-                    session,
-                    index,
-                }),
-            )
+            let missing = MissingKv {
+                key: key.clone(),
+                flags: op.flags,
+                session: op.session,
+                index,
+            };
+            (false, KvOp::GetOr(missing))
         }
         "get-tree" => (false, KvOp::GetTree(key.clone())),
         "check-index" => (false, KvOp::CheckIndex(key.clone(), index)),
         "check-session" => (false, KvOp::CheckSession(key.clone(), op.session)),
         "check-not-exists" => (false, KvOp::CheckNotExists(key.clone())),
         other => {
-            return (
-                false,
-                Err(OpError::UnknownVerb {
-                    noun: "KV",
-                    verb: other.to_owned(),
-                }),
-            );
+            let error = OpError::UnknownVerb {
+                noun: "KV",
+                verb: other.to_owned(),
+            };
+            return (false, Err(error));
         }
     };
-    if let Err(why) = validation::check_tenancy(&op.namespace, &op.partition, "") {
-        return (writes, Err(why.into()));
+
+    if let Err(error) = validation::check_tenancy(&op.namespace, &op.partition, "") {
+        return (writes, Err(error.into()));
     }
     if key.is_empty() && !matches!(planned, KvOp::Write(KvCommand::DeleteTree(_))) {
         return (writes, Err(OpError::NoKey));
@@ -234,8 +239,8 @@ fn service_op(text: &str, node: &str, service: NodeService) -> Result<TxnOp, OpE
 
 fn check_op(text: &str, mut check: HealthCheck) -> Result<TxnOp, OpError> {
     let verb = verb(text, "check")?;
-    // A TCP check gets the type of its protocol (the Go client's `TestAPI_ClientTxn`), an HTTP
-    // check does not (transcript txn/more).
+    // As in Consul, a missing type is inferred for a TCP check (the Go client's
+    // `TestAPI_ClientTxn`), but not for an HTTP check (transcript txn/more).
     if check.kind.is_empty() && !check.definition.tcp.is_empty() {
         check.kind = "tcp".to_owned();
     } else if check.kind.is_empty() && !check.definition.udp.is_empty() {
@@ -245,9 +250,10 @@ fn check_op(text: &str, mut check: HealthCheck) -> Result<TxnOp, OpError> {
     Ok(TxnOp::Check(verb, Box::new(check.into())))
 }
 
-pub fn error((number, why): &(usize, String)) -> wire::TxnError {
+/// Converts the position and the message of a failed operation to the API's type.
+pub fn error((number, message): &(usize, String)) -> wire::TxnError {
     wire::TxnError {
         op_index: u64::try_from(*number).unwrap_or(u64::MAX),
-        what: why.clone(),
+        what: message.clone(),
     }
 }

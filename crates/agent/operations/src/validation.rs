@@ -1,14 +1,14 @@
 //! The rules for nodes and services in registrations and transactions.
-//! The state has the rules that depend on registered rows.
+//! Rules that depend on what is already registered are checked in `tribune_state`.
 //! Source: recordings catalog/basic, random/catalog*, random/txn*.
 
 use tribune_api::catalog::rules::{self, is_unspecified};
 use tribune_api::catalog::{NodeService, TextMap};
 use tribune_api::{messages, metadata};
 
-/// The length of a UUID in the only accepted form.
+/// The length of a UUID with hyphens, which is the only accepted form.
 const UUID_BYTES: usize = 36;
-/// In the metadata of a mesh gateway of Consul that carries the traffic between servers.
+/// The metadata key that marks a Consul mesh gateway as carrying the traffic between servers.
 pub const WAN_FEDERATION: &str = "consul-wan-federation";
 
 /// Why a node or a service is refused.
@@ -44,14 +44,19 @@ pub enum RegistrationError {
 
 /// Checks the name and the id of a node.
 pub fn check_node(name: &str, id: &str) -> Result<(), RegistrationError> {
-    let error = match id.parse::<uuid::Uuid>() {
-        _ if name.is_empty() => RegistrationError::NoNode,
-        _ if id.is_empty() => return Ok(()),
-        _ if id.len() != UUID_BYTES => RegistrationError::NodeIdLength,
-        Err(_) => RegistrationError::NodeIdFormat,
-        Ok(_) => return Ok(()),
-    };
-    Err(error)
+    if name.is_empty() {
+        return Err(RegistrationError::NoNode);
+    }
+    if id.is_empty() {
+        return Ok(());
+    }
+    if id.len() != UUID_BYTES {
+        return Err(RegistrationError::NodeIdLength);
+    }
+    if id.parse::<uuid::Uuid>().is_err() {
+        return Err(RegistrationError::NodeIdFormat);
+    }
+    Ok(())
 }
 
 /// Checks the fields of a service.
@@ -63,15 +68,20 @@ pub fn check_service(service: &NodeService) -> Result<(), RegistrationError> {
     check_name_and_address(service)
 }
 
-/// The part of [`check_service`] that all versions of Consul share.
+/// Checks the name and the address of a service. This is the part of [`check_service`] on which all
+/// versions of Consul agree.
 pub fn check_name_and_address(service: &NodeService) -> Result<(), RegistrationError> {
-    let error = match (service.service.is_empty(), service.id.is_empty()) {
-        (true, true) => RegistrationError::NoService,
-        (true, false) => RegistrationError::NoServiceName,
-        (false, _) if is_unspecified(&service.address) => RegistrationError::ServiceAddress,
-        (false, _) => return Ok(()),
-    };
-    Err(error)
+    if service.service.is_empty() {
+        return Err(if service.id.is_empty() {
+            RegistrationError::NoService
+        } else {
+            RegistrationError::NoServiceName
+        });
+    }
+    if is_unspecified(&service.address) {
+        return Err(RegistrationError::ServiceAddress);
+    }
+    Ok(())
 }
 
 /// Checks the metadata of a service of `node`.
@@ -82,7 +92,8 @@ pub fn check_service_meta(node: &str, service: &NodeService) -> Result<(), Regis
         .map_or(Ok(()), |meta| check_meta(node, service, meta))
 }
 
-/// The same for a service of a Consul agent, which may have one reserved key.
+/// Checks the metadata of a service that a Consul agent registers. Such a service may set the
+/// otherwise reserved key `consul-wan-federation` to `1`.
 pub fn check_agent_service_meta(
     node: &str,
     service: &NodeService,

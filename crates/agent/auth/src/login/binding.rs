@@ -1,6 +1,7 @@
-//! Binding rules: a selector chooses who gets a grant, and claims may fill in its name.
+//! Binding rules. A rule's selector chooses which logins get its grant, and the name of the grant
+//! is a template into which claims are substituted.
 //!
-//! Invariant: a claim is data. It is filled in once, and the result must be a plain name.
+//! Invariant: a claim is only data. It is substituted once, and the result must be a plain name.
 
 use std::collections::BTreeMap;
 
@@ -16,16 +17,18 @@ use super::method::MethodConfig;
 use super::{Method, jwt};
 
 static CLAIMS: Model = Model::new::<Claims>("claims", |name| vec![name]);
+/// The fields of `Claims` that are maps, whose keys a selector can refer to.
 const MAPS: &[&str] = &["value", "list"];
 
-/// What selectors and names can use.
+/// The facts about a login that the selectors and name templates of binding rules can refer to.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Claims {
     pub value: BTreeMap<String, String>,
     pub list: BTreeMap<String, Vec<String>>,
     pub serviceaccount: ServiceAccount,
-    /// The paths of the claims that the person may have, but the provider has not sent.
+    /// The claims that the user may have, but that the provider has not sent. Each is given by its
+    /// path in a selector, such as `["list", "groups"]`.
     #[serde(skip)]
     pub unknown: Vec<[String; 2]>,
 }
@@ -39,59 +42,52 @@ pub(super) struct ServiceAccount {
 }
 
 impl Claims {
-    /// The claims of a JWT that the method names. A null claim is absent. It is unknown if the
-    /// JWT may be incomplete, or says that it is elsewhere, as Entra ID does for many groups.
+    /// Extracts the claims of a JWT that the method's `ClaimMappings` and `ListClaimMappings` list.
+    ///
+    /// A null claim counts as absent. An absent claim is recorded as unknown if the JWT may be
+    /// incomplete, or if the JWT says that the claim must be fetched separately. Entra ID does that
+    /// for a user with many groups.
     pub fn mapped(method: &Method, all: &Value, is_complete: bool) -> Result<Claims, LoginError> {
-        let find = |name: &str| {
-            let found = if name.starts_with('/') {
-                all.pointer(name)
-            } else {
-                all.get(name)
-            };
-            found.filter(|it| !it.is_null())
-        };
-        let text = |name: &str, value: &Value| match value {
-            Value::Null => Ok(String::new()),
-            Value::String(text) => Ok(text.clone()),
-            Value::Bool(_) | Value::Number(_) => Ok(value.to_string()),
-            _ => Err(LoginError::ClaimNotScalar(name.to_owned())),
-        };
         let mut claims = Claims::default();
         let MethodConfig {
             claim_mappings,
             list_claim_mappings,
             ..
         } = &method.config;
+
         for (kind, mappings) in [("value", claim_mappings), ("list", list_claim_mappings)] {
-            let is_unknown = |from: &str| {
-                let is_elsewhere = all
-                    .get("_claim_names")
-                    .and_then(|it| it.get(from.trim_start_matches('/')))
-                    .is_some();
-                find(from).is_none() && (!is_complete || is_elsewhere)
-            };
-            let unknown = mappings.iter().filter(|(from, _)| is_unknown(from));
-            claims
-                .unknown
-                .extend(unknown.map(|(_, to)| [kind.to_owned(), to.clone()]));
+            for (from, to) in mappings {
+                if find_claim(all, from).is_some() {
+                    continue;
+                }
+                if !is_complete || is_distributed_claim(all, from) {
+                    claims.unknown.push([kind.to_owned(), to.clone()]);
+                }
+            }
         }
+
         for (from, to) in claim_mappings {
-            let Some(value) = find(from) else { continue };
-            claims.value.insert(to.clone(), text(from, value)?);
+            let Some(value) = find_claim(all, from) else {
+                continue;
+            };
+            claims
+                .value
+                .insert(to.clone(), claim_to_string(from, value)?);
         }
         for (from, to) in list_claim_mappings {
-            let Some(values) = find(from) else { continue };
-            let texts = jwt::list(Some(values))
+            let Some(values) = find_claim(all, from) else {
+                continue;
+            };
+            let strings = jwt::list(Some(values))
                 .iter()
-                .map(|value| text(from, value));
-            claims
-                .list
-                .insert(to.clone(), texts.collect::<Result<_, _>>()?);
+                .map(|value| claim_to_string(from, value))
+                .collect::<Result<_, _>>()?;
+            claims.list.insert(to.clone(), strings);
         }
         Ok(claims)
     }
 
-    /// With an empty value for each absent claim.
+    /// Returns a copy in which every mapped claim that is absent has an empty value.
     fn completed(&self, method: &Method) -> Claims {
         let mut all = self.clone();
         for name in method.config.claim_mappings.values() {
@@ -103,23 +99,32 @@ impl Claims {
         all
     }
 
-    /// `x in value` sees that a claim is absent. For `value.x` it is empty: an absent key of a map
-    /// would pass both `matches` and `!= ""`. Nobody passes a filter about an unknown claim.
-    fn pass(&self, method: &Method, filter: &Filter) -> bool {
-        let is_unknown = |path: &Vec<String>| {
-            self.unknown
-                .iter()
-                .any(|it| it.iter().zip(path).all(|(one, other)| one == other))
-        };
-        let all = self.completed(method);
-        !filter.selectors(MAPS).iter().any(is_unknown)
-            && filter.matches_by_depth(
-                |depth| if depth == 1 { self } else { &all },
-                &Budget::default(),
-            )
+    /// Returns true if these claims match a rule's selector. A selector that refers to an unknown
+    /// claim never matches.
+    ///
+    /// The expression `x in value` can tell that a claim is absent. In `value.x` an absent claim
+    /// is empty instead, because an absent map key would satisfy both `matches` and `!= ""`.
+    fn matches_selector(&self, method: &Method, filter: &Filter) -> bool {
+        let paths = filter.selectors(MAPS);
+        if paths.iter().any(|path| self.covers_unknown_claim(path)) {
+            return false;
+        }
+        let completed = self.completed(method);
+        filter.matches_by_depth(
+            |depth| if depth == 1 { self } else { &completed },
+            &Budget::default(),
+        )
     }
 
-    /// An unknown claim must not be filled in as empty: that could be the name of another grant.
+    /// Returns true if a selector's path refers to an unknown claim, or to the map that holds one.
+    fn covers_unknown_claim(&self, path: &[String]) -> bool {
+        self.unknown
+            .iter()
+            .any(|unknown| unknown.iter().zip(path).all(|(left, right)| left == right))
+    }
+
+    /// Returns true if the template refers to an unknown claim. Such a claim must not be replaced
+    /// by an empty string, because the result could be the name of another grant.
     fn lacks_variable_of(&self, template: &str) -> bool {
         let variables = template
             .split("${")
@@ -129,34 +134,37 @@ impl Claims {
         names.any(|name| self.unknown.iter().any(|path| path.join(".") == name))
     }
 
-    /// Has a valid name for each variable.
+    /// Returns claims in which every variable has a valid name as its value, to test a template.
     pub fn example(method: &Method) -> Claims {
-        let [namespace, name, uid] = ["a"; 3].map(str::to_owned);
+        const NAME: &str = "a";
         let value = method
             .config
             .claim_mappings
             .values()
-            .map(|to| (to.clone(), name.clone()))
+            .map(|to| (to.clone(), NAME.to_owned()))
             .collect_map();
         Claims {
             value,
             serviceaccount: ServiceAccount {
-                namespace,
-                name,
-                uid,
+                namespace: NAME.to_owned(),
+                name: NAME.to_owned(),
+                uid: NAME.to_owned(),
             },
             ..Claims::default()
         }
     }
 
-    /// Replaces each `${variable}`.
+    /// Replaces each `${variable}` in the template by its value, converted by `convert`.
     pub fn fill_in(
         &self,
         method: &Method,
         template: &str,
-        form: fn(&str) -> String,
+        convert: fn(&str) -> String,
     ) -> Result<String, TemplateError> {
         let values = self.completed(method).value;
+        let is_kubernetes = method.details.kind == "kubernetes";
+        let account = &self.serviceaccount;
+
         let mut text = String::new();
         let mut rest = template;
         while let Some((before, after)) = rest.split_once("${") {
@@ -164,14 +172,12 @@ impl Claims {
             let (name, after) = after
                 .split_once('}')
                 .ok_or(TemplateError::Unclosed { column })?;
-            let account =
-                Some(&self.serviceaccount).filter(|_| method.details.kind == "kubernetes");
             let value = match name.trim() {
                 "auth_method_name" => Some(&method.name),
                 "auth_method_type" => Some(&method.details.kind),
-                "serviceaccount.namespace" => account.map(|account| &account.namespace),
-                "serviceaccount.name" => account.map(|account| &account.name),
-                "serviceaccount.uid" => account.map(|account| &account.uid),
+                "serviceaccount.namespace" if is_kubernetes => Some(&account.namespace),
+                "serviceaccount.name" if is_kubernetes => Some(&account.name),
+                "serviceaccount.uid" if is_kubernetes => Some(&account.uid),
                 name => name
                     .strip_prefix("value.")
                     .and_then(|name| values.get(name)),
@@ -180,17 +186,47 @@ impl Claims {
                 column,
                 name: name.to_owned(),
             })?;
-            text = text + before + &form(value);
+            text.push_str(before);
+            text.push_str(&convert(value));
             rest = after;
         }
         Ok(text + rest)
     }
 }
 
+/// Looks up a claim by its name, or by a JSON pointer if `name` starts with a slash. A null claim
+/// counts as absent.
+fn find_claim<'a>(all: &'a Value, name: &str) -> Option<&'a Value> {
+    let claim = if name.starts_with('/') {
+        all.pointer(name)
+    } else {
+        all.get(name)
+    };
+    claim.filter(|claim| !claim.is_null())
+}
+
+/// Returns true if the JWT lists the claim in `_claim_names`, as one to be fetched separately.
+fn is_distributed_claim(all: &Value, name: &str) -> bool {
+    all.get("_claim_names")
+        .and_then(|names| names.get(name.trim_start_matches('/')))
+        .is_some()
+}
+
+fn claim_to_string(name: &str, value: &Value) -> Result<String, LoginError> {
+    match value {
+        Value::Null => Ok(String::new()),
+        Value::String(text) => Ok(text.clone()),
+        Value::Bool(_) | Value::Number(_) => Ok(value.to_string()),
+        _ => Err(LoginError::ClaimNotScalar(name.to_owned())),
+    }
+}
+
+/// Validates a binding rule before it is stored.
+///
 /// # Errors
-/// What is wrong with the rule. Source: recording acl/login.
+/// If the selector, the bind type or the bind name is invalid. Source: recording acl/login.
 pub fn check_rule(method: &Method, rule: &BindingDetails) -> Result<(), RuleError> {
-    if let Some(claim) = selector(rule)?.and_then(|filter| unmapped(method, &filter)) {
+    if let Some(claim) = selector(rule)?.and_then(|filter| unmapped_field(method, &filter)) {
         tracing::warn!(
             method = method.name,
             claim,
@@ -202,111 +238,138 @@ pub fn check_rule(method: &Method, rule: &BindingDetails) -> Result<(), RuleErro
             return Err(RuleError::MissingField(field));
         }
     }
-    let example = grant(method, rule, &Claims::example(method), "");
-    example.map(drop).map_err(RuleError::Binding)
+    grant(method, rule, &Claims::example(method), "").map_err(RuleError::Binding)?;
+    Ok(())
 }
 
-/// What a rule gives to a login; none if it does not concern it.
+/// Returns what a binding rule grants to a login, or `None` if the rule does not apply to it.
 pub(super) fn bind(
     method: &Method,
     rule: &BindingDetails,
     claims: &Claims,
     datacenter: &str,
 ) -> Result<Option<Grant>, BindError> {
-    let applies = rule.method.eq_ignore_ascii_case(&method.name)
-        && !claims.lacks_variable_of(&rule.bind_name)
-        && !rule
-            .variable
-            .as_ref()
-            .is_some_and(|name| claims.lacks_variable_of(name))
-        && selector(rule)?.is_none_or(|filter| {
-            unmapped(method, &filter).is_none() && claims.pass(method, &filter)
-        });
-    applies
-        .then(|| grant(method, rule, claims, datacenter))
-        .transpose()
+    if !rule.method.eq_ignore_ascii_case(&method.name) {
+        return Ok(None);
+    }
+    if claims.lacks_variable_of(&rule.bind_name) {
+        return Ok(None);
+    }
+    if let Some(template) = &rule.variable
+        && claims.lacks_variable_of(template)
+    {
+        return Ok(None);
+    }
+    if let Some(filter) = selector(rule)? {
+        let matches =
+            unmapped_field(method, &filter).is_none() && claims.matches_selector(method, &filter);
+        if !matches {
+            return Ok(None);
+        }
+    }
+    grant(method, rule, claims, datacenter).map(Some)
 }
 
+/// Parses the selector of a rule. Returns `None` if it is empty, and so matches every login.
 fn selector(rule: &BindingDetails) -> Result<Option<Filter>, InvalidSelector> {
-    let filter = (!rule.selector.is_empty()).then(|| Filter::new(&rule.selector, &CLAIMS));
-    filter.transpose().map_err(InvalidSelector::from)
+    if rule.selector.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(Filter::new(&rule.selector, &CLAIMS)?))
 }
 
-/// A field that the method never fills. With `!=` or `not in`, everybody would match.
-fn unmapped(method: &Method, filter: &Filter) -> Option<String> {
-    let is_mapped = |path: &Vec<String>| {
-        let mappings = match path.first().map(String::as_str) {
-            Some("value") => &method.config.claim_mappings,
-            Some("list") => &method.config.list_claim_mappings,
-            _ => return method.details.kind == "kubernetes",
-        };
-        path.get(1)
-            .is_none_or(|name| mappings.values().any(|to| to == name))
-    };
+/// Finds a field in a selector that the auth method never sets. Such a selector must not be
+/// evaluated, because with `!=` or `not in` it would match every login.
+fn unmapped_field(method: &Method, filter: &Filter) -> Option<String> {
     filter
         .selectors(MAPS)
         .into_iter()
-        .find(|path| !is_mapped(path))
+        .find(|path| !is_mapped(method, path))
         .map(|path| path.join("."))
 }
 
+/// Returns true if the auth method can set the field at this path of a selector.
+fn is_mapped(method: &Method, path: &[String]) -> bool {
+    let mappings = match path.first().map(String::as_str) {
+        Some("value") => &method.config.claim_mappings,
+        Some("list") => &method.config.list_claim_mappings,
+        _ => return method.details.kind == "kubernetes",
+    };
+    path.get(1)
+        .is_none_or(|name| mappings.values().any(|to| to == name))
+}
+
+/// Builds the grant of a binding rule, with the claims substituted into its names.
 fn grant(
     method: &Method,
     rule: &BindingDetails,
     claims: &Claims,
     datacenter: &str,
 ) -> Result<Grant, BindError> {
-    let kind = rule.bind_type.as_str();
-    let name = |template: &str, is_valid: &dyn Fn(&str) -> bool| {
-        let name = claims.fill_in(method, template, str::to_ascii_lowercase);
-        let bind_type = kind.to_owned();
-        match name {
-            Ok(name) if is_valid(&name) => Ok(name),
-            Ok(_) => Err(BindError::InvalidName {
-                bind_type,
-                template: template.to_owned(),
-            }),
-            Err(why) => Err(BindError::Template { bind_type, why }),
-        }
-    };
-    let link = |kind| {
-        name(&rule.bind_name, &|name| is_name(kind, name)).map(|name| Grant::Link {
-            kind,
-            id: String::new(),
-            name,
-        })
-    };
-    let datacenter = datacenter.to_owned();
-    let datacenters = Vec::new();
-    Ok(match kind {
+    let identity_name = |template| bound_name(method, rule, claims, template, &is_identity_name);
+    match rule.bind_type.as_str() {
         "templated-policy" => {
-            let template = name(&rule.bind_name, &|name| Template::named(name).is_some())?;
+            let is_template = |name: &str| Template::named(name).is_some();
+            let template = bound_name(method, rule, claims, &rule.bind_name, &is_template)?;
             let needs_name = Template::named(&template).is_some_and(|found| found.needs_name);
-            let name = needs_name
-                .then(|| {
-                    name(
-                        rule.variable.as_deref().unwrap_or_default(),
-                        &is_identity_name,
-                    )
-                })
-                .transpose()?;
-            Grant::Template {
+            let name = if needs_name {
+                Some(identity_name(rule.variable.as_deref().unwrap_or_default())?)
+            } else {
+                None
+            };
+            Ok(Grant::Template {
                 template,
                 name,
-                datacenters,
-            }
+                datacenters: Vec::new(),
+            })
         }
-        _ if rule.variable.is_some() => return Err(BindError::UnexpectedVariables),
-        "service" => Grant::Service {
-            name: name(&rule.bind_name, &is_identity_name)?,
-            datacenters,
-        },
-        "node" => Grant::Node {
-            name: name(&rule.bind_name, &is_identity_name)?,
-            datacenter,
-        },
-        "role" => link(AclKind::Role)?,
-        "policy" => link(AclKind::Policy)?,
-        _ => return Err(BindError::UnknownType(kind.to_owned())),
+        _ if rule.variable.is_some() => Err(BindError::UnexpectedVariables),
+        "service" => Ok(Grant::Service {
+            name: identity_name(&rule.bind_name)?,
+            datacenters: Vec::new(),
+        }),
+        "node" => Ok(Grant::Node {
+            name: identity_name(&rule.bind_name)?,
+            datacenter: datacenter.to_owned(),
+        }),
+        "role" => link_grant(method, rule, claims, AclKind::Role),
+        "policy" => link_grant(method, rule, claims, AclKind::Policy),
+        other => Err(BindError::UnknownType(other.to_owned())),
+    }
+}
+
+/// Builds a grant that refers to a role or a policy by its name.
+fn link_grant(
+    method: &Method,
+    rule: &BindingDetails,
+    claims: &Claims,
+    kind: AclKind,
+) -> Result<Grant, BindError> {
+    let is_valid = |name: &str| is_name(kind, name);
+    Ok(Grant::Link {
+        kind,
+        id: String::new(),
+        name: bound_name(method, rule, claims, &rule.bind_name, &is_valid)?,
     })
+}
+
+/// Substitutes the claims, in lower case, into a name template, and validates the result.
+fn bound_name(
+    method: &Method,
+    rule: &BindingDetails,
+    claims: &Claims,
+    template: &str,
+    is_valid: &dyn Fn(&str) -> bool,
+) -> Result<String, BindError> {
+    match claims.fill_in(method, template, str::to_ascii_lowercase) {
+        Ok(name) if is_valid(&name) => Ok(name),
+        Ok(_) => Err(BindError::InvalidName {
+            bind_type: rule.bind_type.clone(),
+            template: template.to_owned(),
+        }),
+        Err(error) => Err(BindError::Template {
+            bind_type: rule.bind_type.clone(),
+            error,
+        }),
+    }
 }

@@ -11,7 +11,7 @@ use tribune_state::filter::FilterError;
 use super::fetch::FetchError;
 use super::keys::{ALGORITHMS, KEY_KINDS};
 
-/// A row cannot be used as an auth method.
+/// The error for an auth method whose settings are invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("Invalid Auth Method: {0}")]
 pub struct InvalidMethod(#[from] MethodError);
@@ -47,7 +47,7 @@ pub enum MethodError {
 )]
 pub struct InvalidPublicKey;
 
-/// Why no request can be sent to an address of a provider.
+/// Why the configured address or CA certificate of a provider cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum EndpointError {
     #[error("the address of the provider must be an HTTP or HTTPS URL without a password")]
@@ -58,7 +58,7 @@ pub enum EndpointError {
     CaCertificate,
 }
 
-/// Why claims cannot be filled in. A column counts bytes from 1.
+/// Why claims cannot be substituted into a name template. Columns count bytes, starting at 1.
 #[derive(Debug, thiserror::Error)]
 pub enum TemplateError {
     #[error("error interpreting template: 1:{column}: the closing brace is missing")]
@@ -82,7 +82,7 @@ pub enum RuleError {
 #[error("invalid Binding Rule: Selector is invalid: {0}")]
 pub struct InvalidSelector(#[from] FilterError);
 
-/// Why a binding rule gives no grant for some claims.
+/// Why a binding rule cannot produce a grant from the claims of a login.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
     #[error(transparent)]
@@ -91,10 +91,10 @@ pub enum BindError {
     UnknownType(String),
     #[error("only a templated policy has BindVars")]
     UnexpectedVariables,
-    #[error("failed to validate bindType {bind_type:?}: {why}")]
+    #[error("failed to validate bindType {bind_type:?}: {error}")]
     Template {
         bind_type: String,
-        why: TemplateError,
+        error: TemplateError,
     },
     #[error(
         "failed to validate bindType {bind_type:?}: {template:?} does not produce a valid name: is \
@@ -103,7 +103,8 @@ pub enum BindError {
     InvalidName { bind_type: String, template: String },
 }
 
-/// Why a provider is of no use now. Logins that follow each other closely share one.
+/// Why an identity provider cannot be used at the moment. The error is `Clone` because it is
+/// cached briefly and returned to the logins that follow.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum ProviderError {
     #[error(transparent)]
@@ -121,7 +122,7 @@ pub(super) enum ProviderError {
     NoKeySet,
 }
 
-/// Why a credential proves no identity.
+/// Why the credential of a login is not accepted as proof of an identity.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoginError {
     #[error("auth method {method:?} has the type {kind}: log in with -type={kind}")]

@@ -1,4 +1,5 @@
-//! One request to a provider, with a limit of time and size. It follows no redirect.
+//! Sends one HTTP request to an identity provider, with limits on its time and size. Redirects
+//! are not followed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,16 +14,18 @@ use tribune_client::tls::Credentials;
 use super::error::{EndpointError, ProviderError};
 
 const FETCH_TIME_MAX: Duration = Duration::from_secs(5);
-/// Hundreds of keys fit.
+/// The largest response from a provider. A key set with hundreds of keys fits within it.
 const FETCH_BYTES_MAX: usize = 1 << 20;
 const LIMITS: Limits = Limits {
     time: FETCH_TIME_MAX,
     bytes: FETCH_BYTES_MAX,
 };
-/// Kubernetes offers its keys only in the second type.
-const TYPES: &str = "application/json, application/jwk-set+json, */*;q=0.1";
-/// The only words of a provider that an error repeats. Source: RFC 6749, section 5.2.
-const CODES: [&str; 6] = [
+/// The `Accept` header. Kubernetes serves its keys only as `application/jwk-set+json`.
+const ACCEPTED_TYPES: &str = "application/json, application/jwk-set+json, */*;q=0.1";
+/// The OAuth error codes, which are the only text from a provider that our errors repeat.
+///
+/// Source: RFC 6749, section 5.2.
+const ERROR_CODES: [&str; 6] = [
     "invalid_client",
     "unauthorized_client",
     "invalid_request",
@@ -33,7 +36,7 @@ const CODES: [&str; 6] = [
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FetchError {
-    #[error("it answers {status}{}", code.map(|it| format!(" ({it})")).unwrap_or_default())]
+    #[error("it answers {status}{}", code.map(|code| format!(" ({code})")).unwrap_or_default())]
     Refused {
         status: StatusCode,
         code: Option<&'static str>,
@@ -42,38 +45,41 @@ pub(super) enum FetchError {
     Failed(Failure),
 }
 
+/// A URL of an identity provider, with the CA certificates that are trusted for it.
 pub(super) struct Endpoint {
     url: Uri,
     trusted: Credentials,
 }
 
 impl Endpoint {
-    /// `ca` has certificates in PEM form; without any, the system's root certificates are used.
+    /// `ca` contains certificates in PEM form. If it is empty, the system's roots are trusted.
     pub fn new(url: &str, ca: &str) -> Result<Endpoint, EndpointError> {
         let url = if url.contains("://") {
             url.parse::<Uri>()
         } else {
             format!("https://{url}").parse()
         };
-        let is_plain = |url: &Uri| {
-            matches!(url.scheme_str(), Some("http" | "https"))
-                && url
-                    .authority()
-                    .is_some_and(|host| !host.as_str().contains('@'))
+        let url = url.map_err(|_| EndpointError::Url)?;
+        let Some(authority) = url.authority() else {
+            return Err(EndpointError::Url);
         };
-        let url = url.ok().filter(is_plain).ok_or(EndpointError::Url)?;
-        if url.port().is_none()
-            && url
-                .authority()
-                .is_some_and(|it| it.as_str().trim_end_matches(':') != it.host())
-        {
+        let is_http = matches!(url.scheme_str(), Some("http" | "https"));
+        let has_user_info = authority.as_str().contains('@');
+        if !is_http || has_user_info {
+            return Err(EndpointError::Url);
+        }
+
+        // `Uri::port` returns `None` for an invalid port as well as for a missing one.
+        let has_text_after_host = authority.as_str().trim_end_matches(':') != authority.host();
+        if url.port().is_none() && has_text_after_host {
             return Err(EndpointError::Port);
         }
+
         let trusted = Credentials::trusting(ca).ok_or(EndpointError::CaCertificate)?;
         Ok(Endpoint { url, trusted })
     }
 
-    /// A POST if there is a body with its type, else a GET.
+    /// Sends a request like `send`, and logs a failure.
     pub async fn json(
         &self,
         authorization: Option<&str>,
@@ -84,7 +90,7 @@ impl Endpoint {
             .map_err(|error| self.report(error))
     }
 
-    /// Logs an error, and returns it with its place for the caller.
+    /// Logs a failed request, and returns the error together with the provider's host and path.
     pub fn report(&self, error: FetchError) -> ProviderError {
         let place = format!("{}{}", self.authority(), self.url.path());
         tracing::warn!(place, %error, "the provider of an auth method failed");
@@ -98,19 +104,21 @@ impl Endpoint {
         self.url.authority().map_or("", |host| host.as_str())
     }
 
+    /// Sends a request and parses the JSON response. With a `body`, given as its content type and
+    /// its content, the request is a POST. Otherwise it is a GET.
     pub async fn send(
         &self,
         authorization: Option<&str>,
         body: Option<(&str, String)>,
     ) -> Result<Value, FetchError> {
-        let mut request = Request::get(self.url.clone()).header(ACCEPT, TYPES);
+        let mut request = Request::get(self.url.clone()).header(ACCEPT, ACCEPTED_TYPES);
         if let Some(authorization) = authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
         let request = match body {
-            Some((kind, body)) => request
+            Some((content_type, body)) => request
                 .method("POST")
-                .header(CONTENT_TYPE, kind)
+                .header(CONTENT_TYPE, content_type)
                 .body(body.into()),
             None => request.body(Default::default()),
         };
@@ -118,16 +126,16 @@ impl Endpoint {
         let answer = outside::send(request, &self.trusted, LIMITS)
             .await
             .map_err(failed)?;
-        let json = serde_json::from_slice(
-            tribune_api::text::read(answer.body())
-                .unwrap_or_default()
-                .as_bytes(),
-        );
-        let code = json
-            .as_ref()
-            .ok()
-            .and_then(|json| CODES.into_iter().find(|it| *it == text(json, "/error")));
-        // Some providers refuse with the status 200.
+
+        // A body that cannot be read as text counts as empty, and so fails to parse as JSON.
+        let body = tribune_api::text::read(answer.body()).unwrap_or_default();
+        let json = serde_json::from_slice(body.as_bytes());
+        let code = json.as_ref().ok().and_then(|json| {
+            ERROR_CODES
+                .into_iter()
+                .find(|code| *code == text(json, "/error"))
+        });
+        // Some providers report an error in the body of a response with status 200.
         if !answer.status().is_success() || code.is_some() {
             return Err(FetchError::Refused {
                 status: answer.status(),
@@ -138,7 +146,7 @@ impl Endpoint {
     }
 }
 
-/// The text at a JSON pointer; empty if there is none.
+/// Returns the string at a JSON pointer, or an empty string if there is none.
 pub(super) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
     value
         .pointer(pointer)

@@ -1,6 +1,6 @@
 //! Checks a JWT: its signature first, then its times, issuer and audience.
 //!
-//! Source: RFC 7519; recording acl/login for the texts.
+//! Source: RFC 7519; recording acl/login for the error messages.
 
 use serde_json::Value;
 use tribune_api::duration::GoDuration;
@@ -14,12 +14,12 @@ use super::keys::{ALGORITHMS, decode};
 use super::method::MethodConfig;
 use super::provider::{FETCH_PAUSE, Providers, RENEW_AFTER};
 
-/// How far the clocks of the provider and this server may differ, unless the method says so.
-const SKEW_S: f64 = 60.0;
-/// How long a JWT without `exp` lasts.
-const LIFE_S: f64 = 150.0;
+/// How far the clocks of the provider and this server may differ, unless `ClockSkewLeeway` is set.
+const DEFAULT_SKEW_S: f64 = 60.0;
+/// How long a JWT without an `exp` claim is valid, unless `ExpirationLeeway` is set.
+const DEFAULT_LIFETIME_S: f64 = 150.0;
 
-/// The claims of a valid JWT.
+/// Verifies the signature and the standard claims of a JWT, and returns all of its claims.
 pub(super) async fn verify(
     providers: &Providers,
     method: &Method,
@@ -31,22 +31,21 @@ pub(super) async fn verify(
             [header, payload, signature] => (header, payload, signature),
             _ => return Err(LoginError::NotThreeParts),
         };
-    let json = |part| {
-        let value = decode(part).and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        value
-            .filter(Value::is_object)
-            .ok_or(LoginError::MalformedPart)
-    };
-    let fields = json(header)?;
+
+    let header_fields = decode_object(header)?;
     let allowed = &method.config.algorithms;
-    let algorithm = text(&fields, "/alg");
-    let is_allowed = ALGORITHMS.contains(&algorithm)
-        && (allowed.is_empty() || allowed.iter().any(|name| name == algorithm));
-    if !is_allowed || fields.get("crit").is_some() {
+    let algorithm = text(&header_fields, "/alg");
+    let method_allows = allowed.is_empty() || allowed.iter().any(|name| name == algorithm);
+    let has_critical_extension = header_fields.get("crit").is_some();
+    if !ALGORITHMS.contains(&algorithm) || !method_allows || has_critical_extension {
         return Err(LoginError::AlgorithmNotAllowed);
     }
+
     let message = format!("{header}.{payload}");
+    // A signature that is not valid base64 counts as empty, which no key accepts.
     let signature = decode(signature).unwrap_or_default();
+    // The cached keys are tried first. If none matches, the provider may have rotated its keys,
+    // so the second round uses fresh ones.
     for age_max in [RENEW_AFTER, FETCH_PAUSE] {
         let provider = providers.of(method, age_max).await?;
         if provider.keys.is_empty() && age_max == FETCH_PAUSE {
@@ -57,7 +56,7 @@ pub(super) async fn verify(
             .iter()
             .any(|key| key.has_signed(algorithm, &message, &signature))
         {
-            let claims = json(payload)?;
+            let claims = decode_object(payload)?;
             let issuer = text(&provider.discovery, "/issuer");
             check(&method.config, issuer, &claims, unix_time().as_secs_f64())?;
             return Ok(claims);
@@ -66,67 +65,90 @@ pub(super) async fn verify(
     Err(LoginError::InvalidSignature)
 }
 
-/// `issuer` is empty without OIDC discovery. `now` is in seconds since 1970.
+/// Decodes the header or the payload of a JWT.
+fn decode_object(part: &str) -> Result<Value, LoginError> {
+    decode(part)
+        .and_then(|bytes| serde_json::from_slice(&bytes).ok())
+        .filter(Value::is_object)
+        .ok_or(LoginError::MalformedPart)
+}
+
+/// Checks the issuer, the times and the audience of a JWT. `issuer` comes from OIDC discovery, and
+/// is empty if the method does not use it. `now` is in seconds since 1970.
 pub(super) fn check(
     config: &MethodConfig,
     issuer: &str,
     claims: &Value,
     now: f64,
 ) -> Result<(), ClaimError> {
-    let time = |name: &'static str| {
-        claims
-            .get(name)
-            .map(|at| at.as_f64().ok_or(ClaimError::NotANumber(name)))
-            .transpose()
-    };
-    let seconds = |span: GoDuration| (span.0 != 0).then(|| span.to_std().as_secs_f64());
-    let skew = seconds(config.clock_skew_leeway).unwrap_or(SKEW_S);
-    // The other two leeways only stand in for missing claims. Source: Consul 1.8.7, observed.
-    let begins = time("nbf")?
-        .into_iter()
-        .chain(time("iat")?)
-        .reduce(f64::max);
-    let ends = time("exp")?
-        .or(begins.map(|at| at + seconds(config.expiration_leeway).unwrap_or(LIFE_S)))
+    let not_before = time_claim(claims, "nbf")?;
+    let issued_at = time_claim(claims, "iat")?;
+    let expires_at = time_claim(claims, "exp")?;
+    let skew = leeway_s(config.clock_skew_leeway).unwrap_or(DEFAULT_SKEW_S);
+
+    // `ExpirationLeeway` and `NotBeforeLeeway` are used only to derive a time whose claim is
+    // missing. Source: Consul 1.8.7, observed.
+    let claimed_start = not_before.into_iter().chain(issued_at).reduce(f64::max);
+    let lifetime = leeway_s(config.expiration_leeway).unwrap_or(DEFAULT_LIFETIME_S);
+    let valid_until = expires_at
+        .or(claimed_start.map(|start| start + lifetime))
         .ok_or(ClaimError::NoTime)?;
-    let begins = begins.or(seconds(config.not_before_leeway).map(|leeway| ends - leeway));
-    if [issuer, &config.bound_issuer]
-        .iter()
-        .any(|wanted| !wanted.is_empty() && *wanted != text(claims, "/iss"))
-    {
-        return Err(ClaimError::OtherIssuer);
+    let derived_start = leeway_s(config.not_before_leeway).map(|leeway| valid_until - leeway);
+    let valid_from = claimed_start.or(derived_start);
+
+    for expected in [issuer, &config.bound_issuer] {
+        if !expected.is_empty() && expected != text(claims, "/iss") {
+            return Err(ClaimError::OtherIssuer);
+        }
     }
-    if begins.is_some_and(|at| now + skew < at) {
-        let is_iat = time("iat")? == begins && time("nbf")?.is_none_or(|at| at <= now + skew);
-        return Err(if is_iat {
+    if valid_from.is_some_and(|start| now + skew < start) {
+        let only_iat_is_in_future =
+            issued_at == valid_from && not_before.is_none_or(|start| start <= now + skew);
+        return Err(if only_iat_is_in_future {
             ClaimError::IssuedInFuture
         } else {
             ClaimError::NotValidYet
         });
     }
-    if now - skew > ends {
+    if now - skew > valid_until {
         return Err(ClaimError::Expired);
     }
-    let audiences = list(claims.get("aud"));
-    let has = |name: &String| audiences.iter().any(|audience| audience == name);
-    let fits = match (
-        config.bound_audiences.is_empty(),
-        config.client_id.is_empty(),
-    ) {
-        (true, true) => audiences.is_empty(),
-        (is_unbound, has_no_client) => {
-            (is_unbound || config.bound_audiences.iter().any(has))
-                && (has_no_client || has(&config.client_id))
-        }
-    };
-    if fits {
-        Ok(())
-    } else {
-        Err(ClaimError::OtherAudience)
+    if !accepts_audiences(config, list(claims.get("aud"))) {
+        return Err(ClaimError::OtherAudience);
     }
+    Ok(())
 }
 
-/// A claim may have one value in place of a list.
+/// Reads an optional claim that holds a time, in seconds since 1970.
+fn time_claim(claims: &Value, name: &'static str) -> Result<Option<f64>, ClaimError> {
+    claims
+        .get(name)
+        .map(|time| time.as_f64().ok_or(ClaimError::NotANumber(name)))
+        .transpose()
+}
+
+/// Converts a configured leeway to seconds. Zero means that the leeway is not set.
+fn leeway_s(leeway: GoDuration) -> Option<f64> {
+    if leeway.0 == 0 {
+        return None;
+    }
+    Some(leeway.to_std().as_secs_f64())
+}
+
+/// Returns true if a JWT's audiences include one of `BoundAudiences` and the OIDC client id, as far
+/// as those are set. A method that sets neither accepts only a JWT without an audience.
+fn accepts_audiences(config: &MethodConfig, audiences: &[Value]) -> bool {
+    if config.bound_audiences.is_empty() && config.client_id.is_empty() {
+        return audiences.is_empty();
+    }
+    let is_audience = |name: &String| audiences.iter().any(|audience| audience == name);
+    let matches_bound =
+        config.bound_audiences.is_empty() || config.bound_audiences.iter().any(is_audience);
+    let matches_client = config.client_id.is_empty() || is_audience(&config.client_id);
+    matches_bound && matches_client
+}
+
+/// Returns the values of a claim that may be either a list or a single value.
 pub(super) fn list(claim: Option<&Value>) -> &[Value] {
     match claim {
         None | Some(Value::Null) => &[],

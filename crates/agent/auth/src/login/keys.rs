@@ -1,5 +1,5 @@
-//! The public keys that sign a JWT. There is no algorithm with a shared secret, and none without a
-//! signature, so the sender of a JWT gains nothing by choosing one.
+//! The public keys that verify the signature of a JWT. Algorithms with a shared secret and the
+//! algorithm `none` are not supported, so a sender gains nothing by choosing the algorithm.
 //!
 //! Source: RFC 7517, RFC 7518, RFC 8037.
 
@@ -16,6 +16,7 @@ pub(super) const ALGORITHMS: [&str; 9] = [
     "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA",
 ];
 pub(super) const KEY_KINDS: &str = "RSA with at least 2048 bits, P-256, P-384 or Ed25519";
+/// The verifier for each entry of `ALGORITHMS`, in the same order.
 const VERIFIERS: [&dyn VerificationAlgorithm; 9] = [
     &signature::RSA_PKCS1_2048_8192_SHA256,
     &signature::RSA_PKCS1_2048_8192_SHA384,
@@ -28,17 +29,20 @@ const VERIFIERS: [&dyn VerificationAlgorithm; 9] = [
     &signature::ED25519,
 ];
 
-/// A key as `ring` reads it. Its form and length fit only one family of algorithms.
+/// A public key in the encoding that `ring` expects. The encoding and the length of a key fit only
+/// one family of algorithms.
 #[derive(Debug)]
 pub(super) struct PublicKey(Vec<u8>);
 
 impl PublicKey {
-    /// None unless the text has one key, or one certificate, that can be used.
+    /// Returns `None` unless `pem` contains exactly one supported public key or certificate.
     pub fn from_pem(pem: &str) -> Option<PublicKey> {
         let pem = pem.trim_start_matches('\u{feff}');
+        if pem.matches("-----BEGIN").count() != 1 {
+            return None;
+        }
         let der = match CertificateDer::from_pem_slice(pem.as_bytes()) {
-            _ if pem.matches("-----BEGIN").count() != 1 => return None,
-            Ok(whole) => ParsedCertificate::try_from(&whole)
+            Ok(certificate) => ParsedCertificate::try_from(&certificate)
                 .ok()?
                 .subject_public_key_info(),
             Err(_) => SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes()).ok()?,
@@ -49,34 +53,35 @@ impl PublicKey {
                 fields.next().read_bitvec_bytes()
             })
         });
-        // Ed25519, P-256, P-384, and RSA from 2048 bits.
+        // The accepted lengths are those of Ed25519, P-256, P-384, and RSA with 2048 bits or more.
         bits.ok()
             .map(|(bytes, _)| PublicKey(bytes))
             .filter(|key| matches!(key.0.len(), 32 | 65 | 97 | 268..))
     }
 
-    /// None for a key of another kind or purpose.
+    /// Parses a JSON Web Key. Returns `None` for an unsupported key, or one meant for encryption.
     pub fn from_jwk(key: &Value) -> Option<PublicKey> {
+        if text(key, "/use") == "enc" {
+            return None;
+        }
         let number = |name| decode(text(key, name));
-        Some(PublicKey(match (text(key, "/kty"), text(key, "/crv")) {
-            _ if text(key, "/use") == "enc" => return None,
+        let bytes = match (text(key, "/kty"), text(key, "/crv")) {
             ("RSA", _) => {
-                let numbers = [
-                    number("/n").filter(|it| it.len() >= 2048 / 8)?,
-                    number("/e")?,
-                ];
+                let modulus = number("/n").filter(|modulus| modulus.len() >= 2048 / 8)?;
+                let exponent = number("/e")?;
                 yasna::construct_der(|writer| {
                     writer.write_sequence(|fields| {
-                        numbers
-                            .iter()
-                            .for_each(|bytes| fields.next().write_bigint_bytes(bytes, true));
+                        fields.next().write_bigint_bytes(&modulus, true);
+                        fields.next().write_bigint_bytes(&exponent, true);
                     })
                 })
             }
+            // The leading 4 marks an uncompressed point on the elliptic curve.
             ("EC", "P-256" | "P-384") => [vec![4], number("/x")?, number("/y")?].concat(),
             ("OKP", "Ed25519") => number("/x")?,
             _ => return None,
-        }))
+        };
+        Some(PublicKey(bytes))
     }
 
     pub fn has_signed(&self, algorithm: &str, message: &str, signature: &[u8]) -> bool {

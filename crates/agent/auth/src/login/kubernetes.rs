@@ -1,4 +1,4 @@
-//! Asks Kubernetes whose service account token this is.
+//! Verifies a service account token by asking Kubernetes which account it belongs to.
 //!
 //! Source: Kubernetes 1.31 documentation, "TokenReview"; Consul 2.1 documentation, "Kubernetes auth
 //! method".
@@ -8,56 +8,60 @@ use tribune_state::acl::Credential;
 
 use super::Method;
 use super::binding::{Claims, ServiceAccount};
-use super::error::LoginError;
+use super::error::{EndpointError, LoginError};
 use super::fetch::{Endpoint, text};
 
-/// An annotation of the account that replaces its name.
+/// The JSON pointer to an annotation that overrides the name of a service account in its claims.
 const SERVICE_NAME: &str = "/metadata/annotations/consul.hashicorp.com~1service-name";
 
 pub(super) async fn verify(method: &Method, token: &Credential) -> Result<Claims, LoginError> {
     let config = &method.config;
-    let at = |path: &str| {
-        Endpoint::new(
-            &format!("{}{path}", config.host.trim_end_matches('/')),
-            &config.host_ca,
-        )
-    };
     let reviewer = format!("Bearer {}", config.reviewer.expose().trim());
-    let question = json!({
+    let request = json!({
         "apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": { "token": token },
     });
-    let question = Some(("application/json", question.to_string()));
-    let review = at("/apis/authentication.k8s.io/v1/tokenreviews")?
-        .json(Some(&reviewer), question)
+    let body = Some(("application/json", request.to_string()));
+    let review = api_endpoint(method, "/apis/authentication.k8s.io/v1/tokenreviews")?
+        .json(Some(&reviewer), body)
         .await?;
     if review.pointer("/status/authenticated") != Some(&Value::Bool(true)) {
         return Err(LoginError::RefusedByKubernetes);
     }
-    let is_name = |name: &str| {
-        name.bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))
-    };
-    let user = text(&review, "/status/user/username").strip_prefix("system:serviceaccount:");
-    let user = user
+
+    let (namespace, name) = text(&review, "/status/user/username")
+        .strip_prefix("system:serviceaccount:")
         .and_then(|user| user.split_once(':'))
-        .filter(|(namespace, name)| is_name(namespace) && is_name(name));
-    let (namespace, name) = user.ok_or(LoginError::NotAServiceAccount)?;
-    let account = at(&format!(
-        "/api/v1/namespaces/{namespace}/serviceaccounts/{name}"
-    ))?
-    .json(Some(&reviewer), None)
-    .await?;
-    let name = Some(text(&account, SERVICE_NAME))
-        .filter(|name| !name.is_empty())
-        .unwrap_or(name);
-    let [namespace, name, uid] =
-        [namespace, name, text(&review, "/status/user/uid")].map(str::to_owned);
+        .filter(|(namespace, name)| is_plain_name(namespace) && is_plain_name(name))
+        .ok_or(LoginError::NotAServiceAccount)?;
+    let path = format!("/api/v1/namespaces/{namespace}/serviceaccounts/{name}");
+    let account = api_endpoint(method, &path)?
+        .json(Some(&reviewer), None)
+        .await?;
+
+    let annotated_name = text(&account, SERVICE_NAME);
+    let name = if annotated_name.is_empty() {
+        name
+    } else {
+        annotated_name
+    };
     Ok(Claims {
         serviceaccount: ServiceAccount {
-            namespace,
-            name,
-            uid,
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            uid: text(&review, "/status/user/uid").to_owned(),
         },
         ..Claims::default()
     })
+}
+
+/// Returns the endpoint for a path on the method's Kubernetes API server.
+fn api_endpoint(method: &Method, path: &str) -> Result<Endpoint, EndpointError> {
+    let host = method.config.host.trim_end_matches('/');
+    Endpoint::new(&format!("{host}{path}"), &method.config.host_ca)
+}
+
+/// Returns true if the name can be put into a URL path without escaping.
+fn is_plain_name(name: &str) -> bool {
+    name.bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))
 }

@@ -1,8 +1,9 @@
-//! Consul converts the values in the `Config` of an auth method: one value stands for a list, a
-//! number for a string, and so on. The stored JSON keeps the operator's spelling.
+//! Decodes the `Config` of an auth method as loosely as Consul does: a single value is accepted for
+//! a list, a number for a string, and so on. The stored JSON stays as the operator wrote it.
 //!
-//! Invariant: what cannot be converted stays as it is, so that the decoder names the field.
-//! Source: Consul 1.8.7, observed. It has no switches, which follow the rules for other scalars.
+//! Invariant: a value that cannot be converted is left alone, so that the decoder reports it.
+//! Source: Consul 1.8.7, observed. That version has no boolean fields, so booleans are converted
+//! by analogy with the other scalars.
 
 use serde_json::{Map, Value};
 use tribune_api::decode::parse::parse;
@@ -12,7 +13,7 @@ use super::method::MethodConfig;
 
 type Conversion = fn(Value) -> Value;
 
-/// All other fields are strings.
+/// The conversion for each field of the `Config` that is not a string.
 const CONVERSIONS: &[(&str, Conversion)] = &[
     ("JWTValidationPubKeys", list),
     ("JWTSupportedAlgs", list),
@@ -26,8 +27,8 @@ const CONVERSIONS: &[(&str, Conversion)] = &[
     ("ExpirationLeeway", duration),
     ("NotBeforeLeeway", duration),
     ("ClockSkewLeeway", duration),
-    ("OIDCClientUsePKCE", switch),
-    ("VerboseOIDCLogging", switch),
+    ("OIDCClientUsePKCE", boolean),
+    ("VerboseOIDCLogging", boolean),
 ];
 
 pub(super) fn decode(json: &str) -> Result<MethodConfig, DecodeError> {
@@ -36,7 +37,8 @@ pub(super) fn decode(json: &str) -> Result<MethodConfig, DecodeError> {
         let known = CONVERSIONS
             .iter()
             .find(|(field, _)| field.eq_ignore_ascii_case(name));
-        *value = known.map_or(string as Conversion, |(_, convert)| *convert)(value.take());
+        let convert = known.map_or(string as Conversion, |(_, convert)| *convert);
+        *value = convert(value.take());
     }
     from_value(config, Unknown::Refuse)
 }
@@ -49,7 +51,7 @@ fn string(value: Value) -> Value {
     }
 }
 
-/// A string is one element, even if it is empty or has commas.
+/// Converts a value to a list. A string becomes one element, even if it is empty or has commas.
 fn list(value: Value) -> Value {
     match value {
         Value::Null => Value::Null,
@@ -59,7 +61,7 @@ fn list(value: Value) -> Value {
     }
 }
 
-/// HCL makes a list of maps from a block.
+/// Converts a value to a map. A list of maps is merged, because HCL turns a block into such a list.
 fn map(value: Value) -> Value {
     let parts = match value {
         Value::Object(_) => vec![value],
@@ -80,7 +82,7 @@ fn map(value: Value) -> Value {
     merged.into()
 }
 
-/// A number means nanoseconds, also within a string.
+/// Converts a value to a duration. A number means nanoseconds, even if it is given as a string.
 fn duration(value: Value) -> Value {
     let nanos = match &value {
         Value::Bool(is_set) => Some(i64::from(*is_set)),
@@ -96,7 +98,7 @@ fn duration(value: Value) -> Value {
     nanos.map_or(value, Value::from)
 }
 
-fn switch(value: Value) -> Value {
+fn boolean(value: Value) -> Value {
     match string(value.clone()).as_str() {
         Some("1" | "t" | "T" | "true" | "True" | "TRUE") => true.into(),
         Some("0" | "f" | "F" | "false" | "False" | "FALSE") => false.into(),

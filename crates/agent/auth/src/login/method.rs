@@ -1,5 +1,5 @@
-//! The settings of an auth method. A misspelled one is refused: it might be the one that limits who
-//! can log in.
+//! The settings of an auth method. An unknown setting is refused, because it might be a misspelling
+//! of one that limits who can log in.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +13,14 @@ use super::fetch::Endpoint;
 use super::keys::{ALGORITHMS, PublicKey};
 use super::loose_config;
 
+/// An auth method whose settings have been decoded and validated.
 pub struct Method {
     pub(super) name: String,
     pub(super) details: MethodDetails,
     pub(super) config: MethodConfig,
 }
 
+/// The `Config` object of an auth method, with the fields of all method types.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct MethodConfig {
@@ -67,8 +69,10 @@ pub(super) struct MethodConfig {
 }
 
 impl Method {
+    /// Decodes and validates a stored auth method.
+    ///
     /// # Errors
-    /// What is wrong with the row.
+    /// If the row is not an auth method, or if its settings are invalid.
     pub fn of(row: &AclRow) -> Result<Method, InvalidMethod> {
         let Details::Method(details) = row.details.clone() else {
             return Err(MethodError::NotAMethod.into());
@@ -83,38 +87,33 @@ impl Method {
         Ok(method)
     }
 
-    /// A limit on logins that is set, but that this type of method does not apply. A method that
-    /// was stored with one keeps working.
+    /// Returns the name of a setting that is meant to limit logins, but that this type of method
+    /// ignores. This is not part of `Method::of`, so that an already stored method keeps working.
     pub fn ignored_limit(&self) -> Option<&'static str> {
-        let MethodConfig {
-            bound_audiences,
-            bound_issuer,
-            ..
-        } = &self.config;
-        let limits = [
-            ("BoundAudiences", bound_audiences.len()),
-            ("BoundIssuer", bound_issuer.len()),
-        ];
-        let found = limits.into_iter().find(|(_, length)| *length > 0);
-        found
-            .filter(|_| self.details.kind == "kubernetes")
-            .map(|(name, _)| name)
+        if self.details.kind != "kubernetes" {
+            return None;
+        }
+        if !self.config.bound_audiences.is_empty() {
+            return Some("BoundAudiences");
+        }
+        if !self.config.bound_issuer.is_empty() {
+            return Some("BoundIssuer");
+        }
+        None
     }
 
     fn check(&self) -> Result<(), MethodError> {
         let config = &self.config;
-        let sources = [
-            config.public_keys.len(),
-            config.keys_url.len(),
-            config.discovery_url.len(),
-        ];
+        let key_sources = usize::from(!config.public_keys.is_empty())
+            + usize::from(!config.keys_url.is_empty())
+            + usize::from(!config.discovery_url.is_empty());
         let required: &[_] = match self.details.kind.as_str() {
             "kubernetes" => &[
                 ("Host", config.host.is_empty()),
                 ("CACert", config.host_ca.is_empty()),
                 ("ServiceAccountJWT", config.reviewer.is_empty()),
             ],
-            "jwt" | "oidc" if sources.iter().filter(|length| **length > 0).count() != 1 => {
+            "jwt" | "oidc" if key_sources != 1 => {
                 return Err(MethodError::NotOneKeySource);
             }
             "jwt" => &[],
@@ -129,17 +128,19 @@ impl Method {
         if let Some((name, _)) = required.iter().find(|(_, is_missing)| *is_missing) {
             return Err(MethodError::MissingField(name));
         }
-        let places = [
+
+        let endpoints = [
             (&config.keys_url, &config.keys_ca),
             (&config.discovery_url, &config.discovery_ca),
             (&config.host, &config.host_ca),
         ];
-        for (url, ca) in places.into_iter().filter(|(url, _)| !url.is_empty()) {
+        for (url, ca) in endpoints.into_iter().filter(|(url, _)| !url.is_empty()) {
             Endpoint::new(url, ca)?;
         }
         if !config.logout_url.is_empty() && !config.logout_url.starts_with("https://") {
             return Err(MethodError::InsecureLogoutUrl);
         }
+
         if let Some(name) = config
             .algorithms
             .iter()
@@ -152,6 +153,7 @@ impl Method {
         Ok(())
     }
 
+    /// Parses the keys in `JWTValidationPubKeys`.
     pub(super) fn static_keys(&self) -> Result<Vec<PublicKey>, InvalidPublicKey> {
         let keys = self
             .config

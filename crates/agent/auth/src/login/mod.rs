@@ -33,9 +33,10 @@ pub use self::method::Method;
 use self::provider::Providers;
 use crate::agent_tokens::new_id;
 
-/// The most logins at a time. Each may wait for a provider.
+/// The most logins that may run at the same time. Each one may have to wait for a provider.
 const LOGINS_MAX: usize = 512;
 
+/// Handles the logins that reach one server.
 #[derive(Debug)]
 pub struct Logins {
     providers: Providers,
@@ -53,7 +54,7 @@ impl Logins {
     }
 }
 
-/// Somebody whose credential is valid.
+/// A person or workload whose credential has been verified.
 #[derive(Default)]
 struct Identity {
     claims: Claims,
@@ -77,18 +78,17 @@ impl Authenticator for Logins {
                 meta,
                 step,
             } = login;
-            let Some(row) = read(server, AclQuery::Get(AclKind::Method, name.clone()))
-                .await?
-                .pop()
-            else {
+            let mut methods = read(server, AclQuery::Get(AclKind::Method, name.clone())).await?;
+            let Some(row) = methods.pop() else {
                 return Ok(LoginOutcome::Denied(format!(
                     "ACL not found: auth method {name:?} not found"
                 )));
             };
             let method = match Method::of(&row) {
                 Ok(method) => method,
-                Err(why) => return Ok(failed(why)),
+                Err(error) => return Ok(failed(error)),
             };
+
             let with_meta = |claims| Identity {
                 claims,
                 meta: meta.clone(),
@@ -123,7 +123,7 @@ impl Authenticator for Logins {
                         code,
                         client_nonce,
                     },
-                ) => oidc::finish(&self.providers, &method, (&state, &client_nonce), &code).await,
+                ) => oidc::finish(&self.providers, &method, &state, &client_nonce, &code).await,
                 (kind, _) => Err(LoginError::OtherType {
                     method: name,
                     kind: kind.to_owned(),
@@ -131,23 +131,25 @@ impl Authenticator for Logins {
             };
             match identity {
                 Ok(identity) => make_token(server, &method, identity, &self.datacenter).await,
-                Err(why) => Ok(failed(why)),
+                Err(error) => Ok(failed(error)),
             }
         })
     }
 }
 
-fn failed(why: impl std::error::Error) -> LoginOutcome {
-    LoginOutcome::Failed(why.to_string())
+fn failed(error: impl std::error::Error) -> LoginOutcome {
+    LoginOutcome::Failed(error.to_string())
 }
 
-async fn read(server: &dyn Cluster, which: AclQuery) -> Result<Vec<AclRow>, ClusterError> {
-    Ok(server
-        .read(query::acl(which), Read::of(&Caller::Server))
-        .await?
-        .clone())
+/// Reads access control rows with the server's own permissions.
+async fn read(server: &dyn Cluster, acl_query: AclQuery) -> Result<Vec<AclRow>, ClusterError> {
+    let rows = server
+        .read(query::acl(acl_query), Read::of(&Caller::Server))
+        .await?;
+    Ok(rows.clone())
 }
 
+/// Creates a token with everything that the binding rules grant to a verified identity.
 async fn make_token(
     server: &dyn Cluster,
     method: &Method,
@@ -160,34 +162,37 @@ async fn make_token(
         logout_url,
     } = identity;
     if !claims.unknown.is_empty() {
+        let withheld: Vec<_> = claims.unknown.iter().map(|path| path.join(".")).collect();
         tracing::warn!(
             method = method.name,
-            claims = Vec::from_iter(claims.unknown.iter().map(|path| path.join("."))).join(", "),
+            claims = withheld.join(", "),
             "the provider withheld claims of a login: binding rules that use them are skipped"
         );
     }
+
     let mut grants = Vec::new();
     for row in read(server, AclQuery::List(AclKind::BindingRule)).await? {
         let Details::BindingRule(rule) = row.details else {
             continue;
         };
         let grant = match binding::bind(method, &rule, &claims, datacenter) {
-            Ok(grant) => grant,
-            Err(why) => {
+            Ok(Some(grant)) => grant,
+            Ok(None) => continue,
+            Err(error) => {
                 return Ok(LoginOutcome::Failed(format!(
-                    "binding rule {}: {why}",
+                    "binding rule {}: {error}",
                     row.id
                 )));
             }
         };
-        if let Some(Grant::Link { kind, name, .. }) = &grant
-            && read(server, AclQuery::Named(*kind, name.clone()))
-                .await?
-                .is_empty()
-        {
-            continue;
+        // A rule that refers to a role or policy that does not exist grants nothing.
+        if let Grant::Link { kind, name, .. } = &grant {
+            let linked = read(server, AclQuery::Named(*kind, name.clone())).await?;
+            if linked.is_empty() {
+                continue;
+            }
         }
-        grants.extend(grant);
+        grants.push(grant);
     }
     if grants.is_empty() {
         tracing::info!(
@@ -196,6 +201,7 @@ async fn make_token(
         );
         return Ok(LoginOutcome::Denied("Permission denied".to_owned()));
     }
+
     let token = TokenDetails {
         secret: new_id().as_str().into(),
         grants,
@@ -216,15 +222,10 @@ async fn make_token(
         description: format!("token created via login{meta}"),
         ..AclRow::new(&new_id(), Details::Token(token))
     };
-    match server
-        .propose(
-            Command::Acl(AclCommand::Create(Box::new(row))),
-            Write::of_server(),
-        )
-        .await?
-    {
+    let command = Command::Acl(AclCommand::Create(Box::new(row)));
+    match server.propose(command, Write::of_server()).await? {
         Outcome::Acl(row) => Ok(LoginOutcome::Token { row, logout_url }),
-        Outcome::Refused(why) => Ok(failed(why)),
+        Outcome::Refused(refusal) => Ok(failed(refusal)),
         _ => Err(ClusterError::UnknownRequest),
     }
 }

@@ -1,6 +1,6 @@
 //! Login by browser: the authorization code flow. Its two steps may reach different servers, so no
-//! server remembers the first. The state carries what is needed, signed with the method's secret
-//! and the client's nonce. The provider accepts each code once.
+//! server remembers the first. Instead the `state` parameter carries what the second step needs,
+//! signed with the method's secret and the client's nonce. The provider accepts each code once.
 //!
 //! Source: OpenID Connect Core 1.0, section 3.1; RFC 7636.
 
@@ -25,6 +25,7 @@ use crate::agent_tokens::new_id;
 /// How long a person may take to log in.
 const LOGIN_TIME_S: u64 = 600;
 
+/// What the first step of a login passes to the second, in the signed `state` parameter.
 #[derive(Serialize, Deserialize)]
 struct State {
     nonce: String,
@@ -33,7 +34,7 @@ struct State {
     meta: BTreeMap<String, String>,
 }
 
-/// The page of the provider.
+/// Starts a login, and returns the URL of the provider's login page.
 pub(super) async fn begin(
     providers: &Providers,
     method: &Method,
@@ -52,198 +53,215 @@ pub(super) async fn begin(
         redirect_uri,
         meta,
     };
-    let key = key(method, client_nonce);
+
+    let key = signing_key(method, client_nonce);
     let content = encode(serde_json::json!(state).to_string());
-    let verifier = verifier(method, &key, &state);
-    let challenge = verifier.map(|text| encode(digest::digest(&digest::SHA256, text.as_bytes())));
+    let signature = encode(hmac::sign(&key, content.as_bytes()));
+    let verifier = pkce_verifier(method, &key, &state);
+    let challenge =
+        verifier.map(|verifier| encode(digest::digest(&digest::SHA256, verifier.as_bytes())));
+    let mut scopes = vec!["openid"];
+    scopes.extend(config.scopes.iter().map(String::as_str));
+
     let fields = [
         ("response_type", "code"),
         ("client_id", &config.client_id),
         ("redirect_uri", &state.redirect_uri),
-        (
-            "scope",
-            &[&["openid".to_owned()], &config.scopes[..]]
-                .concat()
-                .join(" "),
-        ),
+        ("scope", &scopes.join(" ")),
         ("acr_values", &config.acr_values.join(" ")),
         ("nonce", &state.nonce),
-        (
-            "state",
-            &format!("{content}.{}", encode(hmac::sign(&key, content.as_bytes()))),
-        ),
+        ("state", &format!("{content}.{signature}")),
         ("code_challenge", challenge.as_deref().unwrap_or_default()),
         (
             "code_challenge_method",
             if challenge.is_some() { "S256" } else { "" },
         ),
     ];
-    url(
-        text(&provider.discovery, "/authorization_endpoint"),
-        &fields,
-    )
-    .ok_or(LoginError::NoLoginPage)
+    let login_page = text(&provider.discovery, "/authorization_endpoint");
+    browser_url(login_page, &fields).ok_or(LoginError::NoLoginPage)
 }
 
-/// Trades the code for the claims of the person.
+/// Completes a login by exchanging the authorization code for the user's claims.
 pub(super) async fn finish(
     providers: &Providers,
     method: &Method,
-    (state, client_nonce): (&str, &Credential),
+    state: &str,
+    client_nonce: &Credential,
     code: &Credential,
 ) -> Result<Identity, LoginError> {
     let config = &method.config;
-    let key = key(method, client_nonce);
-    let state = open(&key, state).ok_or(LoginError::InvalidState)?;
+    let key = signing_key(method, client_nonce);
+    let state = verify_state(&key, state).ok_or(LoginError::InvalidState)?;
     let provider = providers.of(method, RENEW_AFTER).await?;
-    let at = |name| Endpoint::new(text(&provider.discovery, name), &config.discovery_ca);
-    let verifier = verifier(method, &key, &state).unwrap_or_default();
+    let endpoint_at =
+        |pointer| Endpoint::new(text(&provider.discovery, pointer), &config.discovery_ca);
+
+    let verifier = pkce_verifier(method, &key, &state).unwrap_or_default();
     let fields = [
         ("grant_type", "authorization_code"),
         ("code", code.expose()),
         ("redirect_uri", &state.redirect_uri),
         ("code_verifier", &verifier),
     ];
-    let tokens = redeem(
-        &at("/token_endpoint")?,
-        method,
-        &provider.discovery,
-        &fields,
-    )
-    .await?;
-    if text(&tokens, "/id_token").is_empty() {
+    let token_endpoint = endpoint_at("/token_endpoint")?;
+    let tokens = redeem_code(&token_endpoint, method, &provider.discovery, &fields).await?;
+
+    let id_token = text(&tokens, "/id_token");
+    if id_token.is_empty() {
         return Err(LoginError::NoIdToken);
     }
-    let mut claims = jwt::verify(providers, method, &text(&tokens, "/id_token").into()).await?;
+    let mut claims = jwt::verify(providers, method, &id_token.into()).await?;
     if text(&claims, "/nonce") != state.nonce {
         return Err(LoginError::OtherNonce);
     }
-    let mut refusal = None;
-    if let Ok(endpoint) = at("/userinfo_endpoint") {
+
+    let mut userinfo_failure = None;
+    if let Ok(endpoint) = endpoint_at("/userinfo_endpoint") {
         let added = add_userinfo(&endpoint, text(&tokens, "/access_token"), &mut claims).await;
-        refusal = added.err().map(|why| (endpoint, why));
+        userinfo_failure = added.err().map(|error| (endpoint, error));
     }
     if config.logs_claims {
         tracing::debug!(method = method.name, %claims, "the claims of a login");
     }
-    let claims = Claims::mapped(method, &claims, refusal.is_none())?;
-    // AD FS and Entra ID refuse an access token that is for the application itself.
-    if let Some((endpoint, why)) = refusal.filter(|_| !claims.unknown.is_empty()) {
-        endpoint.report(why);
+    let claims = Claims::mapped(method, &claims, userinfo_failure.is_none())?;
+    // A failed userinfo request is logged only if a mapped claim is missing. AD FS and Entra ID
+    // routinely refuse it, if the access token was issued for the application itself.
+    if let Some((endpoint, error)) = userinfo_failure
+        && !claims.unknown.is_empty()
+    {
+        endpoint.report(error);
     }
-    let logout = Some(&*config.logout_url)
-        .filter(|url| !url.is_empty())
-        .unwrap_or(text(&provider.discovery, "/end_session_endpoint"));
-    let back = config
-        .logout_redirect_uris
-        .first()
-        .map_or("", String::as_str);
-    let logout_url = url(
-        logout,
-        &[
-            ("client_id", &config.client_id),
-            ("post_logout_redirect_uri", back),
-        ],
-    )
-    .unwrap_or_default();
+
     Ok(Identity {
         claims,
         meta: state.meta,
-        logout_url,
+        logout_url: logout_url(method, &provider.discovery).unwrap_or_default(),
     })
 }
 
-/// Adds the claims that the ID token lacks.
+/// Returns the URL at which the user can log out of the provider, if there is one.
+fn logout_url(method: &Method, discovery: &Value) -> Option<String> {
+    let config = &method.config;
+    let page = if config.logout_url.is_empty() {
+        text(discovery, "/end_session_endpoint")
+    } else {
+        &config.logout_url
+    };
+    let redirect_uri = config
+        .logout_redirect_uris
+        .first()
+        .map_or("", String::as_str);
+    let fields = [
+        ("client_id", config.client_id.as_str()),
+        ("post_logout_redirect_uri", redirect_uri),
+    ];
+    browser_url(page, &fields)
+}
+
+/// Asks the provider's userinfo endpoint, and adds the claims that the ID token lacks.
 async fn add_userinfo(
     endpoint: &Endpoint,
     access_token: &str,
     claims: &mut Value,
 ) -> Result<(), FetchError> {
-    let more = endpoint
+    let userinfo = endpoint
         .send(Some(&format!("Bearer {access_token}")), None)
         .await?;
-    // Some providers send it as a number.
-    let subject = |all: &Value| {
-        all.get("sub")
-            .map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned))
-    };
-    let is_same = subject(&more) == subject(claims);
-    let (Value::Object(claims), Value::Object(more), true) = (claims, more, is_same) else {
+    let is_same_user = subject(&userinfo) == subject(claims);
+    let (Value::Object(claims), Value::Object(userinfo), true) = (claims, userinfo, is_same_user)
+    else {
         return Err(FetchError::Failed(
             "its response is not about the person who logs in".into(),
         ));
     };
     claims.retain(|_, value| !value.is_null());
-    more.into_iter()
-        .for_each(|(name, value)| _ = claims.entry(name).or_insert(value));
+    for (name, value) in userinfo {
+        claims.entry(name).or_insert(value);
+    }
     Ok(())
 }
 
-/// A client is registered for one of the two ways to send its secret, and discovery does not say
-/// which. A provider that refuses the client has not used up the code.
-async fn redeem(
+/// Returns the `sub` claim as a string. Some providers send it as a number.
+fn subject(claims: &Value) -> Option<String> {
+    match claims.get("sub")? {
+        Value::String(subject) => Some(subject.clone()),
+        other => Some(other.to_string()),
+    }
+}
+
+/// Exchanges an authorization code for the provider's tokens.
+///
+/// A client is registered to send its secret either by basic authentication or in the body, and
+/// discovery does not say which. So the other way is tried after a refusal. That is safe, because
+/// a provider that refuses the client has not used up the code.
+async fn redeem_code(
     endpoint: &Endpoint,
-    Method { config, .. }: &Method,
+    method: &Method,
     discovery: &Value,
     fields: &[(&str, &str)],
 ) -> Result<Value, ProviderError> {
-    let client = [
-        ("client_id", config.client_id.as_str()),
-        ("client_secret", config.client_secret.expose()),
-    ];
-    let basic = format!(
-        "Basic {}",
-        BASE64_STANDARD.encode(client.map(|(_, text)| escaped(text)).join(":"))
-    );
-    let send = |is_basic: bool| {
-        let body = if is_basic {
-            form(fields)
+    let client_id = method.config.client_id.as_str();
+    let client_secret = method.config.client_secret.expose();
+    let credentials = format!("{}:{}", escaped(client_id), escaped(client_secret));
+    let basic = format!("Basic {}", BASE64_STANDARD.encode(credentials));
+    let client_fields = [("client_id", client_id), ("client_secret", client_secret)];
+    let send = |uses_basic: bool| {
+        let content_type = "application/x-www-form-urlencoded";
+        if uses_basic {
+            endpoint.send(Some(&basic), Some((content_type, form(fields))))
         } else {
-            form(&[fields, &client].concat())
-        };
-        endpoint.send(
-            is_basic.then_some(&basic),
-            Some(("application/x-www-form-urlencoded", body)),
-        )
+            let body = form(&[fields, &client_fields].concat());
+            endpoint.send(None, Some((content_type, body)))
+        }
     };
-    let ways = jwt::list(discovery.get("token_endpoint_auth_methods_supported"));
-    let is_basic = ways.is_empty() || ways.contains(&"client_secret_basic".into());
-    let tokens = match send(is_basic).await {
+
+    let supported = jwt::list(discovery.get("token_endpoint_auth_methods_supported"));
+    let prefers_basic = supported.is_empty() || supported.contains(&"client_secret_basic".into());
+    let tokens = match send(prefers_basic).await {
         Err(FetchError::Refused { status, code })
             if matches!(status.as_u16(), 200 | 400 | 401 | 403)
                 && code != Some("invalid_grant") =>
         {
-            send(!is_basic).await
+            send(!prefers_basic).await
         }
         tokens => tokens,
     };
-    tokens.map_err(|why| endpoint.report(why))
+    tokens.map_err(|error| endpoint.report(error))
 }
 
-fn key(method: &Method, client_nonce: &Credential) -> hmac::Key {
+/// Derives the key that signs the state of a login. Every server derives the same key.
+fn signing_key(method: &Method, client_nonce: &Credential) -> hmac::Key {
     let parts = serde_json::json!([method.name, method.config.client_secret, client_nonce]);
     hmac::Key::new(hmac::HMAC_SHA256, parts.to_string().as_bytes())
 }
 
-fn open(key: &hmac::Key, state: &str) -> Option<State> {
+/// Decodes the `state` parameter. Returns `None` if its signature is wrong or it has expired.
+fn verify_state(key: &hmac::Key, state: &str) -> Option<State> {
     let (content, signature) = state.split_once('.')?;
     hmac::verify(key, content.as_bytes(), &decode(signature)?).ok()?;
     let state: State = serde_json::from_slice(&decode(content)?).ok()?;
     (unix_time().as_secs() < state.until_s).then_some(state)
 }
 
-fn verifier(method: &Method, key: &hmac::Key, state: &State) -> Option<String> {
-    (method.config.uses_pkce != Some(false))
-        .then(|| encode(hmac::sign(key, state.nonce.as_bytes())))
+/// Derives the PKCE code verifier of a login. Returns `None` if the method has turned PKCE off.
+fn pkce_verifier(method: &Method, key: &hmac::Key, state: &State) -> Option<String> {
+    if method.config.uses_pkce == Some(false) {
+        return None;
+    }
+    Some(encode(hmac::sign(key, state.nonce.as_bytes())))
 }
 
-/// None unless it is a page of the web: a browser will open it.
-fn url(page: &str, fields: &[(&str, &str)]) -> Option<String> {
-    let sign = if page.contains('?') { '&' } else { '?' };
-    (page.starts_with("https://") || page.starts_with("http://"))
-        .then(|| format!("{page}{sign}{}", form(fields)))
+/// Appends query parameters to the URL of a provider's page. Returns `None` unless the scheme is
+/// HTTP or HTTPS, because a browser will open the result.
+fn browser_url(page: &str, fields: &[(&str, &str)]) -> Option<String> {
+    if !page.starts_with("https://") && !page.starts_with("http://") {
+        return None;
+    }
+    let separator = if page.contains('?') { '&' } else { '?' };
+    Some(format!("{page}{separator}{}", form(fields)))
 }
 
+/// Encodes fields as `name=value&name=value`, leaving out those with an empty value.
 fn form(fields: &[(&str, &str)]) -> String {
     let given = fields.iter().filter(|(_, value)| !value.is_empty());
     given
@@ -279,7 +297,7 @@ mod tests {
             });
             let content = encode(state.to_string());
             let signed = format!("{content}.{}", encode(hmac::sign(&key, content.as_bytes())));
-            assert_eq!(open(&key, &signed).is_some(), is_accepted, "{case}");
+            assert_eq!(verify_state(&key, &signed).is_some(), is_accepted, "{case}");
         }
     }
 }

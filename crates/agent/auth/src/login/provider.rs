@@ -1,5 +1,6 @@
-//! The keys and addresses that a provider publishes. They are fetched again from time to time, and
-//! when a signature fits none of the keys. A provider that fails for a while stops no login.
+//! Caches the keys and endpoints that an identity provider publishes. They are fetched again
+//! periodically, and when a signature matches none of the keys. While a provider is briefly
+//! unavailable, logins continue with the cached keys.
 //!
 //! Source: OpenID Connect Discovery 1.0.
 
@@ -16,19 +17,22 @@ use super::error::ProviderError;
 use super::fetch::{Endpoint, text};
 use super::keys::PublicKey;
 
+/// How long fetched keys are used before the provider is asked again.
 pub(super) const RENEW_AFTER: Duration = Duration::from_secs(300);
-/// Anybody can send a bad signature, and must not flood the provider by that.
+/// The shortest time between two fetches. A bad signature triggers a fetch, and anybody can send
+/// one, so without this pause they could flood the provider.
 pub(super) const FETCH_PAUSE: Duration = Duration::from_secs(1);
-/// Older keys are not trusted, even if the provider is down.
+/// Keys that were fetched longer ago than this are not trusted, even if the provider is down.
 const KEYS_AGE_MAX: Duration = Duration::from_secs(3600);
-/// With the limit of a fetch, this bounds the memory.
+/// The most providers in the cache. Together with the size limit of a fetch, this bounds memory.
 const PROVIDERS_MAX: usize = 128;
+/// The most keys that are kept from one provider.
 const KEYS_MAX: usize = 128;
 
 #[derive(Debug)]
 pub(super) struct Provider {
     pub keys: Vec<PublicKey>,
-    /// Null without OIDC discovery.
+    /// The provider's OIDC discovery document, or null if the method does not use discovery.
     pub discovery: Value,
     fetched_at: Instant,
 }
@@ -43,7 +47,7 @@ impl Provider {
 #[derive(Debug)]
 struct LastFetch {
     at: Instant,
-    /// After a failure, this has the earlier keys as long as they are trusted.
+    /// The outcome of the fetch. If it failed, this holds the earlier keys while they are trusted.
     result: FetchResult,
 }
 
@@ -55,11 +59,11 @@ impl LastFetch {
         let earlier = earlier.filter(|provider| provider.is_trusted(now));
         LastFetch {
             at: now,
-            result: fetched.or_else(|why| earlier.ok_or(why)),
+            result: fetched.or_else(|error| earlier.ok_or(error)),
         }
     }
 
-    /// True if logins use its result, and do not ask the provider again.
+    /// Returns true if this fetch is recent enough for a login to use, without fetching again.
     fn is_valid(&self, now: Instant, age_max: Duration) -> bool {
         match &self.result {
             Ok(provider) => now < self.at + age_max && provider.is_trusted(now),
@@ -68,31 +72,33 @@ impl LastFetch {
     }
 }
 
-/// By the settings of their methods.
+/// The last fetch from each provider, keyed by the JSON `Config` of its auth method.
 #[derive(Debug, Default)]
 pub(super) struct Providers(
     Mutex<Cache<Credential, Arc<tokio::sync::Mutex<Option<LastFetch>>>, PROVIDERS_MAX>>,
 );
 
 impl Providers {
-    /// The provider of a method. It is asked if the last attempt is older than `age_max`.
+    /// Returns the provider of an auth method, and fetches its keys again if the last attempt is
+    /// older than `age_max`.
     pub async fn of(
         &self,
         method: &Method,
         age_max: Duration,
     ) -> Result<Arc<Provider>, ProviderError> {
-        let place = {
-            let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            let place = all
-                .find(&method.details.config, |place| Some(place.clone()))
+        let slot = {
+            let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let slot = cache
+                .find(&method.details.config, |slot| Some(slot.clone()))
                 .unwrap_or_default();
-            all.insert(method.details.config.clone(), place.clone(), 1);
-            place
+            cache.insert(method.details.config.clone(), slot.clone(), 1);
+            slot
         };
-        let mut last = place.lock().await;
-        if let Some(last) = last
-            .as_ref()
-            .filter(|last| last.is_valid(Instant::now(), age_max))
+
+        // The lock is held during the fetch, so that concurrent logins share one request.
+        let mut last = slot.lock().await;
+        if let Some(last) = last.as_ref()
+            && last.is_valid(Instant::now(), age_max)
         {
             return last.result.clone();
         }
@@ -109,8 +115,11 @@ async fn fetch(method: &Method) -> Result<Provider, ProviderError> {
         discovery: Value::Null,
         fetched_at: Instant::now(),
     };
-    let of_keys = match config.discovery_url.trim_end_matches('/') {
-        _ if !provider.keys.is_empty() => return Ok(provider),
+    if !provider.keys.is_empty() {
+        return Ok(provider);
+    }
+
+    let keys_endpoint = match config.discovery_url.trim_end_matches('/') {
         "" => Endpoint::new(&config.keys_url, &config.keys_ca)?,
         issuer => {
             let url = format!("{issuer}/.well-known/openid-configuration");
@@ -123,8 +132,8 @@ async fn fetch(method: &Method) -> Result<Provider, ProviderError> {
             Endpoint::new(text(&provider.discovery, "/jwks_uri"), &config.discovery_ca)?
         }
     };
-    let set = of_keys.json(None, None).await?;
-    let keys = set
+    let key_set = keys_endpoint.json(None, None).await?;
+    let keys = key_set
         .get("keys")
         .and_then(Value::as_array)
         .ok_or(ProviderError::NoKeySet)?;

@@ -1,4 +1,4 @@
-//! Counts the memory of a response while it is made, for those whose size is unknown until then.
+//! Accounts for the memory of a response while it is built, if its size is not known in advance.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::fragments::list_end;
 use crate::error::ANSWERS_BUSY;
 use crate::{Api, Call, HttpError};
 
-/// A part of the budget for long responses, until it is dropped.
+/// The share of the memory budget for large responses that one response holds while it is built.
 pub struct AnswerMemory {
     budgets: Budgets,
     transfer: Arc<Transfer>,
@@ -37,34 +37,42 @@ impl AnswerMemory {
         }
     }
 
-    /// It does not wait for others, since its caller already holds memory.
+    /// Accounts for `bytes` more bytes. This never waits for other requests to free memory, because
+    /// the caller already holds some itself.
     ///
     /// # Errors
-    /// 429 while others hold the memory, and 400 if it would not suffice without them.
+    /// 429 if other requests hold the memory; 400 if the response is too large even without them.
     pub fn add(&mut self, bytes: usize) -> Result<(), HttpError> {
         self.bytes += bytes;
-        if self.bytes > self.reserved_bytes {
-            let bytes_max = ANSWERS_BYTES_MAX.max(tribune_os::machine::allowance::bytes() / 3);
-            if self.bytes > bytes_max {
-                return Err(HttpError::bad(format!(
-                    "the response would need more than {} MiB of memory, {OVER_LIMIT} for this \
-                     agent: ask for less, or give the agent more memory",
-                    bytes_max >> 20
-                )));
-            }
-            self.reserved_bytes = self.bytes + ANSWER_BYTES_FREE;
-            let new = || self.budgets.answer_reservation(&self.transfer);
-            let reservation = self.reservation.get_or_insert_with(new);
-            let bytes = self.reserved_bytes;
-            if !reservation.grow_alone_to(bytes) && !reservation.grow_to(bytes) {
-                return Err(HttpError::busy(ANSWERS_BUSY));
-            }
+        if self.bytes <= self.reserved_bytes {
+            return Ok(());
+        }
+
+        let bytes_max = ANSWERS_BYTES_MAX.max(tribune_os::machine::allowance::bytes() / 3);
+        if self.bytes > bytes_max {
+            return Err(HttpError::bad(format!(
+                "the response would need more than {} MiB of memory, {OVER_LIMIT} for this \
+                 agent: ask for less, or give the agent more memory",
+                bytes_max >> 20
+            )));
+        }
+
+        self.reserved_bytes = self.bytes + ANSWER_BYTES_FREE;
+        let reservation = self
+            .reservation
+            .get_or_insert_with(|| self.budgets.answer_reservation(&self.transfer));
+        let bytes = self.reserved_bytes;
+        let has_grown = reservation.grow_alone_to(bytes) || reservation.grow_to(bytes);
+        if !has_grown {
+            return Err(HttpError::busy(ANSWERS_BUSY));
         }
         Ok(())
     }
 
+    /// Encodes a value as a JSON reply that keeps the reserved memory until it is sent.
+    ///
     /// # Errors
-    /// As for [`AnswerMemory::add`].
+    /// If there is not enough memory, as for [`AnswerMemory::add`].
     pub fn json(self, value: &impl Serialize) -> Result<Reply, HttpError> {
         let body = to_json(value, self.layout);
         self.encoded(body)
@@ -79,29 +87,31 @@ impl AnswerMemory {
         })
     }
 
-    /// A list in the order of the keys. Only one item at a time needs to exist in decoded form.
+    /// Encodes items as a JSON list, sorted by their keys. Each item is encoded as it arrives, so
+    /// only one has to exist in decoded form at a time.
     ///
     /// # Errors
-    /// As for [`AnswerMemory::add`].
+    /// If there is not enough memory, as for [`AnswerMemory::add`].
     pub fn list<K: Ord, T: Serialize>(
         mut self,
         items: impl IntoIterator<Item = (K, T)>,
     ) -> Result<Reply, HttpError> {
         let mut parts = Vec::new();
         for (key, item) in items {
-            let alone = to_json(&[item], self.layout);
-            parts.push((key, self.part(&alone)?));
+            let singleton = to_json(&[item], self.layout);
+            parts.push((key, self.part(&singleton)?));
         }
         parts.order_by(|(one, _), (other, _)| one.cmp(other));
         self.joined(parts.into_iter().map(|(_, part)| part).collect())
     }
 
-    /// Takes the bytes of an item out of a list that has only this item, and counts them.
-    fn part(&mut self, alone: &[u8]) -> Result<Box<[u8]>, HttpError> {
-        /// A key, and a place in the list of parts.
+    /// Extracts the JSON of an item from a list with only that item, and accounts for its memory.
+    fn part(&mut self, singleton: &[u8]) -> Result<Box<[u8]>, HttpError> {
+        /// The overhead of one item: its sort key, and its entry in the list of parts.
         const PART_BYTES: usize = 128;
-        let end = alone.len().saturating_sub(list_end(self.layout).len());
-        let part = alone.get(1..end).unwrap_or_default();
+        let end = singleton.len().saturating_sub(list_end(self.layout).len());
+        let part = singleton.get(1..end).unwrap_or_default();
+        // The bytes count twice, because they are copied once more when the parts are joined.
         self.add(PART_BYTES + 2 * part.len())?;
         Ok(part.into())
     }

@@ -1,4 +1,4 @@
-//! What the load balancers do, for the API and the metrics.
+//! Exposes the state of the running load balancers to the API and to the metrics.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use tribune_routes::report::{Health, RoutesQuery, RoutesReport, UrlReport};
 
 use crate::HttpError;
 
-/// The running load balancers. A clone shows the same ones.
+/// The observers of the running load balancers. All clones share the same list.
 #[derive(Clone, Default)]
 pub struct Observers(Arc<ArcSwap<Vec<Box<dyn Observer>>>>);
 
-/// Reads what one running load balancer does. Only a front door has a table of routes, so a plain
-/// balancer returns `None` from the methods about them.
+/// Reads the state of one running load balancer. Only a front door (a balancer with a route table)
+/// has routes, so a plain balancer returns `None` from the methods about them.
 pub trait Observer: Send + Sync {
     /// The load balancer's services, with their instances.
     fn status(&self) -> Vec<BalancedService>;
@@ -25,13 +25,14 @@ pub trait Observer: Send + Sync {
     /// One row for each listener, without instances.
     fn listeners(&self) -> Vec<BalancedService>;
 
-    /// The address of its first listener, and the state of its routes.
+    /// Returns the address of a front door's first listener, and the health of its routes.
     fn health(&self) -> Option<(SocketAddr, Health)>;
 
-    /// The rows of its table that the query selects.
+    /// Returns the rows of a front door's route table that the query selects.
     fn routes(&self, query: &RoutesQuery) -> Option<RoutesReport>;
 
-    /// What it would do with a request. Fails if the URL is not valid, or no listener is for it.
+    /// Explains what a front door would do with a request. Fails if the URL is invalid, or if no
+    /// listener would receive it.
     fn explain(&self, question: &Question) -> Option<Result<UrlReport, QuestionError>>;
 }
 
@@ -42,7 +43,7 @@ impl std::fmt::Debug for Observers {
 }
 
 impl Observers {
-    /// Reports list the load balancers in this order.
+    /// Replaces the list of load balancers. Reports list them in the given order.
     pub fn replace(&self, observers: Vec<Box<dyn Observer>>) {
         self.0.store(Arc::new(observers));
     }
@@ -56,8 +57,8 @@ impl Observers {
             .collect()
     }
 
-    /// One row for each load balancer, without instances. It includes those that choose the service
-    /// by the host of a request, which have no status before their first one.
+    /// Returns one row for each listener, without instances. Unlike `status`, this includes a
+    /// balancer that picks the service by the request's host and has not had a request yet.
     pub fn listeners(&self) -> Vec<BalancedService> {
         self.0
             .load_full()
@@ -66,7 +67,7 @@ impl Observers {
             .collect()
     }
 
-    /// The table of each front door.
+    /// Returns the rows that `query` selects from the route table of each front door.
     pub fn tables(&self, query: &RoutesQuery) -> Vec<RoutesReport> {
         self.0
             .load_full()
@@ -75,32 +76,25 @@ impl Observers {
             .collect()
     }
 
-    /// The same for the parameters `search`, `offset` and `limit`.
+    /// Returns the rows of each front door's route table that the parameters `search`, `offset` and
+    /// `limit` select.
     ///
     /// # Errors
-    /// 400 if a number is not valid.
+    /// 400 if `offset` or `limit` is not a valid number.
     pub fn routes(&self, params: &Params) -> Result<Vec<RoutesReport>, HttpError> {
-        let number = |name: &str| {
-            let invalid = |_| HttpError::bad(format!("{name} must be a whole number, 0 or more"));
-            params
-                .find(name)
-                .map(|text| text.parse::<usize>().map_err(invalid))
-                .transpose()
+        let query = RoutesQuery {
+            search: params.get("search").to_owned(),
+            offset: number_param(params, "offset")?.unwrap_or(0),
+            limit: number_param(params, "limit")?,
         };
-        let search = params.get("search").to_owned();
-        let offset = number("offset")?.unwrap_or(0);
-        Ok(self.tables(&RoutesQuery {
-            search,
-            offset,
-            limit: number("limit")?,
-        }))
+        Ok(self.tables(&query))
     }
 
-    /// What each front door with a listener for the request would do with it. If the URL has the
-    /// port of some, only they count.
+    /// Explains what each front door would do with the request that the parameters describe. If
+    /// some front doors listen on the port in the URL, only those are reported.
     ///
     /// # Errors
-    /// 400 if the parameters describe no request, or none for these front doors.
+    /// 400 if the parameters are invalid, or if no front door would receive the request.
     pub fn explain(&self, params: &Params) -> Result<Vec<UrlReport>, HttpError> {
         let question = question(params)?;
         let mut reports = Vec::new();
@@ -112,9 +106,12 @@ impl Observers {
                 None => {}
             }
         }
-        if let Some(error) = refusal.filter(|_| reports.is_empty()) {
+        if reports.is_empty()
+            && let Some(error) = refusal
+        {
             return Err(HttpError::bad(error.to_string()));
         }
+
         let port = question
             .url
             .parse::<hyper::Uri>()
@@ -132,51 +129,61 @@ impl Observers {
     /// Adds gauges for each front door and each instance.
     pub fn register(&self, registry: &Registry) {
         let balancers = self.clone();
-        registry.compute(move |gauges| {
-            let running = balancers.0.load_full();
-            for (address, health) in running.iter().filter_map(|observer| observer.health()) {
-                let labels = vec![("balancer", address.to_string())];
-                let gauge = |(name, value)| ComputedGauge {
+        registry.compute(move |gauges| balancers.add_gauges(gauges));
+    }
+
+    fn add_gauges(&self, gauges: &mut Vec<ComputedGauge>) {
+        let running = self.0.load_full();
+        for (address, health) in running.iter().filter_map(|observer| observer.health()) {
+            let labels = vec![("balancer", address.to_string())];
+            for (name, value) in health_values(health) {
+                let labels = labels.clone();
+                gauges.push(ComputedGauge {
                     name,
-                    labels: labels.clone(),
+                    labels,
                     value,
-                };
-                gauges.extend(health_values(health).map(gauge));
+                });
             }
-            for BalancedService {
-                listen,
-                service,
-                instances,
-                ..
-            } in balancers.status()
-            {
-                for instance in instances {
-                    let id = format!("{}/{}", instance.node, instance.id);
-                    let labels = vec![
-                        ("balancer", listen.clone()),
-                        ("service", service.clone()),
-                        ("instance", id),
-                    ];
-                    let gauge = |(name, value)| ComputedGauge {
+        }
+
+        for balanced in self.status() {
+            for instance in &balanced.instances {
+                let labels = vec![
+                    ("balancer", balanced.listen.clone()),
+                    ("service", balanced.service.clone()),
+                    ("instance", format!("{}/{}", instance.node, instance.id)),
+                ];
+                for (name, value) in instance_values(instance) {
+                    let labels = labels.clone();
+                    gauges.push(ComputedGauge {
                         name,
-                        labels: labels.clone(),
+                        labels,
                         value,
-                    };
-                    gauges.extend(values(&instance).map(gauge));
+                    });
                 }
             }
-        });
+        }
     }
 }
 
+fn number_param(params: &Params, name: &str) -> Result<Option<usize>, HttpError> {
+    params
+        .find(name)
+        .map(str::parse)
+        .transpose()
+        .map_err(|_| HttpError::bad(format!("{name} must be a whole number, 0 or more")))
+}
+
+fn parse_header(text: &str) -> Result<(String, String), HttpError> {
+    let (name, value) = text
+        .split_once(':')
+        .ok_or_else(|| HttpError::bad("a header must have the form NAME: VALUE"))?;
+    Ok((name.trim().to_ascii_lowercase(), value.trim().to_owned()))
+}
+
+/// Parses the parameters that describe the request to explain.
 fn question(params: &Params) -> Result<Question, HttpError> {
     let given = |name| params.find(name).filter(|text| !text.is_empty());
-    let header = |text: &str| {
-        let (name, value) = text
-            .split_once(':')
-            .ok_or_else(|| HttpError::bad("a header must have the form NAME: VALUE"))?;
-        Ok((name.trim().to_ascii_lowercase(), value.trim().to_owned()))
-    };
     let client = given("client").map(str::parse).transpose();
     Ok(Question {
         url: given("url")
@@ -185,7 +192,7 @@ fn question(params: &Params) -> Result<Question, HttpError> {
         method: params.get("method").to_ascii_uppercase(),
         headers: params
             .all("header")
-            .map(header)
+            .map(parse_header)
             .collect::<Result<_, HttpError>>()?,
         client: client.map_err(|_| HttpError::bad("client must be an IP address"))?,
         listener: given("listener").map(str::to_owned),
@@ -207,7 +214,7 @@ fn health_values(health: Health) -> [(&'static str, f64); 4] {
     ]
 }
 
-fn values(instance: &BalancedInstance) -> [(&'static str, f64); 6] {
+fn instance_values(instance: &BalancedInstance) -> [(&'static str, f64); 6] {
     let seconds = |time: tribune_api::duration::GoDuration| time.to_std().as_secs_f64();
     [
         ("load_balancer.requests", count_as_f64(instance.requests)),

@@ -1,5 +1,5 @@
-//! What the clients of one agent share: the memory for long targets, bodies and answers, and the
-//! permits for expensive requests.
+//! The resources that all HTTP clients of one agent share: memory for long request targets (path
+//! and query), request bodies and responses, and permits for expensive requests.
 
 use std::sync::Arc;
 
@@ -10,11 +10,12 @@ use tribune_http_server::reply::{ANSWER_BYTES_FREE, ANSWER_ROOM_TIME_MAX, ANSWER
 
 use crate::error::{ANSWERS_BUSY, HttpError};
 
-/// The memory budget for all requests with a long target.
+/// The total memory for all requests whose path and query are long.
 const TARGETS_BYTES_MAX: usize = 64 << 20;
 /// The most archives that an agent unpacks at a time. Further restores are refused.
 const RESTORES_MAX: usize = 2;
-/// The most pages for browsers without scripts that an agent renders at a time. Others wait.
+/// The most pages for browsers without JavaScript that an agent renders at a time. Further requests
+/// wait.
 const NO_SCRIPT_PAGES_MAX: usize = 4;
 
 #[derive(Clone)]
@@ -37,9 +38,9 @@ impl Budgets {
         }
     }
 
-    /// Reserves memory for an answer of about so many bytes, before the answer is made. Otherwise
-    /// many answers that wait for memory would together exceed the budget. A short answer needs
-    /// none.
+    /// Reserves memory for a response of roughly `bytes` bytes before it is built. If responses
+    /// were built first, those that wait for memory could together exceed the budget. Returns
+    /// `None` for a small response, which needs no reservation.
     ///
     /// # Errors
     /// 429 if no memory becomes free in time.
@@ -53,18 +54,18 @@ impl Budgets {
                 return Ok(None);
             }
             let mut reservation = self.answer_reservation(transfer);
-            if reservation
+            let has_grown = reservation
                 .grow_to_within(bytes, ANSWER_ROOM_TIME_MAX)
-                .await
-            {
-                return Ok(Some(reservation));
+                .await;
+            if !has_grown {
+                return Err(HttpError::busy(ANSWERS_BUSY));
             }
-            Err(HttpError::busy(ANSWERS_BUSY))
+            Ok(Some(reservation))
         }
     }
 
-    /// A reservation for an answer that the server is about to make. Until the answer is ready, the
-    /// client cannot read, and does not count as slow.
+    /// Creates an empty reservation for a response that is about to be built. The client has
+    /// nothing to read until then, so it does not count as slow.
     pub fn answer_reservation(&self, transfer: &Arc<Transfer>) -> Reservation {
         let reservation = self.answers.reservation(transfer);
         reservation.client_is_done();

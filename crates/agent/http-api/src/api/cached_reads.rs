@@ -1,5 +1,5 @@
-//! The cache headers of answers to requests with `cached`. Their age is zero while the cluster has
-//! a leader.
+//! The `X-Cache` and `Age` headers of responses to requests with the `cached` parameter. The age is
+//! zero while the cluster has a leader.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -8,19 +8,19 @@ use std::sync::{Mutex, PoisonError};
 use hyper::header::{AGE, HeaderName, HeaderValue};
 use tribune_http_server::reply::Reply;
 
-/// The most reads with `cached` to remember. Others count as new.
+/// The most distinct `cached` reads that are remembered. Any further read always counts as a miss.
 const READS_MAX: usize = 4096;
 
 pub const CACHE: HeaderName = HeaderName::from_static("x-cache");
 
-/// The hashes of earlier reads with `cached`. A collision only makes a header wrong.
+/// The hashes of earlier `cached` reads. A hash collision only causes a wrong `X-Cache` header.
 #[derive(Debug, Default)]
 pub struct CachedReads(Mutex<BTreeSet<u64>>);
 
 /// The value of `X-Cache`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cached {
-    /// The request has no `cached`.
+    /// The request has no `cached` parameter, so the header is not sent.
     No,
     Miss,
     Hit,
@@ -48,6 +48,7 @@ impl CachedReads {
 }
 
 impl Cached {
+    /// Adds the cache headers to a reply. An answer with an age always counts as a hit.
     pub fn put(self, reply: Reply, age_s: u64) -> Reply {
         match self {
             Cached::No => reply,

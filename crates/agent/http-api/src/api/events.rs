@@ -5,10 +5,12 @@ use std::collections::VecDeque;
 use tokio::sync::watch;
 use tribune_api::event::UserEvent;
 
+/// How many recent events an agent keeps.
+///
 /// Source: Consul 2.1 documentation, `consul event`.
 pub const EVENTS_MAX: usize = 256;
 
-/// The last events that concern this agent, oldest first. Each has at most `EVENT_BYTES_MAX`.
+/// The latest user events for this agent, oldest first. `EVENT_BYTES_MAX` limits each one's size.
 #[derive(Debug, Default)]
 pub struct EventRing(pub watch::Sender<VecDeque<UserEvent>>);
 
@@ -22,6 +24,7 @@ impl EventRing {
         });
     }
 
+    /// Returns the events with this name, or all events if the name is empty.
     pub fn list(&self, name: &str) -> Vec<UserEvent> {
         let wanted = |event: &&UserEvent| name.is_empty() || event.name == name;
         self.0.borrow().iter().filter(wanted).cloned().collect()

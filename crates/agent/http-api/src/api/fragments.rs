@@ -1,7 +1,7 @@
 //! Caches the JSON of rows: if one row of a list changes, the bytes of the others are reused.
 //!
-//! Invariant: a fragment is only used for the rows that it was made of. Rows are immutable, and a
-//! fragment keeps its rows alive, so equal pointers mean equal rows.
+//! Invariant: a fragment is used only for the rows that it was encoded from. Rows are immutable,
+//! and a fragment keeps its rows alive, so equal pointers mean equal rows.
 
 use std::iter;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,18 +18,19 @@ use crate::convert;
 /// The most bytes of all fragments, including their overhead.
 pub const FRAGMENTS_BYTES_MAX: usize = 16 << 20;
 
-/// A shorter list is quick to encode, and its cached answer has the same bytes.
+/// The fragments of a list with fewer items than this are not cached. Such a list is quick to
+/// encode, and its shared answer already caches the same bytes.
 pub const PIECES_MIN: usize = 32;
 
 /// The overhead of a fragment: its map entry, and the list of its rows' pointers.
 const FRAGMENT_OVERHEAD_BYTES: usize = 192;
 
-/// A row in the form of one endpoint.
+/// One item of a JSON list: its rows, and the form in which an endpoint shows them.
 #[derive(Clone, Debug)]
 pub enum Piece {
     /// An instance with its node and checks.
     Health(Instance),
-    /// An instance and its node, flat.
+    /// An instance and its node, flattened into one object as in `/v1/catalog/service/`.
     Service(Instance),
     Check(Arc<CheckRow>),
     Node(Arc<NodeRow>),
@@ -38,9 +39,11 @@ pub enum Piece {
 #[derive(Debug, Default)]
 pub struct Fragments(Mutex<Cache<Key, Fragment, FRAGMENTS_BYTES_MAX>>);
 
-/// The address of a piece's main row, whether the piece is flat, and whether it is pretty.
+/// The cache key of a fragment: the memory address of its main row, whether it is a
+/// `Piece::Service`, and whether its JSON is pretty-printed.
 type Key = (usize, bool, bool);
 
+/// The cached JSON of one item of a list.
 #[derive(Debug)]
 struct Fragment {
     piece: Piece,
@@ -48,62 +51,71 @@ struct Fragment {
 }
 
 impl Fragment {
-    /// Its bytes, if it was made of the same rows. The key ensures that the form is the same.
+    /// Returns the cached JSON if it was encoded from the same rows as `piece`. The cache key
+    /// already ensures that the form and the layout match.
     fn bytes_of(&self, piece: &Piece) -> Option<Bytes> {
-        self.piece
-            .rows()
-            .eq(piece.rows())
-            .then(|| self.bytes.clone())
+        let has_same_rows = self.piece.rows().eq(piece.rows());
+        has_same_rows.then(|| self.bytes.clone())
     }
 }
 
 impl Fragments {
-    /// A JSON list of pieces; None if `has_room` returns false for its bytes. `keeps` is false for
-    /// rows that no other answer has.
+    /// Encodes pieces as a JSON list, reusing cached fragments. Returns `None` as soon as
+    /// `has_room` refuses the memory that is needed. `should_cache` is false for rows that no other
+    /// answer shares, whose fragments could never be reused.
     pub fn list(
         &self,
         pieces: Vec<Piece>,
         layout: Layout,
-        keeps: bool,
+        should_cache: bool,
         has_room: &mut dyn FnMut(usize) -> bool,
     ) -> Option<Bytes> {
         let mut cache = self.lock();
         let find = |piece: &Piece| cache.find(&piece.key(layout), |found| found.bytes_of(piece));
         let found: Vec<_> = pieces.iter().map(find).collect();
         drop(cache);
+
         let mut parts = Vec::new();
-        let mut made = Vec::new();
-        let mut bytes = 0;
+        let mut new_fragments = Vec::new();
+        let mut total_bytes = 0;
         for (piece, found) in pieces.into_iter().zip(found) {
-            let part = found.unwrap_or_else(|| {
-                let bytes = piece.render(layout);
-                made.extend(keeps.then(|| Fragment {
-                    piece,
-                    bytes: bytes.clone(),
-                }));
-                bytes
-            });
-            bytes += part.len();
+            let part = match found {
+                Some(bytes) => bytes,
+                None => {
+                    let bytes = piece.render(layout);
+                    if should_cache {
+                        new_fragments.push(Fragment {
+                            piece,
+                            bytes: bytes.clone(),
+                        });
+                    }
+                    bytes
+                }
+            };
+            total_bytes += part.len();
             parts.push(part);
-            // The parts, and the joined list.
-            if !has_room(2 * bytes) {
+            // The bytes exist twice: in the parts, and in the joined list.
+            if !has_room(2 * total_bytes) {
                 return None;
             }
         }
+
         let mut cache = self.lock();
-        for fragment in made {
-            // It also keeps its rows, after the state has replaced them.
+        for fragment in new_fragments {
+            // A fragment counts double, because it also keeps its rows alive after the state has
+            // replaced them.
             let bytes = 2 * fragment.bytes.len() + FRAGMENT_OVERHEAD_BYTES;
             cache.insert(fragment.piece.key(layout), fragment, bytes);
         }
         drop(cache);
+
         parts.push(match (parts.is_empty(), layout) {
             (false, _) => Bytes::from_static(list_end(layout)),
             (true, Layout::Compact) => Bytes::from_static(b"[]"),
             (true, Layout::Pretty) => Bytes::from_static(b"[]\n"),
         });
         let mut list = parts.concat();
-        // Replaces the first comma.
+        // Every part starts with a comma. The first one becomes the opening bracket.
         if let Some(first) = list.first_mut() {
             *first = b'[';
         }
@@ -120,7 +132,7 @@ impl Fragments {
 }
 
 impl Piece {
-    /// The addresses of its rows, the main one first.
+    /// Returns the memory addresses of the piece's rows, starting with its main row.
     pub fn rows(&self) -> impl Iterator<Item = usize> {
         let (main, node, checks) = match self {
             Piece::Health(instance) => (
@@ -150,7 +162,7 @@ impl Piece {
         )
     }
 
-    /// Its bytes within a list, including the comma before it.
+    /// Encodes the piece as an item of a JSON list, including the comma before it.
     fn render(&self, layout: Layout) -> Bytes {
         let mut list = match self {
             Piece::Health(instance) => to_json(&[health(instance)], layout),
@@ -179,7 +191,7 @@ pub(super) fn list_end(layout: Layout) -> &'static [u8] {
     }
 }
 
-/// An instance in the form of the health endpoints.
+/// Converts an instance to the JSON type of the health endpoints.
 pub fn health(instance: &Instance) -> CheckServiceNode {
     CheckServiceNode {
         node: (&*instance.node).into(),

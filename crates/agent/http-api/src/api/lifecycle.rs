@@ -1,5 +1,5 @@
 //! How a request reloads or stops the agent, and how long requests end when it stops.
-//! Invariant: at most `STREAMS_MAX` answers are streams that do not end by themselves.
+//! Invariant: at most `STREAMS_MAX` responses are streams that do not end by themselves.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use tribune_base::task::{Task, boxed};
 
 use crate::error::HttpError;
 
-/// The most streams of logs and metrics of all clients. A further one ends the oldest stream of the
-/// address with the most streams, so that no client can block an operator's access to the log.
+/// The most log and metrics streams of all clients together. One more closes the oldest stream of
+/// the address that has the most, so that no client can block an operator's access to the log.
 pub const STREAMS_MAX: usize = 64;
 
 #[derive(Clone, Debug)]
@@ -39,14 +39,14 @@ impl Lifecycle {
         }
     }
 
-    /// A slot for one more stream. The slot is cancelled when the agent stops or another stream
-    /// needs it.
+    /// Takes a slot for one more stream. The slot is cancelled when the agent stops or another
+    /// stream needs it.
     pub fn open_stream(&self, client: IpAddr) -> ClientSlot {
         self.open.take(client, self.ending.child_token())
     }
 
-    /// Waits for a change of data or permissions. False if the deadline passes or the agent stops
-    /// first.
+    /// Waits until the data or the caller's permissions change. Returns false if the deadline
+    /// passes or the agent stops first.
     pub async fn changed<T>(
         &self,
         deadline: Instant,
@@ -62,7 +62,7 @@ impl Lifecycle {
     }
 }
 
-/// The threads for long work.
+/// A separate runtime for work that may take long, so that it does not delay other requests.
 #[derive(Clone, Debug)]
 pub struct LongWork(pub Handle);
 
@@ -79,7 +79,8 @@ impl LongWork {
         self.run_boxed(boxed(work))
     }
 
-    /// Like [`Self::run`], for work that is already boxed. Compiled once for each type of result.
+    /// Like [`Self::run`], for work that is already boxed. The box lets this function be compiled
+    /// once for each result type, instead of once for each future.
     pub(crate) async fn run_boxed<T: Send + 'static>(&self, work: Task<T>) -> Result<T, HttpError> {
         let (done, mut result) = oneshot::channel();
         let task = self
@@ -93,8 +94,8 @@ impl LongWork {
     }
 }
 
-/// A request to reload the configuration. The answer is empty, or the reason why the old
-/// configuration is still active.
+/// A request to reload the configuration, which is the channel for its result. After an error, the
+/// old configuration is still active.
 pub type ReloadRequest = oneshot::Sender<Result<(), ReloadError>>;
 
 /// Why a reload has failed. Any part of the agent may be the cause.
@@ -102,7 +103,7 @@ pub type ReloadRequest = oneshot::Sender<Result<(), ReloadError>>;
 #[error(transparent)]
 pub struct ReloadError(#[from] tribune_base::Failure);
 
-/// The most reloads that wait. Each one reads the same files.
+/// The most reload requests that may be queued. The limit is low, as all read the same files.
 pub const RELOADS_MAX: usize = 16;
 
 #[cfg(test)]

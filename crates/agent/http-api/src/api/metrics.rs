@@ -1,5 +1,5 @@
-//! Counts requests: the time of each route, requests and results of catalog endpoints, and requests
-//! for services. A series begins with its first request.
+//! Metrics of the HTTP API: the latency of each route, the requests and results of catalog routes,
+//! and the queries for each service. A series appears with its first request.
 //! Invariant: the number of series is limited: labels come from the table of routes, and
 //! [`CounterFamily`] limits the names of services.
 //!
@@ -14,7 +14,7 @@ use tribune_metrics::{Counter, CounterFamily, Registry, Sample};
 
 use crate::api::cached_reads::CACHE;
 
-/// The methods that routes have.
+/// The HTTP methods that routes use. Latency is measured separately for each of them.
 const METHODS: [Method; 5] = [
     Method::GET,
     Method::PUT,
@@ -23,7 +23,7 @@ const METHODS: [Method; 5] = [
     Method::OPTIONS,
 ];
 
-/// See the module.
+/// The request metrics of all routes. Its methods identify a route by its index in the route table.
 #[derive(Debug)]
 pub struct HttpMetrics {
     registry: Registry,
@@ -35,14 +35,15 @@ pub struct HttpMetrics {
 struct RouteMetrics {
     pattern: &'static str,
     times: [OnceLock<Sample>; METHODS.len()],
-    /// Requests, successes and errors of a catalog endpoint.
+    /// For a catalog route, the counters of requests, successes and errors.
     endpoint: Option<[Counter; 3]>,
-    /// Requests for services by name, and those that found none.
+    /// For a route that looks up a service, two counters per service name: all queries, and queries
+    /// that found no instance.
     services: Option<[CounterFamily; 2]>,
 }
 
 impl HttpMetrics {
-    /// The counters of a node's HTTP API.
+    /// Creates the metrics for the routes with these patterns.
     pub fn new(
         registry: &Registry,
         node: &str,
@@ -76,16 +77,16 @@ impl HttpMetrics {
         let Some(metrics) = self.routes.get(route) else {
             return;
         };
-        let at = METHODS.iter().position(|known| known == method);
-        if let Some(cell) = at.and_then(|at| metrics.times.get(at)) {
-            let labels = || {
-                vec![
+        let method_index = METHODS.iter().position(|known| known == method);
+        if let Some(cell) = method_index.and_then(|index| metrics.times.get(index)) {
+            let sample = cell.get_or_init(|| {
+                let labels = vec![
                     ("method", method.to_string()),
                     ("path", label(metrics.pattern)),
-                ]
-            };
-            cell.get_or_init(|| self.registry.sample("api.http", labels()))
-                .record_time(took);
+                ];
+                self.registry.sample("api.http", labels)
+            });
+            sample.record_time(took);
         }
         if let Some([requests, successes, errors]) = &metrics.endpoint {
             requests.incr();
@@ -104,7 +105,7 @@ impl HttpMetrics {
         }
     }
 
-    /// Counts a request for a service by name. An empty list says that there is none.
+    /// Counts a query for a service. A reply with an empty list also counts as "not found".
     pub fn count_service_read(&self, route: usize, service: &str, reply: &Reply) {
         let services = self
             .routes
@@ -120,7 +121,7 @@ impl HttpMetrics {
         }
     }
 
-    /// True if requests to this route name a service.
+    /// Returns true if this route looks up a service by name, and counts the queries for each.
     pub fn names_service(&self, route: usize) -> bool {
         self.routes
             .get(route)
@@ -128,7 +129,8 @@ impl HttpMetrics {
     }
 }
 
-/// `/v1/kv/` as `v1.kv._`: a placeholder stands for what follows.
+/// Converts a route's pattern to a metric label. `/v1/kv/` becomes `v1.kv._`, in which the
+/// underscore stands for the rest of the path.
 fn label(pattern: &str) -> String {
     let path = pattern.trim_start_matches('/').replace('/', ".");
     if path.ends_with('.') {
@@ -138,7 +140,7 @@ fn label(pattern: &str) -> String {
     }
 }
 
-/// A pattern, and the names of its requests, successes and errors.
+/// Pairs a route's pattern with the names of its counters for requests, successes and errors.
 macro_rules! endpoint {
     ($pattern:literal, $name:literal) => {
         (

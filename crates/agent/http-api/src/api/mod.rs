@@ -49,14 +49,16 @@ use crate::meta::Meta;
 use crate::options::Options;
 use crate::route::{Route, UI_PATTERN};
 
-/// The data that all handlers use. A clone with another configuration shares the rest.
+/// The state that all handlers use. A reload makes a clone with the new configuration, which shares
+/// everything else with the old value.
 #[derive(Clone, SendSync)]
 pub struct Api {
     pub config: Arc<RuntimeConfig>,
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
     pub cluster: Arc<dyn Cluster>,
     pub events: Arc<EventRing>,
-    /// The agent's own services and checks; absent on a server without them.
+    /// The agent's own services and checks. This is `None` on a server that does not manage any,
+    /// and in the `Api` for another datacenter.
     pub local: Option<Local>,
     pub membership: Membership,
     pub security: Security,
@@ -64,23 +66,23 @@ pub struct Api {
     pub lifecycle: Lifecycle,
     pub long_work: LongWork,
     pub(crate) router: Arc<Router>,
-    /// What this node has applied, and who follows keys here.
+    /// Tracks which keys this node has applied, and which clients watch keys through this agent.
     pub reports: Arc<crate::api::reports::Reports>,
     pub budgets: Budgets,
     pub caches: Arc<Caches>,
     pub relays: Arc<relays::Relays>,
 }
 
-/// What `dispatch` needs before and after a handler.
+/// The route table, and the other state that `dispatch` needs before and after a handler.
 pub(crate) struct Router {
     pub routes: &'static [Route],
     pub mux: Mux,
     pub requests: HttpMetrics,
-    /// Reads the rest of bodies that were refused.
+    /// The tasks that read and discard the rest of the bodies of refused requests.
     pub lingering: TaskTracker,
 }
 
-/// Results that later requests reuse.
+/// The caches in which handlers keep results for later requests.
 #[derive(Default)]
 pub struct Caches {
     pub reads: CachedReads,
@@ -135,7 +137,7 @@ impl Api {
         }
     }
 
-    /// The same with another configuration.
+    /// Returns a clone that uses another configuration.
     #[must_use]
     pub fn with_config(&self, config: Arc<RuntimeConfig>) -> Self {
         Api {
@@ -145,10 +147,11 @@ impl Api {
         }
     }
 
-    /// The same for another datacenter; none if there is no such datacenter.
+    /// Returns an `Api` that serves requests from the servers of another datacenter, or `None` if
+    /// there is no datacenter with that name.
     ///
     /// # Errors
-    /// If no server can say whether there is, or several clusters have its name.
+    /// If no server can tell whether the datacenter exists, or if several clusters have its name.
     pub fn in_datacenter<'a>(
         &'a self,
         name: &'a str,
@@ -165,15 +168,18 @@ impl Api {
             Err(error) => {
                 let conflicts = federation.name_conflicts().await;
                 let conflict = conflicts.iter().find(|conflict| conflict.is_about(name));
-                return Err(
-                    conflict.map_or(error.into(), |why| HttpError::internal(why.to_string()))
-                );
+                return Err(match conflict {
+                    Some(conflict) => HttpError::internal(conflict.to_string()),
+                    None => error.into(),
+                });
             }
             Ok(cluster) => cluster,
         };
+
         let mut config = RuntimeConfig::clone(&self.config);
         config.node.datacenter = name.to_lowercase();
-        // Its servers say what a caller may do, whatever this agent's own setting is.
+        // The other datacenter's servers decide what a caller may do, even if access control is
+        // off on this agent.
         config.security.acl_enabled = true;
         let membership = Membership {
             is_remote: true,
@@ -190,7 +196,7 @@ impl Api {
         }))
     }
 
-    /// The handle for the certificates and the proxies of this agent's services.
+    /// Creates the handle that manages the certificates and proxies of this agent's services.
     pub fn mesh(&self) -> MeshControl {
         let RuntimeConfig {
             node,
@@ -232,7 +238,7 @@ impl Api {
         }
     }
 
-    /// This agent's datacenter first, and then the nearest.
+    /// Lists the known datacenters: this agent's first, then the others from nearest to farthest.
     pub fn datacenter_names(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move {
             match &self.membership.federation {
@@ -251,19 +257,19 @@ impl Api {
         typed: TypedQuery<T, impl Into<Query>>,
         options: &Options,
     ) -> Result<Rows<T>, HttpError> {
-        Ok(Rows::of(
-            self.ask(typed.query.into(), options).await?,
-            typed.rows,
-        )?)
+        let answer = self.ask(typed.query.into(), options).await?;
+        Ok(Rows::of(answer, typed.rows)?)
     }
 
+    /// Sends an untyped query to the cluster. If the answer is older than `options.stale_max`, the
+    /// query is repeated with the leader.
     pub fn ask(
         &self,
         query: Query,
         options: &Options,
     ) -> impl Future<Output = Result<Arc<SharedAnswer>, HttpError>> + Send {
         async move {
-            let Some(most) = options.stale_max else {
+            let Some(stale_max) = options.stale_max else {
                 return self.checked(self.cluster.ask(query, options.read.clone()).await?);
             };
             let answer = self.checked(
@@ -273,7 +279,7 @@ impl Api {
             )?;
             let contact = answer.contact().unwrap_or_else(|| self.cluster.contact());
             let age_ms = u128::from(contact.last_contact_ms);
-            if age_ms <= most.as_millis() {
+            if age_ms <= stale_max.as_millis() {
                 return Ok(answer);
             }
             let read = Read {
@@ -285,7 +291,8 @@ impl Api {
         }
     }
 
-    /// Refuses an answer whose filter would take too long, and applies `translate_wan_addrs`.
+    /// Turns an answer whose filter was too costly into an error, and applies `translate_wan_addrs`
+    /// to any other answer.
     fn checked(&self, shared: Arc<SharedAnswer>) -> Result<Arc<SharedAnswer>, HttpError> {
         match &shared.answer().body {
             Body::Catalog(CatalogBody::TooCostly) => Err(FilterError::TooCostly.into()),
@@ -298,8 +305,8 @@ impl Api {
         self.membership.is_remote && self.config.node.uses_wan_addresses
     }
 
-    /// Makes an answer of about so many bytes. If it is long, this reserves its memory first, and
-    /// runs `work` on the threads for long work.
+    /// Runs `work` to build a response of roughly `bytes` bytes. For a large response, this first
+    /// reserves its memory, and runs `work` on the threads for long work.
     ///
     /// # Errors
     /// If `work` fails; 429 if no memory becomes free in time.
@@ -319,23 +326,25 @@ impl Api {
         })
     }
 
-    /// The headers of an answer.
+    /// Computes the metadata headers for the answer to a read.
     pub fn meta(&self, shared: &SharedAnswer, options: &Options) -> Meta {
         let answer = shared.answer();
-        // A client that waited must get an index above the one it waited for.
-        let is_past = options
+        // A client that waited must get an index above the one it waited on, so the smaller
+        // `index_without_wait` is used only if it is high enough.
+        let is_high_enough = options
             .read
             .wait
             .is_none_or(|wait| answer.index_without_wait > wait.index);
-        let index = if is_past {
+        let index = if is_high_enough {
             answer.index_without_wait
         } else {
             answer.index
         };
-        // On a client agent, each answer says how old it is.
+
+        // On a client agent, each answer carries its own age.
         let contact = shared.contact().unwrap_or_else(|| self.cluster.contact());
-        let is_old = options.read.is_cached && !contact.known_leader;
-        let consistency = if is_old {
+        let is_outdated_copy = options.read.is_cached && !contact.known_leader;
+        let consistency = if is_outdated_copy {
             Consistency::Stale
         } else {
             options.read.consistency
@@ -346,7 +355,7 @@ impl Api {
         }
     }
 
-    /// The JSON layout that the parameters select.
+    /// Chooses between pretty and compact JSON for a request.
     pub fn layout(&self, params: &Params) -> Layout {
         if self.config.dev || params.has("pretty") {
             Layout::Pretty
@@ -355,21 +364,20 @@ impl Api {
         }
     }
 
-    /// If there is no leader, the error goes on with the cause and the way out.
+    /// Extends a "no leader" error with its cause and with advice. Other results pass unchanged.
     pub async fn explain<T>(&self, result: Result<T, HttpError>) -> Result<T, HttpError> {
         let mut error = match result {
             Ok(value) => return Ok(value),
             Err(error) => error,
         };
-        if std::mem::take(&mut error.lacks_leader)
-            && let Some(cause) = self.why_no_leader().await
-        {
+        let lacks_leader = std::mem::take(&mut error.lacks_leader);
+        if lacks_leader && let Some(cause) = self.why_no_leader().await {
             error.text = messages::no_leader(&cause).into();
         }
         Err(error)
     }
 
-    /// Why this agent has no leader; none if it has one.
+    /// Explains why this agent has no leader. Returns `None` if it has one.
     pub fn why_no_leader(&self) -> BoxFuture<'_, Option<String>> {
         Box::pin(self.explain_no_leader())
     }
@@ -380,27 +388,33 @@ impl Api {
             let datacenter = &self.config.node.datacenter;
             return cause.map(|cause| format!("in datacenter {datacenter:?}, {cause}"));
         }
+
         let pool = &self.membership.lan;
         let why_alone = pool.why_alone().or_else(|| pool.why_only_consul());
-        let why_alone = why_alone.filter(|_| !self.cluster.contact().known_leader);
+        if why_alone.is_none() || self.cluster.contact().known_leader {
+            return cause;
+        }
         match (cause, why_alone) {
             (Some(cause), Some(why_alone)) if self.config.role.server => {
                 Some(format!("{cause}. Also, {why_alone}"))
             }
-            // A client agent that is alone has no other cause.
+            // For a client agent, being alone in the gossip pool is the whole explanation.
             (cause, why_alone) => why_alone.or(cause),
         }
     }
 }
 
-/// The headers of every answer, without invalid ones.
+/// Returns the headers that are added to every response. Invalid configured headers are skipped.
 fn response_headers(config: &RuntimeConfig) -> Vec<(HeaderName, HeaderValue)> {
-    let headers = config.http.response_headers.iter();
-    let translates = HeaderName::from_static("x-consul-translate-addresses");
-    let translates = config
-        .node
-        .uses_wan_addresses
-        .then(|| (translates, crate::meta::flag(true)));
-    let parsed = |(name, value): (&String, &String)| name.parse().ok().zip(value.parse().ok());
-    headers.filter_map(parsed).chain(translates).collect()
+    let mut headers = Vec::new();
+    for (name, value) in &config.http.response_headers {
+        if let (Ok(name), Ok(value)) = (name.parse(), value.parse()) {
+            headers.push((name, value));
+        }
+    }
+    if config.node.uses_wan_addresses {
+        let name = HeaderName::from_static("x-consul-translate-addresses");
+        headers.push((name, crate::meta::flag(true)));
+    }
+    headers
 }

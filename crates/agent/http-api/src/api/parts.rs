@@ -26,14 +26,14 @@ pub struct AgentParts {
     pub long_work: LongWork,
 }
 
-/// This agent in its gossip pools.
+/// This agent's identity, and the gossip pools that it belongs to.
 #[derive(Clone, Debug)]
 pub struct Membership {
     pub node_id: String,
     pub lan: Arc<LanPool>,
-    /// The servers of all datacenters.
+    /// The WAN gossip pool, which contains the servers of all datacenters.
     pub wan: Arc<WanPool>,
-    /// The way to other datacenters. It starts after the pools.
+    /// The links to other datacenters. They are set later, because they start after the pools.
     pub federation: Option<Arc<Federation>>,
     /// True while a handler serves another datacenter, whose agents are not in `lan`.
     pub is_remote: bool,
@@ -50,7 +50,8 @@ impl Membership {
         }
     }
 
-    /// The agents of the datacenter that a handler serves, as far as this one knows them.
+    /// Returns the known agents of the datacenter that the request is for. The list is empty for
+    /// another datacenter.
     pub fn agents(&self) -> Vec<Member> {
         if self.is_remote {
             Vec::new()
@@ -59,7 +60,8 @@ impl Membership {
         }
     }
 
-    /// This agent's datacenter first, and then the nearest; none without the WAN pool.
+    /// Lists the datacenters, this agent's first and then by distance. The list is empty without
+    /// the WAN pool.
     pub async fn datacenters(&self) -> Arc<[Datacenter]> {
         match &self.federation {
             Some(federation) => federation.datacenters().await,
@@ -76,14 +78,14 @@ pub struct Security {
     pub audit: Arc<AuditLog>,
 }
 
-/// The log and the metrics.
+/// The agent's log and metrics, and the state of its load balancers and xDS clients.
 #[derive(Clone, Debug)]
 pub struct Monitoring {
     pub log: Log,
     pub telemetry: Arc<Telemetry>,
     pub load_balancers: Observers,
     pub xds: XdsClients,
-    /// The gRPC addresses that the agent could open; unset while it starts.
+    /// The gRPC addresses on which the agent listens. The cell is unset while the agent starts.
     pub grpc_addresses: Arc<std::sync::OnceLock<Vec<ListenAddress>>>,
 }
 

@@ -1,14 +1,15 @@
-//! The turns of requests for other agents, and the signal of one for this agent.
+//! The shared state of requests that are relayed between agents: limits on the outgoing ones, and a
+//! notification for incoming ones.
 
 use tokio::sync::{Notify, Semaphore};
 
-/// Each request sends an event to all agents. So only this many reads, and as many writes, run at a
-/// time.
+/// The most relayed reads, and separately the most relayed writes, that run at a time. The limit is
+/// low because each request sends a gossip event to all agents.
 const RUNNING_MAX: usize = 4;
 
 #[derive(Debug)]
 pub struct Relays {
-    /// Notified by an event for this node.
+    /// Notified when a gossip event announces that the leader holds a request for this node.
     pub has_request: Notify,
     pub reads: Semaphore,
     pub writes: Semaphore,

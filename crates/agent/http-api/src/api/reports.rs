@@ -1,4 +1,5 @@
-//! Collects what this node has applied and who follows keys here, for its report to the leader.
+//! Collects this node's report to the leader: which versions of the keys it has applied, and which
+//! clients ("listeners") watch keys through this agent.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,12 +12,13 @@ use tribune_sorted::SortedMap;
 use tribune_state::Key;
 use tribune_state::push::NodeReport;
 
-/// The most reports of `tribune sync` and `tribune run` on one agent.
+/// The most `tribune sync` and `tribune run` processes whose status one agent keeps.
 pub const PROGRAMS_MAX: usize = 64;
-/// Further listeners are not listed.
+/// The total size of the listeners in a report. Listeners beyond this limit are left out.
 const LISTENERS_BYTES_MAX: usize = 64 << 10;
+/// The estimated size of a listener, without its key.
 const LISTENER_BYTES: usize = 64;
-/// A client that has had its answer stays a listener for this time: it will ask again.
+/// How long a client remains a listener after its response, since it will probably ask again.
 const LISTENER_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -27,11 +29,12 @@ pub struct Reports {
 
 #[derive(Debug, Default)]
 struct State {
-    /// By name.
+    /// The status of each `sync` block of the configuration, by the block's name.
     blocks: SortedMap<String, SyncStatus>,
-    /// By name and prefix, with the time at which each ends unless it is repeated.
+    /// The status of each `tribune sync` or `tribune run` process, by name and prefix, with the
+    /// time at which it expires unless the process reports again.
     programs: SortedMap<(String, String), (SyncStatus, Instant)>,
-    /// With the time at which each was last seen.
+    /// The clients that watch keys, with the time at which each was last seen.
     listeners: SortedMap<ListenerKey, (Listening, Instant)>,
     listeners_bytes: usize,
 }
@@ -44,7 +47,7 @@ pub struct ListenerKey {
     pub feed: bool,
 }
 
-/// A client is a listener while its request holds this.
+/// A guard that keeps a client listed as a listener for as long as its request holds it.
 #[derive(Clone, Debug, Default)]
 pub struct Listening(Arc<()>);
 
@@ -53,7 +56,8 @@ impl Reports {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lists a block that has not run yet. After a reload, the last status stays until it has.
+    /// Lists a `sync` block that has not run yet. A block that is already listed, as after a
+    /// reload, keeps its last status until it runs again.
     pub fn add_block(&self, status: &SyncStatus) {
         self.state()
             .blocks
@@ -74,7 +78,8 @@ impl Reports {
         self.changed.notify_one();
     }
 
-    /// Keeps the status of a program for some time; false if there are too many.
+    /// Keeps the status of a `tribune sync` or `tribune run` process for `time`. Returns false if
+    /// there are too many such processes.
     pub fn set_program(&self, status: SyncStatus, time: Duration) -> bool {
         let mut state = self.state();
         let key = (status.name.clone(), status.prefix.clone());
@@ -86,7 +91,7 @@ impl Reports {
         has_room
     }
 
-    /// None if there are too many listeners.
+    /// Records that a client watches a key. Returns `None` if there are too many listeners.
     pub fn listen(&self, listener: ListenerKey) -> Option<Listening> {
         let mut state = self.state();
         let now = Instant::now();
@@ -98,25 +103,25 @@ impl Reports {
         if bytes > LISTENERS_BYTES_MAX {
             return None;
         }
-        if std::mem::replace(&mut state.listeners_bytes, bytes) == 0 {
+        let is_first_listener = state.listeners_bytes == 0;
+        state.listeners_bytes = bytes;
+        if is_first_listener {
             self.changed.notify_one();
         }
-        Some(
-            state
-                .listeners
-                .entry(listener)
-                .or_insert((Listening::default(), now))
-                .0
-                .clone(),
-        )
+        let (listening, _) = state
+            .listeners
+            .entry(listener)
+            .or_insert((Listening::default(), now));
+        Some(listening.clone())
     }
 
-    /// The report now. What has ended leaves it.
+    /// Removes the expired processes and listeners, and returns the node's current report.
     pub fn report(&self, node: &str) -> NodeReport {
         let mut state = self.state();
         let now = Instant::now();
         state.programs.retain(|_, (_, until)| now < *until);
         state.listeners.retain(|_, (listening, seen_at)| {
+            // A second reference to the guard means that a request is still waiting.
             if Arc::strong_count(&listening.0) > 1 {
                 *seen_at = now;
             }
@@ -127,6 +132,7 @@ impl Reports {
             .keys()
             .map(|listener| listener.key.as_bytes().len());
         state.listeners_bytes = keys.map(|bytes| LISTENER_BYTES + bytes).sum();
+
         let programs = state.programs.values().map(|(status, _)| status);
         let listeners = state.listeners.keys().map(|listener| Listener {
             node: node.to_owned(),

@@ -1,4 +1,4 @@
-//! Answers that walk whole tables, and that requests share for a while.
+//! Caches answers that are computed from whole tables, so that requests can share them briefly.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,31 +19,28 @@ pub struct Summaries {
     pub lists: SharedLists,
 }
 
-/// How long an answer is kept after it was last found current. Viewers come back sooner.
+/// How long an answer is kept after it was last known to be current. Clients that poll for it come
+/// back sooner than this.
 const KEPT_TIME: Duration = Duration::from_secs(10);
 
-/// The most answers that are shared at a time. Others are made for each request.
+/// The most answers that are shared at a time. Any further answer is computed for each request.
 const SHARED_MAX: usize = 256;
 
-/// The last answers, by query and token.
+/// The latest answers to list queries, keyed by query, token, and whether the read is stale.
 #[derive(Default)]
 pub struct SharedLists(Mutex<HashMap<(ListQuery, Caller, bool), Slot>>);
 
-/// An answer with the time at which it was current. Whoever holds the lock makes the next one,
-/// and others wait for it.
+/// A shared answer, with the time at which it was current. The request that holds the lock computes
+/// the next answer, while the others wait for it.
 pub type Slot = Arc<tokio::sync::Mutex<Option<(Instant, Rows<Listed>)>>>;
 
 impl SharedLists {
-    /// A request that may not share gets a slot of its own.
+    /// Returns the slot for a query's answer. A request that may not use a shared answer gets a
+    /// new, empty slot.
     pub fn slot(&self, query: &ListQuery, options: &Options) -> Slot {
         let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_recent = |(at, _): &(Instant, _)| at.elapsed() < KEPT_TIME;
-        slots.retain(|_, slot| {
-            Arc::strong_count(slot) > 1
-                || slot
-                    .try_lock()
-                    .is_ok_and(|answer| answer.as_ref().is_some_and(is_recent))
-        });
+        slots.retain(|_, slot| is_worth_keeping(slot));
+
         let Read {
             caller,
             consistency,
@@ -62,6 +59,19 @@ impl SharedLists {
             Slot::default()
         }
     }
+}
+
+/// Returns true if a request is using the slot, or if the answer in it is recent.
+fn is_worth_keeping(slot: &Slot) -> bool {
+    if Arc::strong_count(slot) > 1 {
+        return true;
+    }
+    let Ok(answer) = slot.try_lock() else {
+        return false;
+    };
+    answer
+        .as_ref()
+        .is_some_and(|(current_at, _)| current_at.elapsed() < KEPT_TIME)
 }
 
 /// The counts of the whole catalog, and the time when they were computed.

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tribune_mesh_model::stream::XdsClient;
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 
-/// A clone shows the same ones.
+/// The xDS clients that are connected to this agent. All clones share the same list.
 #[derive(Clone, Debug, Default)]
 pub struct XdsClients(Arc<Mutex<Vec<Weak<Mutex<XdsClient>>>>>);
 
@@ -55,7 +55,7 @@ impl XdsClients {
     }
 }
 
-/// The client is listed while this lives.
+/// A guard that keeps an xDS client in the list until it is dropped.
 pub struct Presence(Arc<Mutex<XdsClient>>);
 
 impl Presence {

@@ -18,7 +18,7 @@ pub fn content_hash(service: &AgentService) -> String {
     format!("{:016x}", hash(&SCHEMA, &SCHEMA.root, &service))
 }
 
-/// The types that have another name in Go.
+/// The Rust types whose Go counterparts have another name. The hash includes the Go name.
 const GO_NAMES: [(&str, &str); 19] = [
     ("Weights", "AgentWeights"),
     ("ServiceConnect", "AgentServiceConnect"),
@@ -40,17 +40,18 @@ const GO_NAMES: [(&str, &str); 19] = [
     ("AiAgentRateLimits", "AgentAIAgentRateLimits"),
     ("AiAgentInterceptor", "AgentAIAgentInterceptor"),
 ];
-/// The fields that the hash ignores.
+/// The fields that the hash ignores, each with the name of its type.
 const IGNORED: [(&str, &str); 3] = [
     ("AgentService", "Datacenter"),
     ("AgentService", "Locality"),
     ("ServiceConnect", "PeerMeta"),
 ];
 
-fn hash(schema: &Schema, holds: &Type, value: &Value) -> u64 {
-    match holds {
+/// Hashes a JSON value as the Go value of the given type would be hashed.
+fn hash(schema: &Schema, value_type: &Type, value: &Value) -> u64 {
+    match value_type {
         // An absent object is a nil pointer in Go.
-        Type::Object(_) if value.is_null() => nothing(),
+        Type::Object(_) if value.is_null() => nil(),
         Type::Object(name) => object(schema, name, value),
         Type::Bool => flag(value.as_bool().unwrap_or_default()),
         Type::Whole(..) => fnv(&value.as_i64().unwrap_or_default().to_le_bytes()),
@@ -61,31 +62,35 @@ fn hash(schema: &Schema, holds: &Type, value: &Value) -> u64 {
     }
 }
 
-/// The name of an object, then its fields in any order.
+/// Hashes a struct: its Go type name, and its fields. The order of the fields does not matter.
 fn object(schema: &Schema, name: &str, value: &Value) -> u64 {
     let go_name = GO_NAMES
         .iter()
         .find(|(rust_name, _)| *rust_name == name)
         .map_or(name, |(_, go)| *go);
-    let fields = schema.fields(name).iter().filter_map(|field| {
-        let field_name = field
-            .names
-            .first()
-            .filter(|field_name| !IGNORED.contains(&(name, field_name)))?;
-        // The hash field is empty while the rest is hashed.
-        let value = value
-            .get(field_name)
-            .filter(|_| *field_name != "ContentHash")
-            .unwrap_or(&Value::Null);
-        Some(ordered(text(field_name), hash(schema, &field.holds, value)))
-    });
-    fields.fold(text(go_name), |hash, field| hash ^ field)
+    let mut object_hash = text(go_name);
+    for field in schema.fields(name) {
+        let Some(field_name) = field.names.first() else {
+            continue;
+        };
+        if IGNORED.contains(&(name, field_name)) {
+            continue;
+        }
+        // `ContentHash` is going to hold the result, so it is hashed as empty.
+        let field_value = if *field_name == "ContentHash" {
+            &Value::Null
+        } else {
+            value.get(field_name).unwrap_or(&Value::Null)
+        };
+        object_hash ^= ordered(text(field_name), hash(schema, &field.holds, field_value));
+    }
+    object_hash
 }
 
-/// Untyped JSON. Its numbers are floats, as in Go.
+/// Hashes untyped JSON. All of its numbers are hashed as floats, because Go decodes them that way.
 fn any(value: &Value) -> u64 {
     match value {
-        Value::Null => nothing(),
+        Value::Null => nil(),
         Value::Bool(boolean) => flag(*boolean),
         Value::Number(number) => fnv(&number.as_f64().unwrap_or_default().to_le_bytes()),
         Value::String(string) => text(string),
@@ -103,6 +108,7 @@ fn list(items: Option<&Vec<Value>>, hash: impl Fn(&Value) -> u64) -> u64 {
     items.into_iter().flatten().map(hash).fold(0, ordered)
 }
 
+/// Combines two hashes so that their order matters.
 fn ordered(one: u64, other: u64) -> u64 {
     fnv(&[one.to_le_bytes(), other.to_le_bytes()].concat())
 }
@@ -115,12 +121,12 @@ fn flag(value: bool) -> u64 {
     fnv(&[u8::from(value)])
 }
 
-/// Nil counts as the number zero.
-fn nothing() -> u64 {
+/// Hashes Go's nil, which has the same hash as the number zero.
+fn nil() -> u64 {
     fnv(&[0; 8])
 }
 
-/// FNV-1 of 64 bits.
+/// Computes the 64-bit FNV-1 hash.
 fn fnv(bytes: &[u8]) -> u64 {
     let start = 0xcbf2_9ce4_8422_2325_u64;
     bytes.iter().fold(start, |hash, byte| {

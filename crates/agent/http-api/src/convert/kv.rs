@@ -1,4 +1,5 @@
-//! The JSON of keys. Invariant: all forms of a row have the bytes of its `KvPair`.
+//! Encodes KV entries as JSON.
+//! Invariant: every encoder here produces the same bytes for a row as serialising its `KvPair`.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -21,11 +22,12 @@ pub fn pair(row: &KvRow) -> KvPair {
     }
 }
 
-/// Enough for the JSON of most rows.
+/// The initial size of the output buffer, which is enough for the JSON of most rows.
 const JSON_BYTES_USUAL: usize = 512;
 
-/// The compact JSON of a list of [`RowJson`]. This writes the names of the fields itself: serde
-/// would search each for characters to escape, which takes longer than encoding a short value.
+/// Encodes rows as a compact JSON list, like a list of [`RowJson`]. The field names are written by
+/// hand, because serde would scan each for characters to escape, which takes longer than encoding
+/// a short value.
 ///
 /// # Errors
 /// If a field cannot be serialised.
@@ -59,7 +61,7 @@ pub fn rows_json(rows: &[Arc<KvRow>]) -> serde_json::Result<Vec<u8>> {
     Ok(json)
 }
 
-/// A row as JSON, without copying its value.
+/// Serialises a row like its `KvPair`, but without copying its value.
 pub struct RowJson<'a>(pub &'a KvRow);
 
 impl Serialize for RowJson<'_> {

@@ -1,5 +1,5 @@
-//! Conversions between rows of the state and JSON types that depend on the endpoint. All others are
-//! in `core/state/src/catalog/api.rs`.
+//! Conversions between the state's rows and the API's JSON types, where they depend on the
+//! endpoint. All other conversions are in `core/state/src/catalog/api.rs`.
 
 pub mod content_hash;
 pub mod kv;
@@ -23,13 +23,15 @@ pub fn session(row: &SessionRow) -> Session {
         Behavior::Release => "release",
         Behavior::Delete => "delete",
     };
-    let texts = |ids: &[CheckId]| ids.iter().map(ToString::to_string).collect();
+    let to_strings = |ids: &[CheckId]| ids.iter().map(ToString::to_string).collect();
     let service_checks = row.service_checks.as_ref().map(|checks| {
-        let to_wire = |(id, namespace): &(CheckId, String)| ServiceCheck {
-            id: id.to_string(),
-            namespace: namespace.clone(),
-        };
-        checks.iter().map(to_wire).collect()
+        checks
+            .iter()
+            .map(|(id, namespace)| ServiceCheck {
+                id: id.to_string(),
+                namespace: namespace.clone(),
+            })
+            .collect()
     });
     Session {
         id: row.id.to_string(),
@@ -38,29 +40,31 @@ pub fn session(row: &SessionRow) -> Session {
         lock_delay: GoDuration(i64::try_from(row.lock_delay_ns).unwrap_or(i64::MAX)),
         behavior: behavior.to_owned(),
         ttl: row.ttl.clone(),
-        node_checks: row.node_checks.as_deref().map(texts),
+        node_checks: row.node_checks.as_deref().map(to_strings),
         service_checks,
-        checks: texts(&row.checks),
+        checks: to_strings(&row.checks),
         create_index: row.create_index.0,
         modify_index: row.modify_index.0,
     }
 }
 
-/// A service for all answers except transaction results: its tags are always a list.
+/// Converts a service for any response but a transaction's result. Missing tags become an empty
+/// list instead of null.
 pub fn service(row: &ServiceRow) -> NodeService {
     let mut shown = NodeService::from(row);
     shown.tags.get_or_insert_default();
     shown
 }
 
-/// The same for a check.
+/// Converts a check for any response but a transaction's result. Missing service tags become an
+/// empty list instead of null.
 pub fn check(row: &CheckRow) -> HealthCheck {
     let mut shown = HealthCheck::from(row);
     shown.service_tags.get_or_insert_default();
     shown
 }
 
-/// The settings of a proxy; all empty for other services.
+/// Returns the proxy settings of a service. They are all empty if the service is not a proxy.
 pub fn proxy(row: &ServiceRow) -> ConnectProxy {
     row.other.read::<NodeService>().proxy
 }
@@ -70,7 +74,8 @@ pub fn ca_root(row: &PublicCaRoot) -> wire_connect::CaRoot {
         id: row.id.clone(),
         name: row.name.clone(),
         serial_number: row.serial_number,
-        // Earlier versions stored another hash of the key.
+        // The key id is computed from the certificate, because earlier versions of Tribune stored
+        // a different hash of the key.
         signing_key_id: key_id(&row.root_cert).unwrap_or_else(|| row.signing_key_id.clone()),
         external_trust_domain: String::new(),
         not_before: GoTime::from_unix_secs(row.not_before_s),
@@ -85,22 +90,23 @@ pub fn ca_root(row: &PublicCaRoot) -> wire_connect::CaRoot {
     }
 }
 
-/// The type of a registered check without a type: the protocol of its definition, if it is
-/// complete.
+/// Infers the type of a check that was registered without one from its definition. The result is
+/// empty unless the definition has both an interval and an HTTP, TCP or UDP target.
 pub fn kind_of(definition: &HealthCheckDefinition) -> &'static str {
-    let named = [
-        (&definition.http, "http"),
-        (&definition.tcp, "tcp"),
-        (&definition.udp, "udp"),
-    ];
-    let runs = definition.interval > GoDuration::ZERO;
-    named
-        .iter()
-        .find(|(target, _)| runs && !target.is_empty())
-        .map_or("", |(_, kind)| kind)
+    if definition.interval <= GoDuration::ZERO {
+        ""
+    } else if !definition.http.is_empty() {
+        "http"
+    } else if !definition.tcp.is_empty() {
+        "tcp"
+    } else if !definition.udp.is_empty() {
+        "udp"
+    } else {
+        ""
+    }
 }
 
-/// `k:v` parameters as a map; without a colon the value is empty.
+/// Parses `node-meta` parameters of the form `key:value`. Without a colon, the value is empty.
 ///
 /// Source: Consul 2.1 documentation, "Catalog HTTP API", `node-meta`.
 pub fn node_meta<'a>(pairs: impl Iterator<Item = &'a str>) -> TextMap {

@@ -1,6 +1,6 @@
-//! `dc=*`: one response from all datacenters. The usual handler reads each, and this merges them.
+//! Serves `dc=*`: runs the route's usual handler for each datacenter, and merges the responses.
 //!
-//! Invariant: a datacenter is either in the response or in the header that names the missing ones.
+//! Invariant: every datacenter is either in the response or in the header that lists missing ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,45 +26,49 @@ use crate::options::Options;
 use crate::route::{Action, Route};
 use crate::{Api, Call, FILTERED, HttpError, INDEX};
 
-/// A blocking query tries a datacenter that has not answered again after this time.
+/// How long a blocking query waits before it retries a datacenter that has not answered.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-const OTHER_ROUTE: &str = "dc=* works only for the lists of nodes, services, instances and checks \
-                           in /v1/catalog/ and /v1/health/";
+const UNSUPPORTED_ROUTE: &str = "dc=* works only for the lists of nodes, services, instances and \
+                                 checks in /v1/catalog/ and /v1/health/";
 
-/// The form of a route's response.
+/// The form of a route's response, which determines how responses are merged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shape {
-    /// A list whose rows name their datacenter.
+    /// A list whose rows already contain their datacenter.
     Rows,
-    /// A list whose rows do not.
+    /// A list of checks, to each of which a `Datacenter` field must be added.
     Checks,
-    /// The tags of each service.
+    /// A map from each service's name to its tags.
     Services,
 }
 
+/// A `dc=*` request, which is repeated for each datacenter.
 struct Request {
     home: Arc<Api>,
     route: &'static Route,
     action: &'static Action,
-    /// Without its datacenter and its index.
+    /// The original call, without its `dc`, `datacenter`, `index` and `pretty` parameters.
     call: Call,
 }
 
-/// The index of the response is the sum of all indexes, so it moves with each of them.
+/// Answers a read from all datacenters. The index of the response is the sum of their indexes, so
+/// it changes whenever one of them does.
 pub(super) async fn read(
     api: &Arc<Api>,
     route: &'static Route,
     action: &'static Action,
     mut call: Call,
 ) -> Result<Reply, HttpError> {
-    let shape = shape(route).filter(|_| call.method == Method::GET);
-    let shape = shape.ok_or(HttpError::bad(OTHER_ROUTE))?;
+    if call.method != Method::GET {
+        return Err(HttpError::bad(UNSUPPORTED_ROUTE));
+    }
+    let shape = shape(route).ok_or(HttpError::bad(UNSUPPORTED_ROUTE))?;
     let wait = Options::parse(&call, &api.config)?.read.wait;
     let layout = api.layout(&call.params);
-    ["dc", "datacenter", "index", "pretty"]
-        .into_iter()
-        .for_each(|name| call.params.remove(name));
+    for name in ["dc", "datacenter", "index", "pretty"] {
+        call.params.remove(name);
+    }
     let until = Instant::now() + wait.map_or(Duration::ZERO, |wait| wait.max);
     let request = Request {
         home: api.clone(),
@@ -72,55 +76,44 @@ pub(super) async fn read(
         action,
         call,
     };
-    let sum = |all: &[(String, Result<Reply, _>)]| {
-        all.iter()
-            .filter_map(|(_, reply)| index(reply))
-            .fold(0, u64::saturating_add)
-    };
+
     let mut replies = request.ask_all().await;
-    while wait.is_some_and(|wait| wait.index.0 == sum(&replies)) {
-        let changes = replies
+    while wait.is_some_and(|wait| wait.index.0 == index_sum(&replies)) {
+        let changes: Vec<_> = replies
             .iter()
-            .map(|(name, reply)| Box::pin(request.change(name, index(reply))));
-        let changed = timeout_at(until, select_all(Vec::from_iter(changes)));
-        if !matches!(
-            api.lifecycle.ending.run_until_cancelled(changed).await,
+            .map(|(name, reply)| Box::pin(request.wait_for_change(name, index(reply))))
+            .collect();
+        let any_change = timeout_at(until, select_all(changes));
+        let has_changed = matches!(
+            api.lifecycle.ending.run_until_cancelled(any_change).await,
             Some(Ok(_))
-        ) {
+        );
+        if !has_changed {
             break;
         }
         replies = request.ask_all().await;
     }
+
     let mut meta = Meta {
-        index: sum(&replies),
+        index: index_sum(&replies),
         known_leader: true,
         ..Meta::default()
     };
-    let is_answered = replies.iter().any(|(_, reply)| index(reply).is_some());
+    let has_any_answer = replies.iter().any(|(_, reply)| index(reply).is_some());
     let mut bodies = Vec::new();
     let mut missing = Vec::new();
     for (name, reply) in replies {
         match reply {
             Ok(reply) if reply.status == StatusCode::OK => {
-                let age = reply
-                    .headers
-                    .get(LAST_CONTACT)
-                    .and_then(|it| it.to_str().ok()?.parse().ok());
-                meta.last_contact_ms = meta.last_contact_ms.max(age.unwrap_or(0));
-                meta.is_filtered |= reply.headers.contains_key(FILTERED);
-                // Cached responses of Consul always say that there is no leader.
-                let is_cached = request.call.params.has("cached");
-                meta.known_leader &= is_cached
-                    || reply
-                        .headers
-                        .get(KNOWN_LEADER)
-                        .is_some_and(|it| it == "true");
+                merge_meta(&mut meta, &reply, request.call.params.has("cached"));
                 bodies.push((name, reply.body));
             }
-            reply if !is_answered => return reply,
+            // If every datacenter has failed, the client gets the first failure.
+            reply if !has_any_answer => return reply,
             _ => missing.push(name),
         }
     }
+
     let bytes = bodies.iter().map(|(_, body)| body.len()).sum();
     let work = async move {
         let merged = merge(shape, &bodies, layout);
@@ -138,7 +131,7 @@ pub(super) async fn read(
 }
 
 impl Request {
-    /// The agent's own datacenter is the first.
+    /// Asks all datacenters concurrently. The agent's own datacenter comes first in the result.
     async fn ask_all(&self) -> Vec<(String, Result<Reply, HttpError>)> {
         let ask = |name: String| async move {
             let reply = timeout(ALL_WAIT_MAX, self.ask(&name, None)).await;
@@ -150,17 +143,19 @@ impl Request {
         join_all(self.home.datacenter_names().await.into_iter().map(ask)).await
     }
 
-    /// Returns once a datacenter may have another response.
-    async fn change(&self, name: &str, known: Option<u64>) {
-        if known.is_some() && self.ask(name, known).await.is_ok() {
+    /// Waits until a datacenter's response may have changed. `known_index` is the index of its last
+    /// response, or `None` if that was an error, in which case this waits for it to recover.
+    async fn wait_for_change(&self, name: &str, known_index: Option<u64>) {
+        if known_index.is_some() && self.ask(name, known_index).await.is_ok() {
             return;
         }
         sleep(RETRY_PAUSE).await;
-        while known.is_none() && self.ask(name, None).await.is_err() {
+        while known_index.is_none() && self.ask(name, None).await.is_err() {
             sleep(2 * RETRY_PAUSE).await;
         }
     }
 
+    /// Runs the route's handler for one datacenter, as a blocking query if there is an `index`.
     async fn ask(&self, name: &str, index: Option<u64>) -> Result<Reply, HttpError> {
         let api = if name == self.home.config.node.datacenter {
             self.home.clone()
@@ -210,7 +205,31 @@ fn shape(route: &Route) -> Option<Shape> {
     }
 }
 
-/// None for an error.
+/// Adds the metadata headers of one datacenter's reply to those of the merged response.
+fn merge_meta(meta: &mut Meta, reply: &Reply, is_cached: bool) {
+    let age_ms = reply
+        .headers
+        .get(LAST_CONTACT)
+        .and_then(|value| value.to_str().ok()?.parse().ok());
+    meta.last_contact_ms = meta.last_contact_ms.max(age_ms.unwrap_or(0));
+    meta.is_filtered |= reply.headers.contains_key(FILTERED);
+    // As in Consul, a cached response claims that there is no leader, so its header is ignored.
+    if !is_cached {
+        meta.known_leader &= reply
+            .headers
+            .get(KNOWN_LEADER)
+            .is_some_and(|value| value == "true");
+    }
+}
+
+fn index_sum(replies: &[(String, Result<Reply, HttpError>)]) -> u64 {
+    replies
+        .iter()
+        .filter_map(|(_, reply)| index(reply))
+        .fold(0, u64::saturating_add)
+}
+
+/// Returns the `X-Consul-Index` of a successful reply, or `None` for an error.
 fn index(reply: &Result<Reply, HttpError>) -> Option<u64> {
     let reply = reply
         .as_ref()
@@ -219,6 +238,7 @@ fn index(reply: &Result<Reply, HttpError>) -> Option<u64> {
     reply.headers.get(INDEX)?.to_str().ok()?.parse().ok()
 }
 
+/// Merges the JSON bodies from several datacenters, each given with its datacenter's name.
 fn merge(shape: Shape, bodies: &[(String, Bytes)], layout: Layout) -> serde_json::Result<Reply> {
     if shape == Shape::Services {
         let mut all = BTreeMap::<String, Vec<String>>::new();
@@ -233,6 +253,7 @@ fn merge(shape: Shape, bodies: &[(String, Bytes)], layout: Layout) -> serde_json
         }
         return Ok(Reply::json(&all, layout));
     }
+
     let mut list = String::from("[");
     for (name, body) in bodies {
         let start = match shape {
@@ -240,12 +261,11 @@ fn merge(shape: Shape, bodies: &[(String, Bytes)], layout: Layout) -> serde_json
             _ => "{".to_owned(),
         };
         for row in serde_json::from_slice::<Option<Vec<&RawValue>>>(body)?.unwrap_or_default() {
-            let separator = if list.len() > 1 { "," } else { "" };
-            list.extend([
-                separator,
-                &start,
-                row.get().strip_prefix('{').unwrap_or("}"),
-            ]);
+            if list.len() > 1 {
+                list.push(',');
+            }
+            list.push_str(&start);
+            list.push_str(row.get().strip_prefix('{').unwrap_or("}"));
         }
     }
     list.push(']');

@@ -1,4 +1,5 @@
-//! The API that a reload replaces, and the configuration for the tasks that follow reloads.
+//! Holds the current `Api`, which a reload replaces, and publishes each new configuration to the
+//! tasks that follow reloads.
 
 use std::sync::Arc;
 
@@ -37,7 +38,7 @@ impl ApiHandle {
         self.config.subscribe()
     }
 
-    /// Serves later requests with another API.
+    /// Replaces the API for all later requests, and publishes its configuration.
     pub fn replace(&self, api: Api) {
         self.config.send_replace(api.config.clone());
         self.api.store(Arc::new(api));
@@ -58,7 +59,7 @@ impl ApiHandle {
         Box::pin(async move { super::answer(&self.api(), path, call).await })
     }
 
-    /// Carries out what other agents ask of this one.
+    /// Returns the task that carries out the requests that other agents relay to this one.
     pub fn serve_relayed(self: Arc<Self>) -> Task {
         boxed(relay::serve(move || self.api()))
     }

@@ -1,7 +1,8 @@
 //! The audit line of a request: who sent it, from where, what it wanted, and the verdict.
 //!
-//! Invariants: it names the route and the path as the handler understands them, whatever the
-//! spelling. It has no body and no secret. A request whose client hangs up has one too.
+//! Invariants: a line records the route and the path as the handler understands them, however the
+//! client spelled them. A line never contains a body or a secret. A request gets its line even if
+//! the client disconnects.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -21,9 +22,9 @@ use crate::audit_notes::{AuditNotes, DENIED, cut};
 use crate::route::Route;
 use crate::{Api, Call, HttpError, access};
 
-/// A client agent without a server cannot find out whose token it is.
+/// How long to wait for a token's accessor id. A client agent without a server cannot look it up.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
-/// The parameters that change what a request does, and hold no data.
+/// The parameters that an audit line records. They change what a request does, but carry no data.
 const PARAMETERS: [&str; 20] = [
     "acquire",
     "cas",
@@ -46,7 +47,7 @@ const PARAMETERS: [&str; 20] = [
     "only",
     "save",
 ];
-/// Reads of these return secrets, so they always get a line.
+/// The routes whose reads return secrets, and so are audited even if other reads are not.
 const SECRET_READS: [&str; 5] = [
     "/v1/snapshot",
     "/v1/operator/keyring",
@@ -54,14 +55,14 @@ const SECRET_READS: [&str; 5] = [
     "/v1/agent/connect/ca/leaf/",
     "/v1/agent/connect/updates",
 ];
-/// Proxies send these all the time, and they change no data. They count as reads.
-const OF_PROXIES: [&str; 3] = [
+/// The routes that proxies call constantly without changing data. Any method counts as a read.
+const PROXY_ROUTES: [&str; 3] = [
     "/v1/agent/connect/authorize",
     "/v1/agent/connect/report",
     "/v1/discovery-chain/",
 ];
 
-/// A request under way. Dropping it writes its line, if it needs one.
+/// An audited request that is in progress. Dropping it writes its audit line, if it needs one.
 pub struct AuditedRequest {
     api: Arc<Api>,
     pattern: &'static str,
@@ -73,13 +74,15 @@ pub struct AuditedRequest {
     accessor: Option<String>,
     notes: AuditNotes,
     needs_line: bool,
-    /// None until there is an answer.
+    /// The verdict and the status of the response, or `None` until there is a response.
     verdict: Option<(&'static str, StatusCode)>,
 }
 
 impl AuditedRequest {
+    /// Starts to audit an HTTP request, and gives its handler the notes to fill in.
+    ///
     /// # Errors
-    /// If the request needs a line, and the log is enforced and cannot be written.
+    /// If the request needs an audit line, and the log is enforced but cannot be written.
     pub(crate) async fn begin(
         api: &Arc<Api>,
         route: &Route,
@@ -87,45 +90,50 @@ impl AuditedRequest {
     ) -> Result<Self, HttpError> {
         let log = &api.security.audit;
         let is_read = matches!(call.method, Method::GET | Method::HEAD | Method::OPTIONS)
-            || OF_PROXIES.contains(&route.pattern);
+            || PROXY_ROUTES.contains(&route.pattern);
         let needs_line = !is_read || log.has_reads || SECRET_READS.contains(&route.pattern);
         if needs_line && log.refuses() {
             return Err(unwritable());
         }
+
         call.notes = AuditNotes(Some(Arc::default()));
         let rest = match route.pattern {
             pattern if pattern.starts_with("/v1/kv") => clean(&call.rest),
-            // A client may send a secret in place of an id. The handler names the row.
+            // The path of an ACL route is not logged, because a client may send a secret in place
+            // of an id. The handler records which object was meant.
             pattern if pattern.starts_with("/v1/acl/") => Cow::default(),
             _ => Cow::from(&call.rest[..]),
         };
         let rest = cut(&String::from_utf8_lossy(&rest));
-        let given = |name: &str| {
-            call.params
-                .has(name)
-                .then(|| (name.to_owned(), cut(call.params.public(name)).into()))
-        };
+        let mut parameters = Map::new();
+        for name in PARAMETERS {
+            if call.params.has(name) {
+                parameters.insert(name.to_owned(), cut(call.params.public(name)).into());
+            }
+        }
+
         let mut request = AuditedRequest {
             api: api.clone(),
             pattern: route.pattern,
             method: call.method.clone(),
             from: call.transfer.address(),
             path: format!("{}{rest}", route.pattern),
-            parameters: PARAMETERS.into_iter().filter_map(given).collect(),
+            parameters,
             caller: call.caller.or(&api.security.access.default_token()),
             accessor: None,
             notes: call.notes.clone(),
             needs_line,
             verdict: None,
         };
-        // The request may delete its own token.
+        // The accessor is looked up before the handler runs, which may delete the caller's token.
         if needs_line {
             request.find_accessor().await;
         }
         Ok(request)
     }
 
-    /// The same for a write that a Consul agent sends to this server, with the name of its method.
+    /// Starts to audit a write that a Consul agent sends to this server by RPC. `name` is the name
+    /// of the RPC method.
     ///
     /// # Errors
     /// If the log is enforced and cannot be written.
@@ -139,14 +147,17 @@ impl AuditedRequest {
         if api.security.audit.refuses() {
             return Err(unwritable());
         }
-        let datacenter = other_datacenter.map(|name| ("dc".to_owned(), cut(name).into()));
+        let mut parameters = Map::new();
+        if let Some(datacenter) = other_datacenter {
+            parameters.insert("dc".to_owned(), cut(datacenter).into());
+        }
         let mut request = AuditedRequest {
             api: api.clone(),
             pattern: name,
             method: Method::POST,
             from,
             path: name.to_owned(),
-            parameters: Map::from_iter(datacenter),
+            parameters,
             caller: caller.clone(),
             accessor: None,
             notes: AuditNotes(Some(Arc::default())),
@@ -161,25 +172,31 @@ impl AuditedRequest {
         &self.notes
     }
 
-    /// Writes the line. If the log is enforced, it is in the file when this returns.
+    /// Finishes the request, and writes its audit line if it needs one. If the log is enforced,
+    /// this waits until the line is in the file.
     pub async fn end(mut self, status: StatusCode, body: &[u8]) {
-        let mut noted = None;
-        self.notes.change(|notes| noted = notes.verdict);
-        let is_false = self.method != Method::GET && body.trim_ascii_end() == b"false";
-        let verdict = noted.unwrap_or(match status.as_u16() {
+        let mut handler_verdict = None;
+        self.notes.change(|notes| handler_verdict = notes.verdict);
+        // A write that did not take effect, such as a failed check-and-set, responds with `false`.
+        let is_failed_write = self.method != Method::GET && body.trim_ascii_end() == b"false";
+        let verdict = handler_verdict.unwrap_or(match status.as_u16() {
             401 | 403 => DENIED,
             429 => "limited",
             404 if self.method == Method::GET => "allowed",
             400.. => "failed",
-            _ if is_false => "failed",
+            _ if is_failed_write => "failed",
             _ => "allowed",
         });
         self.verdict = Some((verdict, status));
+
+        // A request that was denied or rate limited is always audited, even if it is a read.
         if !self.needs_line && [DENIED, "limited"].contains(&verdict) {
             self.needs_line = true;
             self.find_accessor().await;
         }
-        if let Some(log) = self.needs_line.then(|| self.api.security.audit.clone()) {
+        if self.needs_line {
+            let log = self.api.security.audit.clone();
+            // Dropping the request writes its line.
             drop(self);
             log.await_enforced().await;
         }
@@ -195,10 +212,11 @@ impl AuditedRequest {
     }
 }
 
-/// Writes the line of an xDS stream. `started` is true for a proxy, which gets a private key.
+/// Writes the audit line for the start of an xDS stream. `started` is `Ok(true)` if the client is a
+/// proxy. A proxy receives a private key, so its stream is always audited.
 ///
 /// # Errors
-/// As [`AuditedRequest::begin`].
+/// If the stream needs an audit line, and the log is enforced but cannot be written.
 pub async fn audit_xds(
     api: &Arc<Api>,
     (caller, from): (Caller, SocketAddr),
@@ -209,9 +227,11 @@ pub async fn audit_xds(
     let needs_line = log.has_reads || started == Ok(true);
     if !log.is_on() {
         return Ok(());
-    } else if needs_line && log.refuses() {
+    }
+    if needs_line && log.refuses() {
         return Err(unwritable());
     }
+
     let mut request = AuditedRequest {
         api: api.clone(),
         pattern: "xds",
@@ -226,12 +246,8 @@ pub async fn audit_xds(
         verdict: None,
     };
     request.find_accessor().await;
-    request
-        .end(
-            started.map_or_else(HttpError::status, |_| StatusCode::OK),
-            b"",
-        )
-        .await;
+    let status = started.map_or_else(HttpError::status, |_| StatusCode::OK);
+    request.end(status, b"").await;
     Ok(())
 }
 
@@ -272,7 +288,7 @@ pub(crate) struct AuditLine<'a> {
     pub path: &'a str,
     pub parameters: &'a Map<String, Value>,
     pub notes: &'a AuditNotes,
-    /// None if the client hung up first.
+    /// The verdict and the status, or `None` if the client disconnected before the response.
     pub verdict: Option<(&'static str, StatusCode)>,
     pub index: u64,
 }
@@ -282,7 +298,9 @@ impl AuditLine<'_> {
         let mut names = Vec::new();
         self.notes.change(|notes| {
             names = std::mem::take(&mut notes.names);
-            names.extend((notes.omitted > 0).then(|| format!("and {} more", notes.omitted)));
+            if notes.omitted > 0 {
+                names.push(format!("and {} more", notes.omitted));
+            }
         });
         let line = json!({
             "time": GoTime::from_unix_ms(self.wall_ms).to_string(),

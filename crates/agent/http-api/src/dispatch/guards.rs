@@ -16,32 +16,32 @@ use crate::dispatch::unknown_params;
 use crate::route::{Action, Route};
 use crate::{Api, Call, HttpError};
 
-/// The handler of a request, or the reply if the request is not allowed.
+/// Returns the action for a request's method. The error holds the reply for a request that must not
+/// reach a handler: a refusal, or the response to `OPTIONS`.
 pub fn action(
     api: &Api,
     route: &Route,
     path: &str,
     call: &mut Call,
 ) -> Result<&'static Action, Box<Reply>> {
-    let forbidden =
-        |text: &'static str| Err(Box::new(HttpError::new(StatusCode::FORBIDDEN, text).into()));
     if is_blocked(api, route, path, call) {
-        return forbidden(messages::ENDPOINT_BLOCKED);
+        return Err(forbidden(messages::ENDPOINT_BLOCKED));
     }
     if api.config.security.is_hardened && !call.params.get("token").is_empty() {
-        return forbidden(
+        return Err(forbidden(
             "a hardened agent does not accept a token in the URL: use X-Consul-Token",
-        );
+        ));
     }
-    let writes = !matches!(call.method, Method::GET | Method::HEAD | Method::OPTIONS);
-    if writes && !may_write(api, call.transfer.client) {
-        return forbidden(messages::ACCESS_RESTRICTED);
+    let is_write = !matches!(call.method, Method::GET | Method::HEAD | Method::OPTIONS);
+    if is_write && !may_write(api, call.transfer.client) {
+        return Err(forbidden(messages::ACCESS_RESTRICTED));
     }
+
     if call.method == Method::OPTIONS {
         let reply = Reply::bytes(StatusCode::OK, TYPE_JSON_UTF8, Bytes::new());
         return Err(reply.with_text(ALLOW, &route.allow()).into());
     }
-    // Monitors ask this way whether the UI is up. The HTTP library leaves the body out.
+    // Monitoring tools use HEAD to check that the UI is up. hyper omits the body of the response.
     if call.method == Method::HEAD && route.pattern == crate::route::UI_PATTERN {
         call.method = Method::GET;
     }
@@ -54,15 +54,21 @@ pub fn action(
     Ok(action)
 }
 
-/// True if `client` may write. An IPv4 address may be mapped to IPv6.
+fn forbidden(message: &'static str) -> Box<Reply> {
+    Box::new(HttpError::new(StatusCode::FORBIDDEN, message).into())
+}
+
+/// Returns true if `allow_write_http_from` lets `client` write. An IPv4 address that is mapped to
+/// IPv6 counts as the IPv4 address.
 pub fn may_write(api: &Api, client: IpAddr) -> bool {
-    let from = &api.config.http.allow_write_from;
-    let is_listed = |address: IpAddr| from.iter().any(|network| network.contains(&address));
-    // At `0.0.0.0`, a client of `localhost` comes from either loopback address.
-    let is_localhost = client == Ipv6Addr::LOCALHOST && is_at_wildcard(api);
-    from.is_empty()
-        || is_listed(client.to_canonical())
-        || is_localhost && is_listed(Ipv4Addr::LOCALHOST.into())
+    let allowed = &api.config.http.allow_write_from;
+    let is_listed = |address: IpAddr| allowed.iter().any(|network| network.contains(&address));
+    if allowed.is_empty() || is_listed(client.to_canonical()) {
+        return true;
+    }
+    // If the agent listens on `0.0.0.0`, a client of `localhost` may connect from `::1` as well as
+    // from `127.0.0.1`, so the entry for `127.0.0.1` covers both.
+    client == Ipv6Addr::LOCALHOST && is_at_wildcard(api) && is_listed(Ipv4Addr::LOCALHOST.into())
 }
 
 fn is_at_wildcard(api: &Api) -> bool {
@@ -72,8 +78,9 @@ fn is_at_wildcard(api: &Api) -> bool {
     })
 }
 
-/// True if `block_endpoints` has the path, raw or cleaned: handlers remove dots and empty
-/// segments from the rest of the path, and some take it from `name`.
+/// Returns true if `block_endpoints` matches the path, either as it was sent or as the handler will
+/// understand it. Handlers remove dot and empty segments from the rest of the path, and some take
+/// the rest from the `name` parameter.
 fn is_blocked(api: &Api, route: &Route, path: &str, call: &Call) -> bool {
     let blocked = &api.config.http.block_endpoints;
     if blocked.is_empty() {
@@ -86,8 +93,8 @@ fn is_blocked(api: &Api, route: &Route, path: &str, call: &Call) -> bool {
         &call.rest
     };
     let rest = String::from_utf8_lossy(&clean(rest)).into_owned();
-    let understood = format!("{}{}", route.pattern, rest.trim_start_matches('/'));
-    let names =
-        |ban: &String| path.starts_with(ban.as_bytes()) || understood.starts_with(ban.as_str());
-    blocked.iter().any(names)
+    let effective_path = format!("{}{}", route.pattern, rest.trim_start_matches('/'));
+    blocked.iter().any(|prefix| {
+        path.starts_with(prefix.as_bytes()) || effective_path.starts_with(prefix.as_str())
+    })
 }

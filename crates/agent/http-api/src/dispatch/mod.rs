@@ -30,7 +30,7 @@ use crate::error::unknown_path;
 use crate::route::{Action, Route, UI_PATTERN};
 use crate::{Api, Call, HttpError, access, error};
 
-/// Answers a request.
+/// Answers a request: runs its route, hides tokens in errors, and compresses the response.
 pub fn answer<'a>(
     api: &'a Arc<Api>,
     path: &'a str,
@@ -38,8 +38,8 @@ pub fn answer<'a>(
 ) -> impl Future<Output = Reply> + Send + use<'a> {
     let gzip = accepts_gzip(&call.headers);
     let caller = call.caller.clone();
-    let misplaced = call.params.misplaced_token().map(str::to_owned);
-    // An `async fn` would have room for the call twice.
+    let misplaced_token = call.params.misplaced_token().map(str::to_owned);
+    // This is not an `async fn`, because the future of one would hold two copies of `call`.
     async move {
         let mut reply = match find_route(api, path, &mut call) {
             Ok((number, route)) if api.security.audit.is_on() => {
@@ -48,27 +48,30 @@ pub fn answer<'a>(
             Ok((number, route)) => answer_route(api, number, route, path, call).await,
             Err(reply) => *reply,
         };
+
         if !reply.status.is_success() {
             error::make_safe(&mut reply, caller.expose());
-            if let Some(token) = &misplaced {
+            if let Some(token) = &misplaced_token {
                 error::make_safe(&mut reply, token);
             }
         }
         for (name, value) in &api.response_headers {
             reply.headers.insert(name.clone(), value.clone());
         }
-        match reply.body.len() {
-            _ if !gzip => reply,
-            0..=GZIP_HERE_BYTES_MAX => reply.gzipped(),
-            _ => {
-                let work = async move { reply.gzipped() };
-                api.long_work.run(work).await.unwrap_or_else(Reply::from)
-            }
+
+        if !gzip {
+            return reply;
         }
+        if reply.body.len() <= GZIP_INLINE_BYTES_MAX {
+            return reply.gzipped();
+        }
+        let work = async move { reply.gzipped() };
+        api.long_work.run(work).await.unwrap_or_else(Reply::from)
     }
 }
 
-/// The route of a path and its number, or the reply to a path that has none.
+/// Finds the route for a path, with its index in the route table, and sets `call.rest`. If no route
+/// matches, the error holds the reply to send instead, such as a redirect or a 404.
 fn find_route(
     api: &Api,
     path: &str,
@@ -80,6 +83,7 @@ fn find_route(
     if !api.config.http.disable_unprintable_char_filter && !is_printable(&decoded) {
         return Err(Reply::status(StatusCode::BAD_REQUEST).into());
     }
+
     let found = match api.router.mux.find(path) {
         Matched::Found { route, rest } => {
             call.rest = rest;
@@ -94,19 +98,21 @@ fn find_route(
             };
             return Err(redirect(StatusCode::TEMPORARY_REDIRECT, &to, call).into());
         }
-        Matched::Unknown => crate::ui::below_root(&api.config, &decoded).and_then(|rest| {
-            call.rest = rest.to_vec();
-            api.router
-                .routes
-                .iter()
-                .enumerate()
-                .find(|(_, route)| route.pattern == UI_PATTERN)
-        }),
+        Matched::Unknown => match crate::ui::below_root(&api.config, &decoded) {
+            Some(rest) => {
+                call.rest = rest.to_vec();
+                let mut routes = api.router.routes.iter().enumerate();
+                routes.find(|(_, route)| route.pattern == UI_PATTERN)
+            }
+            None => None,
+        },
     };
-    match found {
-        Some((_, route)) if route.pattern == UI_PATTERN && !api.config.ui.enabled => {}
-        Some(found) => return Ok(found),
-        None => {}
+
+    if let Some((number, route)) = found {
+        let is_disabled = route.pattern == UI_PATTERN && !api.config.ui.enabled;
+        if !is_disabled {
+            return Ok((number, route));
+        }
     }
     Err(Box::new(if path == "/" {
         ui_redirect(api, call)
@@ -131,7 +137,8 @@ async fn answer_audited(
     reply
 }
 
-/// Answers a request to a route, and counts it. The future does not hold the call, which is large.
+/// Answers a request to a route, and records its metrics. The returned future does not hold the
+/// `Call`, which is large.
 fn answer_route<'a>(
     api: &'a Arc<Api>,
     number: usize,
@@ -140,12 +147,12 @@ fn answer_route<'a>(
     mut call: Call,
 ) -> impl Future<Output = Reply> + use<'a> {
     apply_discovery_max_stale(api, route, &mut call);
-    let measure = &api.router.requests;
+    let metrics = &api.router.requests;
     let began = Instant::now();
     let method = call.method.clone();
     let from = call.transfer.address();
     let url = tracing::enabled!(tracing::Level::DEBUG).then(|| shown_target(path, &call.query));
-    let service = measure.names_service(number).then(|| call.rest_text());
+    let service = metrics.names_service(number).then(|| call.rest_text());
     let answering = start(api, route, path, call);
     async move {
         let mut reply = match answering.await {
@@ -163,18 +170,19 @@ fn answer_route<'a>(
                 .headers
                 .insert(DEFAULT_POLICY, HeaderValue::from_static(policy));
         }
+
         let took = began.elapsed();
         let status = reply.status.as_u16();
         tracing::debug!(%method, url, %from, status, latency = ?took, "Request finished");
-        measure.answered(number, &method, &reply, took);
+        metrics.answered(number, &method, &reply, took);
         if let Some(service) = service {
-            measure.count_service_read(number, &service, &reply);
+            metrics.count_service_read(number, &service, &reply);
         }
         reply
     }
 }
 
-/// Checks a request, and passes it to its handler for the datacenter that it names.
+/// Applies the guards to a request, and starts its handler in the datacenter that it asks for.
 fn start<'a>(
     api: &'a Arc<Api>,
     route: &'static Route,
@@ -213,6 +221,7 @@ fn run<'a>(
 
 type PendingReply<'a> = Pending<'a, Result<Reply, HttpError>>;
 
+/// Runs a handler against the servers of the datacenter `name`. `home` is this agent's own API.
 async fn run_remote(
     home: &Arc<Api>,
     name: &str,
@@ -222,7 +231,8 @@ async fn run_remote(
 ) -> Reply {
     let api = match home.in_datacenter(name).await {
         Ok(Some(api)) => Arc::new(api),
-        // Each handler reports an unknown datacenter as Consul's does.
+        // Consul's endpoints differ in how they report an unknown datacenter, so that is left to
+        // the handler.
         Ok(None) => return explained(home, run(home, route, action, call).await).await,
         Err(error) => return explained(home, Err(error)).await,
     };
@@ -238,12 +248,15 @@ async fn run_remote(
 /// Source: Consul 2.1 documentation, "Consistency modes".
 fn apply_discovery_max_stale(api: &Api, route: &Route, call: &mut Call) {
     let stale_max = api.config.limits.discovery_stale_max;
-    let discovery = ["/v1/catalog", "/v1/health"];
-    let is_discovery = discovery
+    let discovery_prefixes = ["/v1/catalog", "/v1/health"];
+    let is_discovery = discovery_prefixes
         .iter()
         .any(|prefix| route.pattern.starts_with(prefix));
-    let chose = ["stale", "consistent", "leader", "max_stale"];
-    if !stale_max.is_zero() && is_discovery && !chose.iter().any(|name| call.params.has(name)) {
+    let consistency_params = ["stale", "consistent", "leader", "max_stale"];
+    if !stale_max.is_zero()
+        && is_discovery
+        && !consistency_params.iter().any(|name| call.params.has(name))
+    {
         call.params
             .push("max_stale", format!("{}ms", stale_max.as_millis().max(1)));
     }
@@ -261,13 +274,13 @@ fn ui_redirect(api: &Api, call: &Call) -> Reply {
     Reply::text(StatusCode::OK, messages::UI_DISABLED)
 }
 
-/// The reply of a handler.
+/// Converts a handler's result to a reply, and adds the cause to a "no leader" error.
 async fn explained(api: &Api, answer: Result<Reply, HttpError>) -> Reply {
     api.explain(answer).await.unwrap_or_else(Reply::from)
 }
 
-/// Longer bodies are compressed on the threads for long work. Up to this size it takes less than a
-/// millisecond.
-const GZIP_HERE_BYTES_MAX: usize = 64 << 10;
+/// A body up to this size is compressed on the request's own thread, which takes less than a
+/// millisecond. Larger bodies are compressed on the threads for long work.
+const GZIP_INLINE_BYTES_MAX: usize = 64 << 10;
 
 pub const DEFAULT_POLICY: HeaderName = HeaderName::from_static("x-consul-default-acl-policy");

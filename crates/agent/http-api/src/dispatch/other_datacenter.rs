@@ -5,24 +5,29 @@
 use crate::route::Route;
 use crate::{Api, Call, HttpError, options};
 
-/// The other datacenter that serves this request, if any.
+/// Returns the other datacenter whose servers must serve this request, if there is one.
 pub(super) fn datacenter(api: &Api, route: &Route, call: &Call) -> Option<String> {
+    let name = options::datacenter(&call.params, &api.config)?;
     let is_in = |paths: &[&str]| paths.iter().any(|path| route.pattern.starts_with(path));
-    options::datacenter(&call.params, &api.config).filter(|_| is_in(PASSED_ON) && !is_in(AT_HOME))
+    let is_forwarded = is_in(FORWARDED) && !is_in(NOT_FORWARDED);
+    is_forwarded.then_some(name)
 }
 
-/// The handlers of some routes read the leader and its term from the cluster's status.
+/// Refreshes the other datacenter's status before a handler that reads the leader or the term from
+/// it.
 pub(super) async fn prepare(api: &Api, route: &Route) -> Result<(), HttpError> {
-    let is_in = |path: &&str| route.pattern.starts_with(path);
-    // For the list of problems, a datacenter that is down is an answer.
-    if ["/v1/status/", "/v1/operator/"].iter().any(is_in) && !is_in(&"/v1/status/problems") {
+    let is_under = |path: &str| route.pattern.starts_with(path);
+    let reads_status = is_under("/v1/status/") || is_under("/v1/operator/");
+    // The list of problems must not fail if a datacenter is down, since it reports exactly that.
+    if reads_status && !is_under("/v1/status/problems") {
         api.cluster.refresh_status().await?;
     }
     Ok(())
 }
 
-/// The starts of the routes that need nothing but the servers.
-const PASSED_ON: &[&str] = &[
+/// The prefixes of the routes that can be served for another datacenter, because they need only its
+/// servers.
+const FORWARDED: &[&str] = &[
     "/v1/acl/",
     "/v1/agent/why/",
     "/v1/catalog/",
@@ -46,8 +51,9 @@ const PASSED_ON: &[&str] = &[
     "/v1/txn",
 ];
 
-/// The exceptions. A registration names its datacenter in the body.
-const AT_HOME: &[&str] = &[
+/// The routes under `FORWARDED` that are not forwarded by their `dc` parameter. For example, a
+/// catalog registration gives its datacenter in the body.
+const NOT_FORWARDED: &[&str] = &[
     "/v1/acl/usage",
     "/v1/catalog/datacenters",
     "/v1/catalog/deregister",

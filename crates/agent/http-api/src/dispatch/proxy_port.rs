@@ -1,6 +1,6 @@
-//! HTTP/1.1 on a gRPC port, for a proxy that takes Envoy's place and can reach no other port.
+//! Serves HTTP/1.1 on a gRPC port, for a proxy that replaces Envoy and can reach no other port.
 //!
-//! Invariant: it opens no more of the API than xDS does.
+//! Invariant: this exposes no more of the API than xDS does.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ impl ProxyPort {
         ProxyPort(Server::new(ProxyRoutes(handle).into(), limits, shutdown))
     }
 
-    /// Serves a connection from which `start` has been read.
+    /// Serves a connection whose first bytes, `start`, have already been read.
     pub fn serve(&self, socket: Socket, client: SocketAddr, start: Bytes) -> BoxFuture<'_, ()> {
         Box::pin(self.0.keep(socket, client, Some(start)))
     }
@@ -36,7 +36,7 @@ impl ProxyPort {
 struct ProxyRoutes(Arc<ApiHandle>);
 
 impl Service for ProxyRoutes {
-    /// The gRPC port counts its connections itself.
+    /// Returns 0, which means no limit, because the gRPC port limits its connections itself.
     fn connections_per_client_max(&self) -> usize {
         0
     }
@@ -47,13 +47,13 @@ impl Service for ProxyRoutes {
         request: Request<Incoming>,
     ) -> Result<Response<ReplyBody>, HangUp> {
         let params = Params::parse(request.uri().query().unwrap_or_default());
-        let is_of_proxy = params
+        let has_only_proxy_params = params
             .names()
             .all(|name| ["id", "format", "running"].contains(&name));
-        if PATHS.contains(&request.uri().path()) && is_of_proxy {
+        if PATHS.contains(&request.uri().path()) && has_only_proxy_params {
             return self.0.api().serve(transfer, request).await;
         }
-        let why = "this is the agent's gRPC port: the API is at ports.http or ports.https\n";
-        Ok(Reply::text(StatusCode::NOT_FOUND, why).into_response())
+        let message = "this is the agent's gRPC port: the API is at ports.http or ports.https\n";
+        Ok(Reply::text(StatusCode::NOT_FOUND, message).into_response())
     }
 }

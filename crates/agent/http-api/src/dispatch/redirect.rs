@@ -8,7 +8,7 @@ use tribune_http_server::reply::TYPE_HTML;
 
 use crate::Call;
 
-/// A redirect as in Go: a body only for GET, and with the parameters.
+/// Builds a redirect as Go's server does: it keeps the query string, and has a body only for GET.
 ///
 /// Source: transcripts/kv/errors.txt, transcripts/status/paths.txt.
 pub(crate) fn redirect(status: StatusCode, to: &str, call: &Call) -> Reply {

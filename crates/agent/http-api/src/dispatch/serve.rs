@@ -1,4 +1,4 @@
-//! Converts a request of hyper to a [`Call`], and its reply to a response, within memory limits.
+//! Converts a hyper request to a [`Call`], and its reply to a response, within memory limits.
 //! Invariant: the bytes that waiting requests hold are counted.
 
 use std::pin::pin;
@@ -31,8 +31,9 @@ impl Service for Api {
         request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> + Send {
         let params = Params::parse(request.uri().query().unwrap_or_default());
-        // Clients give up a blocking query by closing their connection, and it must then end at
-        // once. hyper looks for that before it first polls the future.
+        // A client cancels a blocking query by closing its connection, and the query must then end
+        // at once. The flag is cleared here, because hyper checks for a closed connection before it
+        // first polls the future.
         let may_block = crate::options::may_block(&params);
         if may_block {
             transfer.set_awaits_answer(false);
@@ -41,7 +42,8 @@ impl Service for Api {
     }
 }
 
-/// hyper moves the future several times, so it holds only what is left of the request's head.
+/// Answers one request. hyper moves the returned future several times, so the request is taken
+/// apart first, and the future holds only the parts that are needed.
 fn respond(
     api: Arc<Api>,
     transfer: Arc<Transfer>,
@@ -50,21 +52,26 @@ fn respond(
     may_block: bool,
 ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> {
     let (head, body) = request.into_parts();
-    // Writes and blocking queries are answered in batches anyway.
+    // Only plain reads yield before their response is written, so that a busy thread batches its
+    // writes. Writes and blocking queries are answered in batches anyway.
     let is_plain_read = head.method == Method::GET && body.is_end_stream() && !may_block;
-    let incoming = (!body.is_end_stream()).then(|| {
+    let incoming = if body.is_end_stream() {
+        None
+    } else {
         let awaits_continue = head.headers.contains_key(EXPECT);
-        IncomingBody::new(
+        Some(IncomingBody::new(
             body,
             awaits_continue,
             api.budgets.bodies.clone(),
             transfer.clone(),
-        )
-    });
+        ))
+    };
+
     let path = head.uri.path().to_owned();
     let query = head.uri.query().unwrap_or_default();
     let target_bytes = path.len() + query.len();
-    // The call must not keep the head's buffer alive, because a query may wait for minutes.
+    // The call copies what it needs, so that it does not keep hyper's read buffer alive. A blocking
+    // query may wait for minutes.
     let call = Call {
         notes: Default::default(),
         method: head.method,
@@ -72,12 +79,13 @@ fn respond(
         query: query.to_owned(),
         caller: crate::access::caller(&params, &head.headers),
         params,
-        headers: headers_read(&head.headers),
+        headers: copy_handler_headers(&head.headers),
         body: incoming
             .clone()
             .map_or(RequestBody::Whole(Bytes::new()), RequestBody::Incoming),
         transfer: transfer.clone(),
     };
+
     async move {
         let mut reply: Reply = match reserve_target(&api.budgets.targets, target_bytes, &transfer) {
             Err(busy) => busy.into(),
@@ -99,6 +107,7 @@ fn respond(
             tracing::warn!(%client, %reason, "refused a request by closing its connection");
             return Err(HangUp);
         }
+
         if !reply.reserve(&api.budgets.answers, &transfer).await {
             reply = HttpError::busy(ANSWERS_BUSY).into();
         }
@@ -116,7 +125,7 @@ fn respond(
     }
 }
 
-/// Reserves the memory of a long target. A short one needs none.
+/// Reserves memory for a long request target (path and query). A short one needs no reservation.
 fn reserve_target(
     targets: &Arc<MemoryBudget>,
     bytes: usize,
@@ -133,16 +142,16 @@ fn reserve_target(
     }
 }
 
-/// Targets up to this length are not counted. Longer ones share one budget until the
-/// request is answered, which may take minutes.
+/// A request target (path and query) up to this length needs no reservation. Longer targets share
+/// one budget until their request is answered, which may take minutes.
 const TARGET_BYTES_FREE: usize = 1 << 10;
 
-/// The number of copies of a target that a request may hold: raw, decoded, as a query, and as the
-/// key of a waiting query.
+/// How many copies of its path and query string a request may hold in memory: raw, decoded, in the
+/// query to the cluster, and in the key of a waiting query.
 const TARGET_COPIES: usize = 8;
 
 /// The headers that handlers read.
-static HEADERS_READ: [HeaderName; 8] = [
+static HANDLER_HEADERS: [HeaderName; 8] = [
     HeaderName::from_static(crate::ui::PROXY_PREFIX),
     HeaderName::from_static("last-event-id"),
     hyper::header::IF_NONE_MATCH,
@@ -153,15 +162,15 @@ static HEADERS_READ: [HeaderName; 8] = [
     crate::options::PARTITION,
 ];
 
-/// A copy of these headers, without the others.
-fn headers_read(headers: &HeaderMap) -> HeaderMap {
-    let mut read = HeaderMap::new();
+/// Copies the headers that handlers read, so that they do not keep hyper's buffer alive.
+fn copy_handler_headers(headers: &HeaderMap) -> HeaderMap {
+    let mut copies = HeaderMap::new();
     for (name, value) in headers {
-        if let Some(known) = HEADERS_READ.iter().find(|known| *known == name)
+        if let Some(known) = HANDLER_HEADERS.iter().find(|known| *known == name)
             && let Ok(value) = HeaderValue::from_bytes(value.as_bytes())
         {
-            read.append(known.clone(), value);
+            copies.append(known.clone(), value);
         }
     }
-    read
+    copies
 }

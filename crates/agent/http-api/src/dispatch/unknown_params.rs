@@ -1,5 +1,5 @@
-//! Keeps a slip in the query string from doing harm. Consul ignores the parameters that it does not
-//! know, so a misspelled limit would widen a delete or a restore.
+//! Keeps a typo in the query string from doing harm. Consul ignores parameters that it does not
+//! know, so misspelling one that limits a delete or a restore would make it affect more data.
 
 use hyper::Method;
 use tribune_http_server::params::Params;
@@ -7,7 +7,7 @@ use tribune_http_server::params::Params;
 use crate::route::OWN_READS;
 use crate::{Call, HttpError};
 
-/// Clients add these to every request.
+/// The parameters that every route accepts, because client libraries add them to any request.
 const COMMON: [&str; 14] = [
     "dc",
     "datacenter",
@@ -24,9 +24,10 @@ const COMMON: [&str; 14] = [
     "near",
     "_",
 ];
-/// Some clients send the options of a write or a read with a delete too. None of them narrows it.
+/// The parameters that a KV delete accepts and ignores. Some clients send their read or write
+/// options with a delete too, and none of these could be meant to limit it.
 const IGNORED_BY_DELETE: [&str; 6] = ["flags", "keys", "index", "acquire", "release", "raw"];
-/// The routes that Consul does not have start with one of these.
+/// The path prefixes of the routes that Tribune adds to Consul's API.
 const OWN_ROUTES: [&str; 15] = [
     "/v1/kv-",
     "/v1/dry-run/",
@@ -44,10 +45,12 @@ const OWN_ROUTES: [&str; 15] = [
     "/v1/operator/datacenter",
     "/v1/operator/promote/",
 ];
-/// On Consul's routes, only the presence of these counts.
+/// The boolean parameters that Consul's routes treat as true whenever they are present. On
+/// Tribune's own routes, a value such as `false` turns them off.
 const SWITCHES: [&str; 6] = ["stale", "consistent", "cached", "pretty", "raw", "keys"];
 
-/// Removes the switches that are turned off, on Tribune's own routes.
+/// Checks the parameters of a request. On Tribune's own routes, it also removes boolean parameters
+/// that are set to false.
 ///
 /// # Errors
 /// 400 if a write would ignore a parameter that may be meant to limit it.
@@ -57,24 +60,26 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
     }
     let is_read = call.method == Method::GET;
     let params = &mut call.params;
-    let is_own = match pattern {
+    let is_tribune_route = match pattern {
         "/v1/kv/" => is_read && OWN_READS.iter().any(|name| params.has(name)),
         _ => OWN_ROUTES.iter().any(|start| pattern.starts_with(start)),
     };
-    if is_own {
-        remove_off(params, is_read);
+    if is_tribune_route {
+        remove_false_switches(params, is_read);
     }
     if is_read {
         return Ok(());
     }
+
     let route = pattern
         .strip_prefix("/v1/dry-run")
         .or(pattern.strip_prefix("/v1"))
         .unwrap_or_default();
     refuse_other_intent(route, params)?;
-    if is_own {
+    if is_tribune_route {
         refuse_unclear_switch(params)?;
     }
+
     let known: &[&str] = match (route, call.method == Method::DELETE) {
         ("/kv/", true) => &["recurse", "cas", "reason"],
         ("/kv-undo/", _) => &["index", "cas", "recurse", "reason"],
@@ -83,7 +88,7 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
         ("/kv-limits/", true) => &["all"],
         ("/kv-push/", false) => &["cas", "reason", "to", "percent", "hold", "timeout"],
         ("/kv-push/", true) => &["id"],
-        ("/snapshot", _) if is_own => &["prefix", "only", "report"],
+        ("/snapshot", _) if is_tribune_route => &["prefix", "only", "report"],
         ("/snapshot", _) => &["report", "save", "standby", "above"],
         ("/snapshot/acl", _) => &["report", "save"],
         ("/snapshot/keys", _) => &["prefix", "report", "reason"],
@@ -94,54 +99,61 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
         ("/operator/promote/", _) => &["force"],
         _ => return Ok(()),
     };
-    refuse_unknown(
-        call,
-        known,
-        if route == "/kv/" {
-            &IGNORED_BY_DELETE
-        } else {
-            &[]
-        },
-    )
-}
-
-fn remove_off(params: &mut Params, is_read: bool) {
-    // `diff=0` names an index.
-    let reads = OWN_READS
-        .into_iter()
-        .filter(|name| is_read && (*name == "history" || params.get(name) != "0"));
-    let off: Vec<_> = reads
-        .chain(SWITCHES)
-        .filter(|name| params.is_off(name))
-        .collect();
-    off.into_iter().for_each(|name| params.remove(name));
-}
-
-/// These widen a write, so a misspelled `false` must not turn them on.
-fn refuse_unclear_switch(params: &Params) -> Result<(), HttpError> {
-    let is_true = |name| {
-        ["", "true", "t", "1", "yes", "on"]
-            .iter()
-            .any(|on| params.get(name).eq_ignore_ascii_case(on))
+    let ignored: &[&str] = if route == "/kv/" {
+        &IGNORED_BY_DELETE
+    } else {
+        &[]
     };
-    match ["recurse", "all", "force"]
-        .into_iter()
-        .find(|name| params.is_on(name) && !is_true(*name))
-    {
-        Some(name) => Err(HttpError::bad(format!(
-            "the parameter {name:?} must be true or false"
-        ))),
-        None => Ok(()),
+    refuse_unknown(call, known, ignored)
+}
+
+fn remove_false_switches(params: &mut Params, is_read: bool) {
+    if is_read {
+        for name in OWN_READS {
+            // In a parameter such as `diff=0`, zero is an index. Only `history=0` means false.
+            let is_index_zero = name != "history" && params.get(name) == "0";
+            if !is_index_zero && params.is_off(name) {
+                params.remove(name);
+            }
+        }
+    }
+    for name in SWITCHES {
+        if params.is_off(name) {
+            params.remove(name);
+        }
     }
 }
 
-/// For all writes: whoever sends one of these does not want the write to happen.
+/// Refuses a value of `recurse`, `all` or `force` that is neither true nor false. These parameters
+/// make a write affect more, so a misspelled `false` must not turn them on.
+fn refuse_unclear_switch(params: &Params) -> Result<(), HttpError> {
+    const TRUE_VALUES: [&str; 6] = ["", "true", "t", "1", "yes", "on"];
+    for name in ["recurse", "all", "force"] {
+        if params.is_on(name) && !equals_any_ignoring_case(params.get(name), &TRUE_VALUES) {
+            return Err(HttpError::bad(format!(
+                "the parameter {name:?} must be true or false"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn equals_any_ignoring_case(text: &str, candidates: &[&str]) -> bool {
+    candidates
+        .iter()
+        .any(|candidate| text.eq_ignore_ascii_case(candidate))
+}
+
+/// Refuses a write with a parameter, such as `dry-run`, which shows that the sender wants something
+/// other than this write.
 fn refuse_other_intent(route: &str, params: &Params) -> Result<(), HttpError> {
     for name in params.names() {
-        let is_any = |all: &[&str]| all.iter().any(|it| name.eq_ignore_ascii_case(it));
-        let advice = if is_any(&["dry-run", "dry_run", "dryrun"]) && params.is_on(name) {
+        let is_one_of = |names: &[&str]| equals_any_ignoring_case(name, names);
+        let is_dry_run = is_one_of(&["dry-run", "dry_run", "dryrun"]) && params.is_on(name);
+        let is_about_history = is_one_of(&["undo", "purge"]) || is_one_of(&OWN_READS);
+        let advice = if is_dry_run {
             "dry runs have their own routes, under /v1/dry-run/"
-        } else if route == "/kv/" && (is_any(&["undo", "purge"]) || is_any(&OWN_READS)) {
+        } else if route == "/kv/" && is_about_history {
             "use GET, /v1/kv-undo/, /v1/kv-purge/ or /v1/kv-limits/ for the history"
         } else {
             continue;
@@ -153,30 +165,39 @@ fn refuse_other_intent(route: &str, params: &Params) -> Result<(), HttpError> {
     Ok(())
 }
 
+/// Refuses a request with an unknown or malformed parameter, or with two different values for one.
 fn refuse_unknown(call: &Call, known: &[&'static str], ignored: &[&str]) -> Result<(), HttpError> {
     let params = &call.params;
-    let is_unknown = |name: &&str| {
-        ![known, ignored, &COMMON]
-            .iter()
-            .any(|all| all.contains(name))
-    };
-    let is_ambiguous = |name: &&&'static str| params.all(name).any(|it| it != params.get(name));
-    let is_malformed = |pair: &str| !pair.is_empty() && Params::parse(pair) == Params::default();
-    let why = if let Some(name) = params.names().find(is_unknown) {
+    for name in params.names() {
+        if known.contains(&name) || ignored.contains(&name) || COMMON.contains(&name) {
+            continue;
+        }
         let known = if known.is_empty() {
             "none".to_owned()
         } else {
             known.join(", ")
         };
-        format!("unknown parameter {name:?}: this route accepts {known}")
-    } else if let Some(name) = known.iter().find(is_ambiguous) {
-        format!("the parameter {name:?} is given twice")
-    } else if call.query.split('&').any(is_malformed) {
-        "a parameter is malformed: write % as %25, and ; as %3B".to_owned()
-    } else {
-        return Ok(());
-    };
-    Err(HttpError::bad(why))
+        return Err(HttpError::bad(format!(
+            "unknown parameter {name:?}: this route accepts {known}"
+        )));
+    }
+
+    for name in known {
+        if params.all(name).any(|value| value != params.get(name)) {
+            return Err(HttpError::bad(format!(
+                "the parameter {name:?} is given twice"
+            )));
+        }
+    }
+
+    // The parser drops a malformed pair, so it can only be found in the raw query string.
+    let is_malformed = |pair: &str| !pair.is_empty() && Params::parse(pair) == Params::default();
+    if call.query.split('&').any(is_malformed) {
+        return Err(HttpError::bad(
+            "a parameter is malformed: write % as %25, and ; as %3B",
+        ));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

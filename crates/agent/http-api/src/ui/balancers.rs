@@ -1,11 +1,10 @@
-//! The routes and instances of load balancers: a part of the agent's page, and the page of
-//! `tribune lb`.
+//! Renders the routes and instances of load balancers as HTML, both for the agent's page without
+//! JavaScript and for the status page of `tribune lb`.
 
 use std::fmt::Write as _;
 
 use tribune_api::balancing::{BalancedInstance, BalancedService};
 use tribune_routes::report::{RoutesQuery, RoutesReport};
-use tribune_state::summary::First;
 
 use super::no_script_page::{and_more, shown, table};
 use crate::api::balancers::Observers;
@@ -16,7 +15,7 @@ table{border-collapse:collapse;width:100%}th,td{text-align:left;padding:.3rem .6
 border-bottom:1px solid #ddd}code{word-break:break-all}.passing{color:#17703a}\
 .warning{color:#8a5a00}.critical{color:#b3261e}.none{color:#777}";
 
-/// The status of all load balancers of this process.
+/// Renders a complete HTML page with the status of all load balancers in this process.
 pub fn page(balancers: &Observers) -> String {
     let mut html = format!(
         "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\">\
@@ -28,12 +27,13 @@ pub fn page(balancers: &Observers) -> String {
     html
 }
 
-/// Adds the routes and the services. Nothing if there is no load balancer.
+/// Appends the routes and services of all load balancers to `html`, if there are any.
 pub(super) fn put(html: &mut String, balancers: &Observers) {
-    for report in balancers.tables(&RoutesQuery {
+    let query = RoutesQuery {
         limit: Some(ROUTES_MAX),
         ..RoutesQuery::default()
-    }) {
+    };
+    for report in balancers.tables(&query) {
         routes(html, &report);
     }
     services(html, &balancers.status());
@@ -52,13 +52,10 @@ fn routes(html: &mut String, report: &RoutesReport) {
         } else {
             ""
         };
-        let [condition, protocol, action, origin] = [
-            &route.condition,
-            &route.protocol,
-            &route.action,
-            &route.origin,
-        ]
-        .map(|text| shown(text));
+        let condition = shown(&route.condition);
+        let protocol = shown(&route.protocol);
+        let action = shown(&route.action);
+        let origin = shown(&route.origin);
         let _ = write!(
             rows,
             "<tr><td>{condition}</td><td>{protocol}</td><td{class}>{action}</td>\
@@ -72,13 +69,8 @@ fn routes(html: &mut String, report: &RoutesReport) {
         &["Match", "Protocol", "Action", "Origin"],
         &rows,
     );
-    and_more(
-        html,
-        &First {
-            total: report.route_count,
-            rows: vec![(); report.routes.len()],
-        },
-    );
+    and_more(html, report.route_count, report.routes.len());
+
     for text in report
         .problems
         .iter()
@@ -86,13 +78,7 @@ fn routes(html: &mut String, report: &RoutesReport) {
     {
         let _ = write!(html, "<p class=\"warning\">{}</p>", shown(text));
     }
-    and_more(
-        html,
-        &First {
-            total: report.warning_count,
-            rows: vec![(); report.warnings.len()],
-        },
-    );
+    and_more(html, report.warning_count, report.warnings.len());
 }
 
 fn services(html: &mut String, services: &[BalancedService]) {
@@ -104,34 +90,21 @@ fn services(html: &mut String, services: &[BalancedService]) {
     } in services.iter().take(SERVICES_MAX)
     {
         let mut rows = String::new();
-        // Those without traffic come first, since the page may not have room for all.
-        let (out, used): (Vec<_>, Vec<_>) = instances
+        // Instances that get no traffic come first, because the page may not have room for all.
+        let (excluded, in_use): (Vec<_>, Vec<_>) = instances
             .iter()
             .partition(|instance| !instance.out.is_empty());
-        let first = out.into_iter().chain(used).take(INSTANCES_MAX);
-        first.for_each(|balanced| instance(&mut rows, balanced));
+        for balanced in excluded.into_iter().chain(in_use).take(INSTANCES_MAX) {
+            instance(&mut rows, balanced);
+        }
         let title = format!("{} is balanced at {}", shown(service), shown(listen));
         let columns = [
             "Instance", "Node", "Address", "Requests", "Errors", "Open", "p50", "p99", "Traffic",
         ];
         table(html, &title, &columns, &rows);
-        let total = instances.len();
-        and_more(
-            html,
-            &First {
-                total,
-                rows: vec![(); total.min(INSTANCES_MAX)],
-            },
-        );
+        and_more(html, instances.len(), instances.len().min(INSTANCES_MAX));
     }
-    let total = services.len();
-    and_more(
-        html,
-        &First {
-            total,
-            rows: vec![(); total.min(SERVICES_MAX)],
-        },
-    );
+    and_more(html, services.len(), services.len().min(SERVICES_MAX));
 }
 
 fn instance(html: &mut String, balanced: &BalancedInstance) {
@@ -154,10 +127,10 @@ fn instance(html: &mut String, balanced: &BalancedInstance) {
     );
 }
 
-/// The instances of one service on the page.
+/// The most instances of one service that the page shows.
 const INSTANCES_MAX: usize = 500;
 const SERVICES_MAX: usize = 500;
-/// Of one front door, and as many of its warnings.
+/// The most routes, and also the most warnings, that the page shows for one front door.
 const ROUTES_MAX: usize = 500;
 
 #[cfg(test)]

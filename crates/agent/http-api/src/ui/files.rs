@@ -1,5 +1,5 @@
-//! The files of the UI: those in the program, or those in `ui_config.dir`.
-//! Invariant: no path leads to a hidden file, or out of that folder.
+//! Finds the files of the UI, which are either embedded in the binary or in `ui_config.dir`.
+//! Invariant: no path leads to a hidden file, or out of that directory.
 
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -10,13 +10,13 @@ use tribune_base::task::spawn_blocking;
 
 use crate::HttpError;
 
-/// Each path with its content. `build.rs` lists them.
+/// The path and the content of each embedded file. `build.rs` generates the list.
 static EMBEDDED: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/ui_files.rs"));
 
-/// Far more than the scripts of any UI.
+/// The largest file that is served from `ui_config.dir`. It is far more than any UI script needs.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// Files with other endings are not served.
+/// The content type for each file extension. Files with other extensions are not served.
 const TYPES: [(&str, &str); 7] = [
     ("html", "text/html; charset=utf-8"),
     ("js", "text/javascript; charset=utf-8"),
@@ -27,13 +27,14 @@ const TYPES: [(&str, &str); 7] = [
     ("woff2", "font/woff2"),
 ];
 
-/// The type and the content of a file. Without a folder, it is one in the program.
+/// Returns the content type and the content of a file in `dir`, or of an embedded file if `dir` is
+/// empty.
 ///
 /// # Errors
 /// If the file exists and cannot be read.
 pub(super) async fn find(dir: &str, path: &str) -> Result<Option<(HeaderValue, Bytes)>, HttpError> {
-    let ending = path.rsplit_once('.').map(|(_, ending)| ending);
-    let Some((_, content_type)) = TYPES.iter().find(|(known, _)| Some(*known) == ending) else {
+    let extension = path.rsplit_once('.').map(|(_, extension)| extension);
+    let Some((_, content_type)) = TYPES.iter().find(|(known, _)| Some(*known) == extension) else {
         return Ok(None);
     };
     let bytes = if dir.is_empty() {
@@ -45,7 +46,8 @@ pub(super) async fn find(dir: &str, path: &str) -> Result<Option<(HeaderValue, B
         let dir = PathBuf::from(dir);
         let file = path.to_owned();
         let read = spawn_blocking(move || read(&dir, &file)).await;
-        let failed = |why| HttpError::internal(format!("cannot read {path:?} of the UI: {why}"));
+        let failed =
+            |error| HttpError::internal(format!("cannot read {path:?} of the UI: {error}"));
         read.map_err(io::Error::other).flatten().map_err(failed)?
     };
     Ok(bytes.map(|bytes| (HeaderValue::from_static(content_type), bytes)))

@@ -1,5 +1,6 @@
-//! Serves the web UI, which is in `ui/` at the top of the project. Every path that is no file gets
-//! `index.html`, with the agent's settings in it. The UI gets all its data from the public API.
+//! Serves the web UI, whose source is in `ui/` at the top of the project. Every path that is not a
+//! file gets `index.html`, with the agent's settings filled in. The UI reads all its data from the
+//! public API.
 
 mod balancers;
 mod files;
@@ -24,12 +25,12 @@ pub use self::balancers::page as balancers_page;
 pub use crate::ui::no_script_page::escape;
 use crate::{Api, Call, HttpError};
 
-/// The header in which a reverse proxy names the path under which it serves the agent.
+/// The header in which a reverse proxy gives the path under which it serves the agent.
 pub const PROXY_PREFIX: &str = "x-forwarded-prefix";
 const INDEX: &str = "index.html";
-/// The folders of the files. A path in them is never a page.
-const FOLDERS: [&str; 2] = ["src", "vendor"];
-/// What follows the datacenter in the path of a page, as in `ui/src/app.js`.
+/// The directories of the UI's static files. A path inside them is never treated as a page.
+const DIRECTORIES: [&str; 2] = ["src", "vendor"];
+/// The path segments that can follow the datacenter in a page's URL, as in `ui/src/app.js`.
 const SECTIONS: [&str; 14] = [
     "",
     "acls",
@@ -46,7 +47,8 @@ const SECTIONS: [&str; 14] = [
     "queries",
     "services",
 ];
-/// The page must open without a server too. So it waits only this long for its plain content.
+/// How long the start page waits for its content for browsers without JavaScript. The wait is
+/// short, because the UI must open even if no server answers.
 const PLAIN_TIME_MAX: Duration = Duration::from_secs(2);
 
 const POLICY: HeaderValue = HeaderValue::from_static(
@@ -54,7 +56,7 @@ const POLICY: HeaderValue = HeaderValue::from_static(
      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
 );
 
-/// Answers for `ui_config.content_path` and all paths below it.
+/// Serves `ui_config.content_path` and all paths below it.
 ///
 /// # Errors
 /// 404 for a missing file, 500 if `ui_config.dir` cannot be read.
@@ -63,11 +65,12 @@ pub async fn serve(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let path = call.rest_text();
     let is_file = path
         .split_once('/')
-        .is_some_and(|(first, _)| FOLDERS.contains(&first));
-    let reply = match files::find(dir, &path).await?.filter(|_| path != INDEX) {
-        Some((content_type, bytes)) => file(&call, content_type, bytes),
+        .is_some_and(|(first, _)| DIRECTORIES.contains(&first));
+    let reply = match files::find(dir, &path).await? {
+        // `index.html` is a template, and is never served as it is.
+        Some((content_type, bytes)) if path != INDEX => file(&call, content_type, bytes),
         None if is_file => Reply::text(StatusCode::NOT_FOUND, "the UI has no such file"),
-        None => page(&api, &call).await?,
+        _ => page(&api, &call).await?,
     };
     Ok(reply
         .with(CONTENT_SECURITY_POLICY, POLICY)
@@ -75,19 +78,23 @@ pub async fn serve(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .with(REFERRER_POLICY, HeaderValue::from_static("no-referrer")))
 }
 
-/// The rest of a path that no route has, if the UI is served at `/` and the path is one of its own.
+/// Decides whether a path that matches no route belongs to a UI that is served at `/`. If so, this
+/// returns the path without its leading slash.
 pub fn below_root<'a>(config: &RuntimeConfig, path: &'a [u8]) -> Option<&'a [u8]> {
-    let rest = path
-        .strip_prefix(b"/")
-        .filter(|_| config.ui.content_path == "/")?;
+    if config.ui.content_path != "/" {
+        return None;
+    }
+    let rest = path.strip_prefix(b"/")?;
     let first = rest.split(|byte| *byte == b'/').next()?;
-    let mut own = [&*config.node.datacenter, "oidc"]
-        .into_iter()
-        .chain(FOLDERS);
-    (own.any(|name| name.as_bytes() == first) || is_page_of_datacenter(rest)).then_some(rest)
+    let has_known_start = first == config.node.datacenter.as_bytes()
+        || first == b"oidc"
+        || DIRECTORIES.iter().any(|name| name.as_bytes() == first);
+    let is_ui_path = has_known_start || is_page_of_datacenter(rest);
+    is_ui_path.then_some(rest)
 }
 
-/// Other datacenters come and go, so any plain name counts if a section of the UI follows it.
+/// Returns true for a path of the form `DATACENTER/SECTION`. Datacenters come and go, so any plain
+/// name is accepted if a section of the UI follows it.
 fn is_page_of_datacenter(path: &[u8]) -> bool {
     let mut parts = path.split(|byte| *byte == b'/');
     let (Some(name), Some(section)) = (parts.next(), parts.next()) else {
@@ -100,7 +107,8 @@ fn is_page_of_datacenter(path: &[u8]) -> bool {
         && SECTIONS.iter().any(|known| known.as_bytes() == section)
 }
 
-/// Browsers ask again each time, so that they never mix the files of two versions.
+/// Serves a static file with an ETag. Browsers must revalidate it on every use, so that they never
+/// mix the files of two versions.
 fn file(call: &Call, content_type: HeaderValue, bytes: Bytes) -> Reply {
     let mut hasher = DefaultHasher::new();
     bytes.hash(&mut hasher);
@@ -114,6 +122,7 @@ fn file(call: &Call, content_type: HeaderValue, bytes: Bytes) -> Reply {
         .with(CACHE_CONTROL, HeaderValue::from_static("no-cache"))
 }
 
+/// Serves `index.html` with its placeholders filled in.
 async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     let config = &api.config;
     let Some((_, template)) = files::find(&config.ui.dir, INDEX).await? else {
@@ -122,11 +131,13 @@ async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     };
     let prefix = proxy_prefix(config, call);
     let base = &public_path(config, call);
+
     let plain = if call.rest.is_empty() {
         match tokio::time::timeout(PLAIN_TIME_MAX, no_script_page::content(api, &call.caller)).await
         {
             Ok(Ok(html)) => html,
-            // A browser sends no token, and needs the page to log in.
+            // Only a caller that sent its own token gets the error. A browser sends none, and needs
+            // the page in order to log in.
             Ok(Err(error)) if call.caller != api.security.access.default_token() => {
                 return Err(error);
             }
@@ -136,7 +147,8 @@ async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     } else {
         format!("<p>This page needs scripts. <a href=\"{base}\">See what fails</a>.</p>")
     };
-    // One pass, so that no data is taken for a placeholder.
+
+    // All placeholders are replaced in one pass, so that inserted data is never mistaken for one.
     let mut html = String::new();
     for (number, part) in String::from_utf8_lossy(&template).split("%%").enumerate() {
         match part {
@@ -151,44 +163,42 @@ async fn page(api: &Api, call: &Call) -> Result<Reply, HttpError> {
     Ok(reply.with(CACHE_CONTROL, HeaderValue::from_static("no-store")))
 }
 
-/// The path of the UI for this browser.
+/// Returns the path of the UI as the browser sees it, including the prefix of a reverse proxy.
 pub fn public_path(config: &RuntimeConfig, call: &Call) -> String {
     let prefix = proxy_prefix(config, call);
-    let own = &config.ui.content_path;
-    if own.starts_with(&format!("{prefix}/")) {
-        own.clone()
+    let content_path = &config.ui.content_path;
+    if content_path.starts_with(&format!("{prefix}/")) {
+        content_path.clone()
     } else {
-        format!("{prefix}{own}")
+        format!("{prefix}{content_path}")
     }
 }
 
-/// Empty unless it is a plain path: the page sends its token there.
+/// Returns the path prefix from `X-Forwarded-Prefix`, or an empty string unless it is a plain path.
+/// The check matters because the UI sends its token to a URL that starts with this prefix.
 fn proxy_prefix<'a>(config: &RuntimeConfig, call: &'a Call) -> &'a str {
-    let is_plain = |part: &str| {
-        !part.is_empty()
-            && part
-                .bytes()
-                .all(|it| it.is_ascii_alphanumeric() || b"-_.~".contains(&it))
-    };
     let prefix = call
         .headers
         .get(PROXY_PREFIX)
-        .and_then(|it| it.to_str().ok())
+        .and_then(|value| value.to_str().ok())
         .unwrap_or_default()
         .trim_end_matches('/');
-    // The API cannot be under the path of the UI itself.
-    if prefix != config.ui.content_path.trim_end_matches('/')
-        && prefix
-            .strip_prefix('/')
-            .is_some_and(|rest| rest.split('/').all(is_plain))
-    {
-        prefix
-    } else {
-        ""
+    // A prefix that equals the UI's own path is ignored, because the API cannot be below the UI.
+    if prefix == config.ui.content_path.trim_end_matches('/') {
+        return "";
     }
+    let is_plain = prefix
+        .strip_prefix('/')
+        .is_some_and(|rest| rest.split('/').all(is_plain_segment));
+    if is_plain { prefix } else { "" }
 }
 
-/// What the UI must know before it has a token.
+fn is_plain_segment(segment: &str) -> bool {
+    let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
+    !segment.is_empty() && segment.bytes().all(is_unreserved)
+}
+
+/// Returns, as JSON, the settings that the UI needs before it has a token.
 fn settings(config: &RuntimeConfig, base: &str, prefix: &str) -> String {
     let dns_port = config.settings.get::<i64>("ports.dns");
     let settings = json!({

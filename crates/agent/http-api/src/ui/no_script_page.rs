@@ -1,5 +1,5 @@
-//! The page for browsers without scripts, and for `curl`: the nodes, the services with their
-//! health, and the keys. What fails comes first.
+//! The page for browsers without JavaScript, and for `curl`: the nodes, the services with their
+//! health, and the keys. Failing nodes and services are listed first.
 //! Invariant: `escape` escapes all data on the page, and the page stays short with any amount of
 //! data.
 
@@ -14,12 +14,12 @@ use tribune_state::{Caller, Key, query};
 use super::balancers;
 use crate::{Api, HttpError, access, lookup};
 
-/// The page names this many failing checks of a row.
+/// The most failing checks that the page lists for one node or instance.
 const CHECKS_MAX: usize = 8;
-/// The page shortens longer texts, such as tags or keys.
+/// Strings such as tags or keys are truncated to this length on the page.
 const TEXT_CHARS_MAX: usize = 200;
 
-/// The content of the page.
+/// Renders the HTML content of the page, with what `caller` may read.
 ///
 /// # Errors
 /// If the cluster fails a request.
@@ -68,10 +68,9 @@ pub(super) fn table(html: &mut String, title: &str, columns: &[&str], rows: &str
 
 fn services(html: &mut String, services: usize, instances: &First<Instance>) {
     let mut rows = String::new();
-    instances
-        .rows
-        .iter()
-        .for_each(|row| instance(&mut rows, row));
+    for row in &instances.rows {
+        instance(&mut rows, row);
+    }
     let columns = ["Service", "Instance", "Node", "Address", "Tags", "Health"];
     table(html, &format!("Services ({services})"), &columns, &rows);
     and_more_checked(html, instances, |instance| &instance.checks);
@@ -98,7 +97,7 @@ fn instance(html: &mut String, instance: &Instance) {
     );
 }
 
-/// The worst status of the checks, and the names of those that do not pass.
+/// Renders a table cell with the worst status of the checks, and the names of those not passing.
 fn health_cell(checks: &[Arc<CheckRow>]) -> String {
     let mut worst = None;
     let mut names = Vec::new();
@@ -131,20 +130,19 @@ fn keys(html: &mut String, keys: &First<Key>) {
         let _ = write!(html, "<li><code>{}</code></li>", shown(&key.to_string()));
     }
     html.push_str("</ul>");
-    and_more(html, keys);
+    and_more(html, keys.total, keys.rows.len());
 }
 
-pub(super) fn and_more<T>(html: &mut String, list: &First<T>) {
-    if let Some(more) = list
-        .total
-        .checked_sub(list.rows.len())
-        .filter(|more| *more > 0)
-    {
+/// Appends "and N more" if only `listed` of `total` rows are on the page.
+pub(super) fn and_more(html: &mut String, total: usize, listed: usize) {
+    let more = total.saturating_sub(listed);
+    if more > 0 {
         let _ = write!(html, "<p class=\"none\">and {more} more</p>");
     }
 }
 
-/// The same for rows with checks. Failing ones come first: if the last row passes, so do others.
+/// Appends "and N more" to a list of nodes or instances. Failing rows are sorted first, so if the
+/// last listed row passes its checks, the note can say that none of the omitted rows fails.
 fn and_more_checked<T>(html: &mut String, list: &First<T>, checks: fn(&T) -> &[Arc<CheckRow>]) {
     let passes = |item: &T| {
         checks(item)
@@ -158,11 +156,11 @@ fn and_more_checked<T>(html: &mut String, list: &First<T>, checks: fn(&T) -> &[A
             "<p class=\"none\">and {more} more, none of which fails</p>"
         );
     } else {
-        and_more(html, list);
+        and_more(html, list.total, list.rows.len());
     }
 }
 
-/// A text from the state, shortened and escaped.
+/// Truncates and escapes a stored string for display on the page.
 pub(super) fn shown(text: &str) -> String {
     match text.char_indices().nth(TEXT_CHARS_MAX) {
         Some((end, _)) => format!("{}…", escape(text.get(..end).unwrap_or_default())),
@@ -170,7 +168,7 @@ pub(super) fn shown(text: &str) -> String {
     }
 }
 
-/// Escapes a text for HTML, also within the quotes of an attribute.
+/// Escapes a string for HTML text or for a quoted attribute value.
 pub fn escape(text: &str) -> String {
     let text = text
         .replace('&', "&amp;")
@@ -225,13 +223,7 @@ mod tests {
     fn omitted_rows_are_counted() {
         let omitted = |total| {
             let mut html = String::new();
-            and_more(
-                &mut html,
-                &First {
-                    total,
-                    rows: vec![(); 500],
-                },
-            );
+            and_more(&mut html, total, 500);
             html
         };
         assert_eq!(omitted(500), "");

@@ -1,5 +1,5 @@
-//! One request of a connection: what hyper accepts and must not reach a handler, and whether a
-//! client that closes its side still waits for the answer.
+//! Handles one request of a connection. It refuses invalid requests that hyper lets through, and
+//! tracks whether a client that half-closes its connection is still owed a response.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -8,14 +8,14 @@ use futures_util::FutureExt as _;
 use futures_util::future::Either as Choice;
 use http_body_util::{BodyExt as _, Either};
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{CONNECTION, HOST, HeaderValue, TRANSFER_ENCODING};
+use hyper::header::{CONNECTION, HOST, HeaderMap, HeaderValue, TRANSFER_ENCODING};
 use hyper::{Request, Response, StatusCode};
 
 use super::{HangUp, Service};
 use crate::memory::Transfer;
 use crate::reply::{Reply, ReplyBody, TYPE_TEXT};
 
-/// Lasts as long as a streamed answer.
+/// A guard that marks the client as waiting for its response until a streamed body is dropped.
 struct OpenStream(Arc<Transfer>);
 
 pub(super) fn answer<S: Service>(
@@ -32,24 +32,21 @@ pub(super) fn answer<S: Service>(
     let transfer = transfer.clone();
     answering.map(move |answer| {
         transfer.request_ends();
-        answer.map(|response| response.map(|body| until_end(body, transfer)))
+        answer.map(|response| response.map(|body| track_stream(body, transfer)))
     })
 }
 
+/// Returns the refusal for a request with several `Host` headers or an unknown transfer coding.
+///
 /// Source: RFC 9112, sections 3.2 and 6.1.
 fn refusal(request: &Request<Incoming>) -> Option<Response<ReplyBody>> {
     let headers = request.headers();
-    let has_other_coding = || {
-        let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
-        let is_chunked = |coding: &HeaderValue| coding.as_bytes().eq_ignore_ascii_case(b"chunked");
-        !codings.next().is_none_or(is_chunked) || codings.next().is_some()
-    };
     let (status, text) = if headers.get_all(HOST).iter().nth(1).is_some() {
         (
             StatusCode::BAD_REQUEST,
             "the request has more than one Host header\n",
         )
-    } else if !request.body().is_end_stream() && has_other_coding() {
+    } else if !request.body().is_end_stream() && has_unsupported_coding(headers) {
         (
             StatusCode::NOT_IMPLEMENTED,
             "the request has a transfer coding other than chunked\n",
@@ -64,13 +61,24 @@ fn refusal(request: &Request<Incoming>) -> Option<Response<ReplyBody>> {
     Some(response)
 }
 
-/// hyper takes any other body at once.
-fn until_end(body: ReplyBody, transfer: Arc<Transfer>) -> ReplyBody {
+/// Returns true if `Transfer-Encoding` is present and is anything but a single `chunked`.
+fn has_unsupported_coding(headers: &HeaderMap) -> bool {
+    let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
+    let Some(first) = codings.next() else {
+        return false;
+    };
+    !first.as_bytes().eq_ignore_ascii_case(b"chunked") || codings.next().is_some()
+}
+
+/// Marks the client as waiting for its response until a streamed body ends. A complete body needs
+/// no such mark, because hyper takes all of it at once.
+fn track_stream(body: ReplyBody, transfer: Arc<Transfer>) -> ReplyBody {
     transfer.set_awaits_answer(matches!(body, Either::Right(_)));
     let Either::Right(parts) = body else {
         return body;
     };
     let open = OpenStream(transfer);
+    // The closure changes no error. It exists only to own the guard for as long as the body lives.
     let parts = parts.map_err(move |error| {
         let _held = &open;
         error

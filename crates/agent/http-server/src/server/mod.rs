@@ -33,12 +33,12 @@ use super::stream::{ClientStream, HEADS_BYTES_MAX, Heads};
 /// How long running requests may continue after the shutdown begins.
 pub const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// The time limit for a request's head, from its first byte. After an answer, a connection that is
-/// idle for this long frees its buffers and stays open.
+/// The time limit for a request's headers, from their first byte. A connection that is idle for
+/// this long after a response frees its buffers, but stays open.
 pub const HEAD_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// How long a connection may be idle between two requests, or before the first. Clients with
-/// connection pools close them sooner, or handle this as with any server.
+/// How long a connection may be idle between two requests, or before the first. Clients with a
+/// connection pool either close idle connections sooner, or cope with a server that closes them.
 pub const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// The most connections of all clients, if the limit of open files is unknown.
@@ -50,32 +50,32 @@ pub const REFUSAL_TIME_MAX: Duration = Duration::from_millis(100);
 /// The pause after `accept` fails, usually because no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The smallest limit of header bytes hyper can work with.
+/// The lowest limit on the size of request headers that hyper can work with.
 const HEADER_BYTES_FLOOR: usize = 8192;
 
 /// Limits an operator can set. Clones share the permits for all connections.
 #[derive(Clone, Debug)]
 pub struct ServerLimits {
-    /// A request line and its headers together.
+    /// The maximum size of a request line and its headers together.
     pub header_bytes_max: usize,
     /// One permit for each connection of any client.
     pub connections: Arc<Semaphore>,
 }
 
-/// A connection to close without an answer.
+/// The error with which a service closes a connection without sending a response.
 #[derive(Debug, thiserror::Error)]
 #[error("closed without an answer")]
 pub struct HangUp;
 
-/// Answers requests.
+/// The application behind a server, which answers its requests.
 pub trait Service: Send + Sync + 'static {
     /// How long a connection may be idle.
     const IDLE_TIME: Duration = IDLE_TIME_MAX;
 
-    /// The most connections of one client address; 0 means no limit.
+    /// Returns the maximum number of connections from one client address; 0 means no limit.
     fn connections_per_client_max(&self) -> usize;
 
-    /// Answers a request of a connection.
+    /// Answers one request. `transfer` tracks the progress of the request's connection.
     fn serve(
         self: Arc<Self>,
         transfer: Arc<Transfer>,
@@ -85,7 +85,8 @@ pub trait Service: Send + Sync + 'static {
 
 /// The transport of a connection.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync + 'static {
-    /// Waits for bytes, without a buffer for them. False if the stream ended.
+    /// Waits until bytes can be read, without allocating a buffer. Returns false if the stream has
+    /// ended.
     fn bytes_came(&self) -> impl Future<Output = bool> + Send;
 }
 
@@ -128,6 +129,7 @@ impl<S: Service> Server<S> {
                 },
             }
         }
+
         drop(listener);
         let drained = async { while tasks.join_next().await.is_some() {} };
         if tokio::time::timeout(DRAIN_TIME_MAX, drained).await.is_err() {
@@ -136,7 +138,7 @@ impl<S: Service> Server<S> {
     }
 
     /// Serves one accepted connection, unless it exceeds a limit.
-    /// The steps before the connection is idle are boxed: an idle one should not hold their memory.
+    /// The refusal and the TLS handshake are boxed, to keep an idle connection's future small.
     pub async fn connection(self: Arc<Self>, socket: Socket, tls: Option<Tls>, client: SocketAddr) {
         let per_client_max = self.service.connections_per_client_max();
         let _slot = match self
@@ -144,9 +146,9 @@ impl<S: Service> Server<S> {
             .take(client.ip(), per_client_max, &self.limits.connections)
         {
             Ok(slot) => slot,
-            // A client that expects TLS could not read the answer.
+            // A client that expects TLS could not read a plain-text refusal.
             Err(_) if tls.is_some() => return,
-            Err(answer) => return Box::pin(refuse(socket, answer)).await,
+            Err(response) => return Box::pin(refuse(socket, response)).await,
         };
         let socket = match tls {
             None => Some(socket),
@@ -165,8 +167,8 @@ impl<S: Service> Server<S> {
         }
     }
 
-    /// Serves a connection until it is closed. `begun` has been read from it already.
-    /// An `async fn` would hold each argument twice while the connection is idle.
+    /// Serves a connection until it is closed. `begun` holds any bytes already read from it.
+    /// This is not an `async fn`, whose future would hold each argument twice while it is idle.
     pub fn keep(
         &self,
         mut stream: impl Stream,
@@ -178,27 +180,27 @@ impl<S: Service> Server<S> {
         let mut begun = lines.encode(&begun).map_or(begun, Bytes::from);
         async move {
             loop {
-                // hyper allocates its buffer at once; an idle connection should not have one.
+                // Wait for a request before starting hyper, which allocates its buffer at once.
                 if begun.is_empty() {
-                    let came = tokio::select! {
-                        came = tokio::time::timeout(S::IDLE_TIME, stream.bytes_came()) => came,
-                        () = self.shutdown.cancelled() => return,
-                    };
-                    if came != Ok(true) {
+                    let has_bytes = tokio::select! {
+                    result = tokio::time::timeout(S::IDLE_TIME, stream.bytes_came()) => result,
+                                            () = self.shutdown.cancelled() => return,
+                                        };
+                    if has_bytes != Ok(true) {
                         return;
                     }
                 }
-                // Boxed: an idle connection should not hold this memory.
+                // The future is boxed so that an idle connection does not hold its memory.
                 match Box::pin(self.serve(stream, client, (lines, begun))).await {
-                    Some(rested) => (stream, lines, begun) = rested,
+                    Some(idle_parts) => (stream, lines, begun) = idle_parts,
                     None => return,
                 }
             }
         }
     }
 
-    /// Serves requests until the connection is idle. Then returns the stream, with the bytes that
-    /// were read of the next request.
+    /// Serves requests until the connection is idle, and then returns the stream with any bytes of
+    /// the next request that were already read. Returns `None` if the connection has ended.
     async fn serve<T: Stream>(
         &self,
         stream: T,
@@ -210,8 +212,10 @@ impl<S: Service> Server<S> {
         let heads = Heads::new(self.heads.clone(), header_bytes_max);
         let io = TokioIo::new(ClientStream::new(stream, transfer.clone(), heads, begun));
         let service = self.service.clone();
-        let in_request = transfer.clone();
-        let handler = service_fn(move |request| exchange::answer(&service, &in_request, request));
+        let handler_transfer = transfer.clone();
+        let handler =
+            service_fn(move |request| exchange::answer(&service, &handler_transfer, request));
+
         let mut builder = http1::Builder::new();
         builder
             .timer(TokioTimer::new())
@@ -219,7 +223,8 @@ impl<S: Service> Server<S> {
         builder.max_header_size(header_bytes_max);
         builder.max_buf_size(header_bytes_max.saturating_add(HEADER_BYTES_FLOOR));
         let mut connection = builder.serve_connection(io, handler);
-        // Each poll locks the token, so connections do not share one.
+
+        // Polling a token takes its lock, so each connection gets its own child token.
         let shutdown = self.shutdown.child_token();
         let mut stopping = false;
         let ended = loop {
@@ -232,6 +237,7 @@ impl<S: Service> Server<S> {
                 }
             }
         };
+
         let error = ended.err()?;
         if !error.is_timeout() || stopping {
             debug!(%client, %error, "HTTP connection ended");
@@ -239,8 +245,8 @@ impl<S: Service> Server<S> {
         }
         let parts = connection.into_parts();
         let (stream, lines) = parts.io.into_inner().into_parts();
-        // hyper measures from the end of the last answer. A head that began later gets the full
-        // time.
+        // hyper's header timeout runs from the end of the last response. A request that began later
+        // has not had its full time yet, so it is served again with a new timeout.
         if parts.read_buf.is_empty() || transfer.requests() > 0 {
             return Some((stream, lines, parts.read_buf));
         }
@@ -250,9 +256,9 @@ impl<S: Service> Server<S> {
 }
 
 /// Sends a final response, then closes the connection. No other response may be under way.
-async fn refuse(mut stream: impl Stream, answer: &str) {
+async fn refuse(mut stream: impl Stream, response: &str) {
     let sent = async {
-        let _ = stream.write_all(answer.as_bytes()).await;
+        let _ = stream.write_all(response.as_bytes()).await;
         let _ = stream.shutdown().await;
     };
     let _ = tokio::time::timeout(DRAIN_TIME_MAX, sent).await;
@@ -262,7 +268,7 @@ async fn refuse(mut stream: impl Stream, answer: &str) {
     let _ = tokio::time::timeout(REFUSAL_TIME_MAX, read).await;
 }
 
-/// The response to a head that is incomplete after [`HEAD_TIME_MAX`].
+/// The response to a request whose headers are still incomplete after [`HEAD_TIME_MAX`].
 const HEAD_TOO_SLOW: &str = "HTTP/1.1 408 Request Timeout\r\n\
     Content-Type: text/plain\r\nConnection: close\r\n\r\n\
     the request headers must arrive within 10 seconds of the first byte\n";

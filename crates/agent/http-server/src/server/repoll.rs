@@ -1,5 +1,5 @@
-//! Polls a future again at once if it wakes itself. hyper does that for each request with a body,
-//! and tokio would wake another thread for it, which finds nothing to do.
+//! Polls a future again immediately if it wakes itself. hyper does so for each request with a body,
+//! and tokio would react by waking another thread, which then finds nothing to do.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -11,6 +11,7 @@ use std::task::{Context, Poll, Wake, Waker};
 /// A busy connection lets other tasks run after this many polls.
 pub const POLLS_MAX: usize = 3;
 
+/// A waker that only sets a flag while the future is being polled, and otherwise wakes the task.
 struct Wakeups {
     task: Waker,
     is_polling: AtomicBool,
@@ -30,7 +31,7 @@ impl Wake for Wakeups {
     }
 }
 
-/// Runs a future to its end. It must stay in the task that first polls it.
+/// Runs a future to completion. The returned future must stay in the task that first polls it.
 pub async fn run<F: Future + Unpin>(mut future: F) -> F::Output {
     let task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
     let wakeups = Arc::new(Wakeups {

@@ -16,7 +16,8 @@ use tribune_state::connect::{PublicCaRoot, Trust};
 use tribune_state::{Caller, query};
 use uuid::Uuid;
 
-/// A client may send it back as it has read it.
+/// The CA's configuration as the API shows it. It includes the read-only fields, so that a client
+/// can send back what it has read.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CaConfiguration {
@@ -29,7 +30,7 @@ pub struct CaConfiguration {
     modify_index: u64,
 }
 
-/// The roots that proxies trust. They need no token.
+/// The CA roots that proxies trust. Reading them needs no token.
 pub struct StoredRoots {
     /// The roots of this datacenter.
     pub own: Rows<Vec<Arc<PublicCaRoot>>>,
@@ -42,11 +43,12 @@ impl StoredRoots {
     pub async fn read(api: &Api, mut options: Options) -> Result<StoredRoots, HttpError> {
         options.read.caller = Caller::Anonymous;
         let own = api.read(query::ca_roots(), &options).await?;
-        let at_once = Read {
+        let without_wait = Read {
             wait: None,
             ..options.read.clone()
         };
-        let trust = match api.cluster.read(query::trust(), at_once).await {
+        let trust = match api.cluster.read(query::trust(), without_wait).await {
+            // An older server does not know this query, so only this datacenter's roots count.
             Err(ClusterError::UnknownRequest) => Trust {
                 roots: own.to_vec(),
                 chain: Vec::new(),
@@ -65,6 +67,7 @@ impl StoredRoots {
         })
     }
 
+    /// Converts the roots to the response of the API.
     pub fn shown(&self, api: &Api) -> CaRoots {
         let StoredRoots {
             own,
@@ -72,26 +75,34 @@ impl StoredRoots {
             cluster_id,
             ..
         } = self;
-        // In a secondary datacenter, clients of HTTPS need the roots that sign for `auto_encrypt`.
-        let has_agents =
-            api.config.security.signs_certificates || api.config.security.gets_certificate;
-        let for_agents = own
+        let mut roots: Vec<_> = trust
+            .roots
             .iter()
-            .filter(|root| has_agents && trust.roots.iter().all(|other| other.id != root.id));
+            .map(|row| convert::ca_root(row))
+            .collect();
+
+        // In a secondary datacenter, the certificates of `auto_encrypt` are signed by local roots
+        // that the mesh does not trust. HTTPS clients need those roots too.
+        let uses_auto_encrypt =
+            api.config.security.signs_certificates || api.config.security.gets_certificate;
+        if uses_auto_encrypt {
+            for root in own.iter() {
+                let is_listed = trust.roots.iter().any(|trusted| trusted.id == root.id);
+                if !is_listed {
+                    roots.push(convert::ca_root(root));
+                }
+            }
+        }
+
         let active_root_id = trust
             .active()
             .map(|root| root.id.clone())
             .unwrap_or_default();
-        let mut roots: Vec<_> = trust
-            .roots
-            .iter()
-            .chain(for_agents)
-            .map(|row| convert::ca_root(row))
-            .collect();
         for root in &mut roots {
             root.active = root.id == active_root_id;
-            root.intermediate_certs = (root.active && !trust.chain.is_empty())
-                .then(|| trust.chain.iter().rev().cloned().collect());
+            if root.active && !trust.chain.is_empty() {
+                root.intermediate_certs = Some(trust.chain.iter().rev().cloned().collect());
+            }
         }
         CaRoots {
             active_root_id,

@@ -12,7 +12,7 @@ use tribune_mesh_model::{EntryRow, EntryTables};
 use tribune_mesh_rules::chain::{self, ChainRequest};
 use tribune_state::{Caller, query};
 
-/// What a chain needs besides the entries.
+/// The inputs for compiling a discovery chain, other than the configuration entries.
 #[derive(Debug)]
 pub struct ChainFacts {
     trust_domain: String,
@@ -30,7 +30,8 @@ impl ChainFacts {
         })
     }
 
-    /// The chain of a service with its virtual addresses, from the entries that are related to it.
+    /// Compiles a service's discovery chain from the configuration entries that are related to it,
+    /// and adds the service's virtual addresses.
     pub fn compile(
         &self,
         rows: &[Arc<EntryRow>],
@@ -38,7 +39,7 @@ impl ChainFacts {
     ) -> Result<ApiChain, HttpError> {
         let entries = EntryTables::of(rows);
         let mut chain = chain::shown(&entries, request, &self.trust_domain)
-            .map_err(|why| ControlError::Failed(why.to_string()))?;
+            .map_err(|error| ControlError::Failed(error.to_string()))?;
         if let Some(address) = self.virtual_address {
             chain.auto_virtual_ips = vec![address.to_string()].into();
             chain.manual_virtual_ips = entries

@@ -36,7 +36,7 @@ impl Selectors {
 
 pub static DEFAULTS: Model = Model::new::<Selectors>("service defaults", |name| vec![name]);
 
-/// The entries of `service-defaults` that pass a filter for [`DEFAULTS`].
+/// Returns the `service-defaults` entries that match a filter, which must be for [`DEFAULTS`].
 pub fn matching_defaults(
     filter: Filter,
     rows: &[Arc<EntryRow>],

@@ -14,28 +14,30 @@ fn gateway_entry<'a>(rows: &'a [Arc<EntryRow>], name: &str) -> Option<&'a Arc<En
         .find(|row| kind::GATEWAYS.contains(&&*row.kind) && row.name.eq_ignore_ascii_case(name))
 }
 
-/// True if the services of a gateway depend on the catalog.
+/// Returns true if a gateway links to the wildcard, so that its services depend on the catalog.
 pub fn has_wildcard(rows: &[Arc<EntryRow>], gateway: &str) -> bool {
     gateway_entry(rows, gateway).is_some_and(|row| row.links_to(WILDCARD))
 }
 
-/// The services of a gateway that the caller may read. `rows` are all entries, only a wildcard
-/// needs the `catalog`, and `take` gets the memory of each service.
+/// Returns the services that a gateway links to and that the caller may read.
+///
+/// `rows` must contain all configuration entries. `catalog` is used only if the gateway has a
+/// wildcard. `reserve` is called with the bytes that each service needs, and may refuse them.
 pub fn linked_services(
     rights: &Rights,
     rows: &[Arc<EntryRow>],
     catalog: &[Instance],
     gateway: &str,
-    take: &mut dyn FnMut(usize) -> Result<(), HttpError>,
+    reserve: &mut dyn FnMut(usize) -> Result<(), HttpError>,
 ) -> Result<Vec<GatewayService>, HttpError> {
     let Some(row) = gateway_entry(rows, gateway) else {
         return Ok(Vec::new());
     };
-    let mut wildcard = Vec::new();
-    if let Some(kind) = ProxyKind::of(&row.kind).filter(|_| row.links_to(WILDCARD)) {
-        wildcard = gateway::wildcard_services(kind, catalog);
-    }
-    let mut links = gateway::services(&EntryTables::of(rows), row, &wildcard, take)?;
+    let wildcard = match ProxyKind::of(&row.kind) {
+        Some(kind) if row.links_to(WILDCARD) => gateway::wildcard_services(kind, catalog),
+        _ => Vec::new(),
+    };
+    let mut links = gateway::services(&EntryTables::of(rows), row, &wildcard, reserve)?;
     links.retain(|link| rights.allows(Resource::Service.read(&link.service.name)));
     Ok(links)
 }

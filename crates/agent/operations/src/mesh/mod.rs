@@ -5,5 +5,5 @@ pub mod chain;
 pub mod defaults;
 pub mod gateway;
 
-/// The most names in one request for the intentions that match them.
+/// The most service names for which one request may look up the matching intentions.
 pub const NAMES_MAX: usize = 256;

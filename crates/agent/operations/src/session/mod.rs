@@ -1,5 +1,5 @@
-//! Creates and renews sessions. The state decides when one expires.
-//! Invariant: a command holds only checked values; the refusals have Consul's texts.
+//! Creates and renews sessions. The servers decide when a session expires.
+//! Invariant: a command holds only validated values, and the error messages match Consul's.
 
 mod wait_for_node;
 
@@ -15,6 +15,8 @@ use tribune_state::ids::CheckId;
 use tribune_state::session::{Behavior, SessionCommand, SessionCreate, SessionQuery, SessionRow};
 use tribune_state::{Caller, Outcome, Refusal, SessionId, query};
 
+/// The longest TTL that a session may have.
+///
 /// Source: Consul 2.1 documentation, "Session HTTP API".
 const TTL_MAX: Duration = Duration::from_secs(24 * 3600);
 const LOCK_DELAY_DEFAULT: GoDuration = GoDuration::from_secs(15);
@@ -31,20 +33,20 @@ pub async fn begin(
     let command = to_command(request, api.config.limits.session_ttl_min)?;
     match wait_for_node::propose(api, command, write).await? {
         Outcome::SessionCreated(id) => Ok(id),
-        Outcome::Refused(why) => Err(refused(&why)),
+        Outcome::Refused(refusal) => Err(refused(&refusal)),
         other => Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
     }
 }
 
-/// The error for a command about a session that the state has refused.
-pub fn refused(why: &Refusal) -> HttpError {
-    HttpError::internal(format!("apply failed: {why}"))
+/// Converts the servers' refusal of a session command to an HTTP error.
+pub fn refused(refusal: &Refusal) -> HttpError {
+    HttpError::internal(format!("apply failed: {refusal}"))
 }
 
-/// The command that creates a session.
+/// Validates a request, and converts it to the command that creates a session.
 ///
 /// # Errors
-/// Without a node, or for an invalid behavior or TTL.
+/// If the node's name is missing, or if the behavior or the TTL is invalid.
 fn to_command(request: SessionRequest, ttl_min: Duration) -> Result<SessionCommand, HttpError> {
     if request.node.is_empty() {
         return Err(HttpError::internal(messages::SESSION_MUST_PROVIDE_NODE));
@@ -67,6 +69,7 @@ fn to_command(request: SessionRequest, ttl_min: Duration) -> Result<SessionComma
     Ok(SessionCommand::Create(SessionCreate {
         name: request.name,
         node: request.node.into(),
+        // A negative lock delay counts as zero.
         lock_delay_ns: u64::try_from(lock_delay.0).unwrap_or_default(),
         behavior,
         ttl: request.ttl,
@@ -80,6 +83,8 @@ fn to_command(request: SessionRequest, ttl_min: Duration) -> Result<SessionComma
     }))
 }
 
+/// Parses and validates a session's TTL. The result is zero for a session without a TTL.
+///
 /// Source: transcripts/session/basic.txt.
 fn ttl_ms(text: &str, ttl_min: Duration) -> Result<u64, HttpError> {
     if text.is_empty() {
@@ -100,7 +105,7 @@ fn ttl_ms(text: &str, ttl_min: Duration) -> Result<u64, HttpError> {
     Ok(u64::try_from(ttl.to_std().as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Gives a session its full TTL again. None if there is no such session.
+/// Renews a session, so that its TTL starts again. Returns `None` if there is no such session.
 ///
 /// # Errors
 /// If the cluster fails the request.
@@ -112,27 +117,23 @@ pub async fn extend(
     let Some(id) = parse_id(id) else {
         return Ok(None);
     };
-    if api
+    let outcome = api
         .cluster
         .signal(Signal::SessionRenew(id), caller.clone())
-        .await?
-        == SignalOutcome::NotFound
-    {
+        .await?;
+    if outcome == SignalOutcome::NotFound {
         return Ok(None);
     }
     let query = query::sessions(SessionQuery::Info(id));
-    Ok(api
-        .cluster
-        .read(query, Read::of(caller))
-        .await?
-        .first()
-        .cloned())
+    let sessions = api.cluster.read(query, Read::of(caller)).await?;
+    Ok(sessions.first().cloned())
 }
 
 pub fn parse_id(text: &str) -> Option<SessionId> {
     // Consul accepts only the hyphenated form.
     const HYPHENATED_BYTES: usize = 36;
-    (text.len() == HYPHENATED_BYTES)
-        .then(|| text.parse().ok().map(SessionId))
-        .flatten()
+    if text.len() != HYPHENATED_BYTES {
+        return None;
+    }
+    text.parse().ok().map(SessionId)
 }

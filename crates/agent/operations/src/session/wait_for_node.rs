@@ -1,5 +1,5 @@
-//! Waits with a new session until the node and its checks are registered. Just after the start of
-//! an agent the leader does not know it yet, and its own services follow a moment later.
+//! Delays the creation of a session until its node and checks are registered. Right after an agent
+//! starts, the leader does not know its node yet, and its services follow a moment after that.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use tribune_state::catalog::{Catalog, SERF_HEALTH};
 use tribune_state::session::SessionCommand;
 use tribune_state::{Command, Index, NodeName, Outcome, Query, Refusal};
 
-/// How long a session waits for the registration. Usually it takes less than a second.
+/// How long a new session waits for its node's registration, which usually takes under a second.
 const REGISTRATION_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Writes the command. If the state refuses it only because of a registration that is on its way,
-/// this tries again at each change of the node.
+/// Proposes a session command. If it is refused only because a registration has not arrived yet,
+/// this tries again whenever the node's checks change.
 ///
 /// # Errors
 /// If the write fails, or the node cannot be read.
@@ -24,54 +24,51 @@ pub async fn propose(
     command: SessionCommand,
     write: Write,
 ) -> Result<Outcome, ClusterError> {
-    let until = Instant::now() + REGISTRATION_TIME_MAX;
-    let mut wait = None;
+    let deadline = Instant::now() + REGISTRATION_TIME_MAX;
+    let mut wait_index = None;
     loop {
         let proposed = Command::Session(command.clone());
         let outcome = api.cluster.propose(proposed, write.clone()).await?;
-        let (Outcome::Refused(why), SessionCommand::Create(create)) = (&outcome, &command) else {
+        let (Outcome::Refused(refusal), SessionCommand::Create(create)) = (&outcome, &command)
+        else {
             return Ok(outcome);
         };
-        let left = until.saturating_duration_since(Instant::now());
-        if left.is_zero() || !is_registering(api, &create.node, why) {
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        if time_left.is_zero() || !is_registering(api, &create.node, refusal) {
             return Ok(outcome);
         }
-        // The first read may already have what was missing, the next ones wait for a change.
+
+        // The first read does not block, because the registration may have arrived in the
+        // meantime. Later reads wait for a change.
         let read = Read {
-            wait: wait.map(|index| Wait { index, max: left }),
+            wait: wait_index.map(|index| Wait {
+                index,
+                max: time_left,
+            }),
             ..Read::default()
         };
         let query = Query::Catalog(Catalog::NodeChecks(create.node.clone()).into());
         let index = api.cluster.ask(query, read).await?.answer().index;
-        wait = Some(Index(index.0.max(1)));
+        wait_index = Some(Index(index.0.max(1)));
     }
 }
 
-/// True if the state will soon have what it misses: the node of an agent that is alive in the pool
-/// with its check, or a check of this agent.
-fn is_registering(api: &Api, node: &NodeName, why: &Refusal) -> bool {
-    let is_alive = || {
-        let pool = &api.membership.lan;
-        let members = pool.watch();
-        let members = members.borrow();
-        // Without gossip, a server has registered itself before it accepts writes.
-        pool.has_gossip()
-            && members.values().any(|member| {
-                member.status == MemberStatus::Alive
-                    && member.name.eq_ignore_ascii_case(node.as_str())
-            })
-    };
-    match why {
-        _ if api.membership.is_remote => false,
-        Refusal::MissingNode => is_alive(),
+/// Returns true if what a session lacks is about to be registered: the node or the `serfHealth`
+/// check of an agent that is alive in the gossip pool, or one of this agent's own checks.
+fn is_registering(api: &Api, node: &NodeName, refusal: &Refusal) -> bool {
+    if api.membership.is_remote {
+        return false;
+    }
+    match refusal {
+        Refusal::MissingNode => is_alive_in_pool(api, node),
         Refusal::MissingCheck(check) | Refusal::CheckNotPassing(check, _)
             if check == SERF_HEALTH =>
         {
-            is_alive()
+            is_alive_in_pool(api, node)
         }
         Refusal::MissingCheck(check) => {
-            let is_own = node.as_str().eq_ignore_ascii_case(&api.config.node.name);
-            is_own
+            let is_own_node = node.as_str().eq_ignore_ascii_case(&api.config.node.name);
+            is_own_node
                 && api
                     .local
                     .as_ref()
@@ -79,4 +76,16 @@ fn is_registering(api: &Api, node: &NodeName, why: &Refusal) -> bool {
         }
         _ => false,
     }
+}
+
+fn is_alive_in_pool(api: &Api, node: &NodeName) -> bool {
+    let pool = &api.membership.lan;
+    let members = pool.watch();
+    let members = members.borrow();
+    // Without gossip there is nothing to wait for: a server registers itself before it accepts
+    // writes.
+    pool.has_gossip()
+        && members.values().any(|member| {
+            member.status == MemberStatus::Alive && member.name.eq_ignore_ascii_case(node.as_str())
+        })
 }
