@@ -1,4 +1,4 @@
-//! Connects by TCP to a host and port, with errors in the words of Go's dialer.
+//! Opens a TCP connection to a host and port, with errors worded like those of Go's dialer.
 //! The caller limits the time.
 
 use std::io;
@@ -9,14 +9,14 @@ use tribune_client::{Cause, io_text, race};
 
 use super::resolve::{ResolveError, Resolver};
 
-/// Why a check has no connection.
+/// Why a check could not connect.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConnectError {
     #[error("dial tcp: {0}")]
     Resolve(#[from] ResolveError),
     #[error("dial tcp: lookup {host}: no such host")]
     NoAddress { host: String },
-    /// With the last address that was tried.
+    /// All addresses have failed. The error is that of the last one tried.
     #[error("dial tcp {address}: connect: {}", io_text(.error))]
     Unreachable {
         address: SocketAddr,
@@ -26,7 +26,8 @@ pub(super) enum ConnectError {
     Tls(Cause),
 }
 
-/// Connects to `host:port`. It tries all addresses of a name, each a little later.
+/// Connects to `host:port`. If the name has several addresses, they are tried with staggered
+/// starts.
 pub(super) async fn dial(address: &str, resolver: &Resolver) -> Result<TcpStream, ConnectError> {
     let found = resolver.find(address).await?;
     race::connect(found).await.map_err(|last| match last {

@@ -1,6 +1,7 @@
 //! One Docker check: a program within a container, started through the engine's HTTP interface. Its
 //! exit code decides, as a script's does.
-//! Invariant: a program whose check is given up is ended. The engine has no call for that.
+//! Invariant: if a probe is cancelled, its program is killed, although the engine has no API for
+//! it.
 //! Source: Consul 2.1 documentation, "Define health checks"; the Docker Engine API documentation,
 //! Exec and the stream format of ContainerAttach.
 
@@ -28,17 +29,21 @@ use super::output::Tail;
 use super::script::of_exit_code;
 use super::{SocketProber, Stream, http};
 
-/// Names the engine's address, for its own client too.
+/// The environment variable with the engine's address. Docker's own client reads it too.
 const ENGINE_VARIABLE: &str = "DOCKER_HOST";
 const ENGINE_DEFAULT: &str = "unix:///var/run/docker.sock";
-/// The engine's answers have a few hundred bytes. The program's output does not count.
+/// The size limit for a JSON response or an error from the engine, which usually has a few hundred
+/// bytes. The limit does not apply to the program's output.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
-/// Kind, three zeroes and a length before each part of the program's output.
+/// The size of the header before each part of the program's output: the stream type, three zero
+/// bytes, and a big-endian length of four bytes.
 const PART_HEAD_BYTES: usize = 8;
 
-/// A variable with another value for each run, by which its processes are found in the container.
+/// An environment variable with a unique value for each run. It identifies the run's processes
+/// inside the container.
 const MARK: &str = "CONSUL_CHECK_RUN";
-/// Ends all processes with the mark `$1`; fails if there is none.
+/// A shell script that kills every process whose environment contains `$1`, and fails if it finds
+/// none.
 const KILL_SCRIPT: &str = r#"code=1
 for process in /proc/[0-9]*; do
   case "$(cat "$process/environ" 2>/dev/null)" in
@@ -46,10 +51,10 @@ for process in /proc/[0-9]*; do
   esac
 done
 exit $code"#;
-/// How long it may take to end a program.
+/// How long the attempt to kill a program may take.
 const KILL_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The engine of this machine.
+/// The Docker Engine that runs the programs of checks.
 #[derive(Clone)]
 pub(super) struct Engine {
     /// `unix:///path` or `tcp://host:port`.
@@ -57,7 +62,7 @@ pub(super) struct Engine {
 }
 
 impl Default for Engine {
-    /// The engine that the environment names, else the usual one.
+    /// Uses the address in `DOCKER_HOST`, or else Docker's default socket.
     fn default() -> Engine {
         let named = std::env::var_os(ENGINE_VARIABLE).filter(|address| !address.is_empty());
         let named = named.map(|address| address.to_string_lossy().into_owned());
@@ -67,13 +72,13 @@ impl Default for Engine {
     }
 }
 
-/// Why the engine did not run or end a program.
+/// Why the engine could not run or kill a program.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum EngineError {
-    #[error("cannot reach the engine at {address}: {why}")]
+    #[error("cannot reach the engine at {address}: {cause}")]
     Unreachable {
         address: String,
-        why: TransportError,
+        cause: TransportError,
     },
     #[error(transparent)]
     InvalidRequest(hyper::http::Error),
@@ -81,7 +86,7 @@ pub(super) enum EngineError {
     HungUp(#[from] hyper::Error),
     #[error("the engine does not answer")]
     Silent,
-    /// With the engine's own message.
+    /// The engine has refused the request with this message.
     #[error("{0}")]
     Refused(String),
     #[error("the engine answered {0}")]
@@ -105,7 +110,7 @@ pub(super) enum TransportError {
     Tcp(ConnectError),
 }
 
-/// Runs the program.
+/// Runs a check's program in its container, and waits for the exit code.
 pub(super) async fn probe(
     probe: &DockerProbe,
     prober: &SocketProber,
@@ -129,16 +134,16 @@ pub(super) async fn probe(
     })
 }
 
-/// A program within a container, by its id with the engine.
+/// The engine's id for one execution of a program in a container.
 #[derive(Clone)]
 struct Exec(String);
 
-/// What the engine knows of it.
-struct State {
+/// What the engine reports about an execution.
+struct ExecState {
     is_running: bool,
-    /// None while it runs.
+    /// The exit code, or `None` while the program runs.
     code: Option<i32>,
-    /// Its process on the engine's machine.
+    /// The program's process id on the engine's machine.
     process: Option<i32>,
 }
 
@@ -153,7 +158,7 @@ impl Exec {
         let program =
             json!({ "AttachStdout": true, "AttachStderr": true, "Cmd": args, "Env": variables });
         let path = format!("/containers/{container}/exec");
-        let created = ask(prober, Method::POST, &path, program.to_string()).await?;
+        let created = request_json(prober, Method::POST, &path, program.to_string()).await?;
         let id = created
             .get("Id")
             .and_then(Json::as_str)
@@ -161,11 +166,11 @@ impl Exec {
         Ok(Exec(utf8_percent_encode(id, NON_ALPHANUMERIC).to_string()))
     }
 
-    /// Runs it to its end, and takes its output.
+    /// Runs the program to completion, and passes its output to `on_data`.
     async fn start(
         &self,
         prober: &SocketProber,
-        take: impl FnMut(&[u8]),
+        on_data: impl FnMut(&[u8]),
     ) -> Result<(), EngineError> {
         let start = json!({ "Detach": false, "Tty": false }).to_string();
         send(
@@ -173,19 +178,19 @@ impl Exec {
             Method::POST,
             &format!("/exec/{}/start", self.0),
             start,
-            take,
+            on_data,
         )
         .await
     }
 
-    async fn state(&self, prober: &SocketProber) -> Result<State, EngineError> {
+    async fn state(&self, prober: &SocketProber) -> Result<ExecState, EngineError> {
         let path = format!("/exec/{}/json", self.0);
-        let state = ask(prober, Method::GET, &path, String::new()).await?;
+        let state = request_json(prober, Method::GET, &path, String::new()).await?;
         let number = |name| {
             let number = state.get(name).and_then(Json::as_i64);
             number.and_then(|number| i32::try_from(number).ok())
         };
-        Ok(State {
+        Ok(ExecState {
             is_running: state
                 .get("Running")
                 .and_then(Json::as_bool)
@@ -196,18 +201,21 @@ impl Exec {
     }
 }
 
-/// One run of a check. If it is given up, its program ends.
+/// One run of a check. Dropping it before the program has exited kills the program.
 struct Run {
     prober: SocketProber,
     probe: DockerProbe,
     exec: Exec,
-    /// None once the program has ended by itself.
+    /// The `MARK` variable with its value for this run, or `None` once the program has exited.
     mark: Option<String>,
 }
 
 impl Drop for Run {
     fn drop(&mut self) {
-        let (Some(mark), Ok(tasks)) = (self.mark.take(), Handle::try_current()) else {
+        let Some(mark) = self.mark.take() else {
+            return;
+        };
+        let Ok(runtime) = Handle::try_current() else {
             return;
         };
         let prober = self.prober.clone();
@@ -215,22 +223,22 @@ impl Drop for Run {
         let exec = self.exec.clone();
         let killing = async move {
             let killed = timeout(KILL_TIME_MAX, kill(&prober, &probe, &exec, &mark)).await;
-            if let Err(why) = killed.unwrap_or(Err(EngineError::Silent)) {
+            if let Err(error) = killed.unwrap_or(Err(EngineError::Silent)) {
                 let container = probe.container;
                 tracing::warn!(
                     container,
-                    why = why.to_string(),
+                    why = error.to_string(),
                     "cannot kill the program of a Docker check that timed out: it may still be \
                      running"
                 );
             }
         };
-        tasks.spawn(killing.boxed());
+        runtime.spawn(killing.boxed());
     }
 }
 
-/// Ends a program with all that it has started: from outside if the engine runs on this machine and
-/// this user may, else by a shell in the container.
+/// Kills a program and its children. This uses a signal if the engine runs on this machine and the
+/// agent's user is allowed to send one. Otherwise it runs a shell script in the container.
 async fn kill(
     prober: &SocketProber,
     probe: &DockerProbe,
@@ -238,9 +246,14 @@ async fn kill(
     mark: &str,
 ) -> Result<(), EngineError> {
     let state = exec.state(prober).await?;
-    if !state.is_running || state.process.is_some_and(|id| kill_here(id, &probe.args)) {
+    if !state.is_running {
         return Ok(());
     }
+    let is_killed = state.process.is_some_and(|id| kill_here(id, &probe.args));
+    if is_killed {
+        return Ok(());
+    }
+
     let args = ["/bin/sh", "-c", KILL_SCRIPT, "sh", mark].map(str::to_owned);
     let killer = Exec::create(prober, &probe.container, &args, &[]).await?;
     killer.start(prober, |_| {}).await?;
@@ -250,30 +263,39 @@ async fn kill(
     }
 }
 
-/// False if the process of this machine with that id may be another one: the engine may run
-/// elsewhere, as in a virtual machine on a Mac.
+/// Kills the local process with this id, and returns true on success. A process with other
+/// arguments is left alone, because the engine may run elsewhere, such as in a virtual machine on a
+/// Mac.
 fn kill_here(id: i32, args: &[String]) -> bool {
-    Pid::from_raw(id)
-        .filter(|id| has_arguments(*id, args))
-        .is_some_and(|id| {
-            let group = kill_process_group(id, Signal::KILL);
-            group.or_else(|_| kill_process(id, Signal::KILL)).is_ok()
-        })
+    let Some(id) = Pid::from_raw(id) else {
+        return false;
+    };
+    if !has_arguments(id, args) {
+        return false;
+    }
+    let killed_group = kill_process_group(id, Signal::KILL);
+    killed_group
+        .or_else(|_| kill_process(id, Signal::KILL))
+        .is_ok()
 }
 
 /// Sends a request to the engine, which answers with JSON.
-async fn ask(
+async fn request_json(
     prober: &SocketProber,
     method: Method,
     path: &str,
     body: String,
 ) -> Result<Json, EngineError> {
     let mut answer = Vec::new();
-    send(prober, method, path, body, |bytes| keep(&mut answer, bytes)).await?;
+    send(prober, method, path, body, |bytes| {
+        append_limited(&mut answer, bytes)
+    })
+    .await?;
     serde_json::from_slice(&answer).map_err(EngineError::NotJson)
 }
 
-fn keep(answer: &mut Vec<u8>, bytes: &[u8]) {
+/// Appends bytes to `answer`, and discards those beyond `ANSWER_BYTES_MAX`.
+fn append_limited(answer: &mut Vec<u8>, bytes: &[u8]) {
     let room = ANSWER_BYTES_MAX.saturating_sub(answer.len());
     answer.extend_from_slice(bytes.get(..room).unwrap_or(bytes));
 }
@@ -283,7 +305,7 @@ async fn send(
     method: Method,
     path: &str,
     body: String,
-    take: impl FnMut(&[u8]),
+    on_data: impl FnMut(&[u8]),
 ) -> Result<(), EngineError> {
     let request = Request::builder()
         .method(method)
@@ -294,11 +316,14 @@ async fn send(
         .body(Full::from(body));
     let request = request.map_err(EngineError::InvalidRequest)?;
     let stream = connect(prober).await;
-    let stream = stream.map_err(|why| EngineError::Unreachable {
+    let stream = stream.map_err(|cause| EngineError::Unreachable {
         address: prober.engine.address.clone(),
-        why,
+        cause,
     })?;
-    let sent = http::send(stream, request, async |response| read(response, take).await).await;
+    let sent = http::send(stream, request, async |response| {
+        read(response, on_data).await
+    })
+    .await;
     sent?
 }
 
@@ -321,28 +346,29 @@ async fn connect(prober: &SocketProber) -> Result<Box<dyn Stream>, TransportErro
 
 async fn read(
     response: Response<Incoming>,
-    mut take: impl FnMut(&[u8]),
+    mut on_data: impl FnMut(&[u8]),
 ) -> Result<(), EngineError> {
     let status = response.status();
     let mut body = response.into_body();
-    let mut complaint = Vec::new();
+    let mut error_body = Vec::new();
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame?.into_data() else {
             continue;
         };
         if status.is_success() {
-            take(&data)
+            on_data(&data);
         } else {
-            keep(&mut complaint, &data)
+            append_limited(&mut error_body, &data);
         }
     }
     if status.is_success() {
         return Ok(());
     }
-    let said: Option<Json> = serde_json::from_slice(&complaint).ok();
-    let message = said
+
+    let error: Option<Json> = serde_json::from_slice(&error_body).ok();
+    let message = error
         .as_ref()
-        .and_then(|said| said.get("message"))
+        .and_then(|error| error.get("message"))
         .and_then(Json::as_str);
     Err(message.map_or(EngineError::Status(status), |text| {
         EngineError::Refused(text.to_owned())
@@ -352,7 +378,9 @@ async fn read(
 /// Joins the program's output, which the engine sends in parts.
 struct Parts {
     tail: Tail,
+    /// The bytes received so far of the next part's header.
     head: Vec<u8>,
+    /// How many bytes of the current part are still to come.
     left: usize,
 }
 

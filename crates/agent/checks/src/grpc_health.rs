@@ -5,17 +5,24 @@
 
 /// The status of a healthy service.
 pub(super) const SERVING: &str = "SERVING";
-/// Flag and length before each message.
+/// The size of the prefix of each gRPC message: a compression flag and a length of four bytes.
 const PREFIX_BYTES: usize = 5;
-/// Field 1, length-delimited: the name of a service.
+/// The Protocol Buffers tag of the service name in a request: field 1, length-delimited.
 const SERVICE_TAG: u8 = 0x0a;
-/// Field 1, varint: the status.
+/// The number of the Protocol Buffers field that holds the status in a response.
 const STATUS_FIELD: u64 = 1;
 /// The largest size of a varint.
 const VARINT_BYTES_MAX: usize = 10;
 
-/// The framed request.
-pub(super) fn question(service: &str) -> Vec<u8> {
+// The gRPC status codes that checks report themselves.
+pub(super) const UNKNOWN: u32 = 2;
+pub(super) const DEADLINE_EXCEEDED: u32 = 4;
+pub(super) const RESOURCE_EXHAUSTED: u32 = 8;
+pub(super) const INTERNAL: u32 = 13;
+pub(super) const UNAVAILABLE: u32 = 14;
+
+/// Encodes a health check request for a service, including the message prefix.
+pub(super) fn encode_request(service: &str) -> Vec<u8> {
     let mut message = Vec::new();
     if !service.is_empty() {
         message.push(SERVICE_TAG);
@@ -31,12 +38,12 @@ pub(super) fn question(service: &str) -> Vec<u8> {
     [&[0], &length.to_be_bytes()[..], &message].concat()
 }
 
-/// The name of the status in a framed answer.
+/// Decodes a health check response, including its prefix, and returns the name of the status.
 ///
 /// # Errors
-/// If it is compressed, incomplete, or another message.
-pub(super) fn answer(framed: &[u8]) -> Result<&'static str, GrpcError> {
-    let malformed = || error(13, "malformed answer to the health check");
+/// If the response is compressed, incomplete or malformed.
+pub(super) fn decode_response(framed: &[u8]) -> Result<&'static str, GrpcError> {
+    let malformed = || error(INTERNAL, "malformed answer to the health check");
     let (prefix, message) = framed
         .split_first_chunk::<PREFIX_BYTES>()
         .ok_or_else(malformed)?;
@@ -52,12 +59,16 @@ pub(super) fn answer(framed: &[u8]) -> Result<&'static str, GrpcError> {
     }
 }
 
-/// The status field of a message. It skips other fields.
+/// Reads the status field of a response, and skips all other fields.
 fn status(mut message: &[u8]) -> Option<u64> {
     let mut status = 0;
     while !message.is_empty() {
         let tag = varint(&mut message)?;
-        match (tag >> 3, tag & 7) {
+        let field = tag >> 3;
+        let wire_type = tag & 7;
+        // The wire types are 0 for a varint, 1 for eight bytes, 2 for a length-delimited value, and
+        // 5 for four bytes.
+        match (field, wire_type) {
             (STATUS_FIELD, 0) => status = varint(&mut message)?,
             (_, 0) => {
                 varint(&mut message)?;
@@ -87,7 +98,7 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
     None
 }
 
-/// A status other than zero. It prints as in Go's gRPC.
+/// A gRPC status other than OK, which is displayed in the same format as in Go's gRPC library.
 #[derive(Debug, thiserror::Error)]
 #[error("rpc error: code = {} desc = {message}", code_name(*.code))]
 pub(super) struct GrpcError {
@@ -131,9 +142,12 @@ mod tests {
 
     #[test]
     fn the_bytes_are_those_of_the_protocol() {
-        assert_eq!(question(""), [0, 0, 0, 0, 0]);
-        assert_eq!(question("svc"), [0, 0, 0, 0, 5, 0x0a, 3, b's', b'v', b'c']);
-        let long = question(&"x".repeat(300));
+        assert_eq!(encode_request(""), [0, 0, 0, 0, 0]);
+        assert_eq!(
+            encode_request("svc"),
+            [0, 0, 0, 0, 5, 0x0a, 3, b's', b'v', b'c']
+        );
+        let long = encode_request(&"x".repeat(300));
         assert_eq!(&long[..8], [0, 0, 0, 1, 0x2f, 0x0a, 0xac, 0x02]);
         for (framed, expected) in [
             (&[0, 0, 0, 0, 0][..], Some("UNKNOWN")),
@@ -146,23 +160,23 @@ mod tests {
             (&[0, 0, 0, 0, 3, 8, 1], None),
             (&[0, 0, 0], None),
         ] {
-            assert_eq!(answer(framed).ok(), expected, "{framed:?}");
+            assert_eq!(decode_response(framed).ok(), expected, "{framed:?}");
         }
     }
 
     proptest! {
         #[test]
         fn any_bytes_are_an_answer_or_an_error(bytes: Vec<u8>) {
-            let _ = answer(&bytes);
+            let _ = decode_response(&bytes);
             let mut framed = vec![0];
             framed.extend(u32::try_from(bytes.len()).unwrap().to_be_bytes());
             framed.extend(&bytes);
-            let _ = answer(&framed);
+            let _ = decode_response(&framed);
         }
 
         #[test]
         fn a_question_carries_its_service(service in ".{0,300}") {
-            let framed = question(&service);
+            let framed = encode_request(&service);
             prop_assert!(framed.ends_with(service.as_bytes()));
             let length = u32::from_be_bytes(framed[1..5].try_into().unwrap());
             prop_assert_eq!(length, u32::try_from(framed.len() - 5).unwrap());

@@ -13,18 +13,18 @@ use tribune_agent_core::{GrpcProbe, ProbeOutcome, TcpProbe};
 use super::dial::ConnectError;
 use super::{SocketProber, drive, http, passing};
 use crate::grpc_health;
-use crate::grpc_health::{GrpcError, SERVING};
+use crate::grpc_health::{GrpcError, INTERNAL, RESOURCE_EXHAUSTED, SERVING, UNAVAILABLE, UNKNOWN};
 
-/// An answer to a health check has a few bytes.
+/// The size limit for a gRPC health response, which normally has only a few bytes.
 const ANSWER_BYTES_MAX: usize = 4096;
 const GRPC_PATH: &str = "/grpc.health.v1.Health/Check";
 
-/// Pings once. The error is the check's output.
+/// Sends one HTTP/2 ping. On failure, the error is the check's output.
 pub(super) async fn ping(probe: &TcpProbe, prober: &SocketProber) -> Result<ProbeOutcome, String> {
     let address = probe.address.as_str();
     let failed = |error: h2::Error| format!("HTTP/2 ping failed: {error}");
     let stream = prober.connect(address, probe.tls.as_ref(), true).await;
-    let stream = stream.map_err(|why| format!("Failed to dial to {address}: {why}"))?;
+    let stream = stream.map_err(|error| format!("Failed to dial to {address}: {error}"))?;
     // The connection ends once all its senders are dropped, so this one must live.
     let (_sender, mut connection) = client::handshake(stream).await.map_err(failed)?;
     let mut pings = connection
@@ -36,27 +36,29 @@ pub(super) async fn ping(probe: &TcpProbe, prober: &SocketProber) -> Result<Prob
     Ok(passing(format!("HTTP/2 ping {address}: Success")))
 }
 
-/// Asks for the health of a service. The error is the check's output.
+/// Asks a gRPC server for the health of a service. On failure, the error is the check's output.
 pub(super) async fn grpc(probe: &GrpcProbe, prober: &SocketProber) -> Result<ProbeOutcome, String> {
     let name = match probe.service.as_str() {
         "" => probe.address.clone(),
         service => format!("{}/{service}", probe.address),
     };
-    match ask(probe, prober).await.map_err(|why| why.to_string())? {
+    match serving_status(probe, prober)
+        .await
+        .map_err(|error| error.to_string())?
+    {
         SERVING => Ok(passing(format!("gRPC check {name}: success"))),
         other => Err(format!("gRPC check {name}: service is {other}")),
     }
 }
 
-async fn ask(probe: &GrpcProbe, prober: &SocketProber) -> Result<&'static str, GrpcError> {
-    let unavailable = |why: ConnectError| {
-        let why = format!("transport: Error while dialing: {why}");
-        grpc_health::error(14, &format!("connection error: desc = {why:?}"))
-    };
+async fn serving_status(
+    probe: &GrpcProbe,
+    prober: &SocketProber,
+) -> Result<&'static str, GrpcError> {
     let stream = prober
         .connect(&probe.address, probe.tls.as_ref(), true)
         .await;
-    let connected = client::handshake(stream.map_err(unavailable)?).await;
+    let connected = client::handshake(stream.map_err(dial_failed)?).await;
     let (sender, connection) = connected.map_err(broken)?;
     drive(connection, exchange(sender, probe)).await
 }
@@ -69,16 +71,16 @@ async fn exchange(
     let (response, mut body) = sender
         .send_request(request(probe)?, false)
         .map_err(broken)?;
-    let question = Bytes::from(grpc_health::question(&probe.service));
-    body.send_data(question, true).map_err(broken)?;
+    let message = Bytes::from(grpc_health::encode_request(&probe.service));
+    body.send_data(message, true).map_err(broken)?;
     let response = response.await.map_err(broken)?;
-    judge(response).await
+    read_response(response).await
 }
 
 fn request(probe: &GrpcProbe) -> Result<Request<()>, GrpcError> {
     let scheme = if probe.tls.is_some() { "https" } else { "http" };
     let uri = format!("{scheme}://{}{GRPC_PATH}", probe.address);
-    let invalid = |error: hyper::http::Error| grpc_health::error(13, &error.to_string());
+    let invalid = |error: hyper::http::Error| grpc_health::error(INTERNAL, &error.to_string());
     Request::builder()
         .method(Method::POST)
         .version(Version::HTTP_2)
@@ -90,45 +92,58 @@ fn request(probe: &GrpcProbe) -> Result<Request<()>, GrpcError> {
         .map_err(invalid)
 }
 
-async fn judge(response: Response<RecvStream>) -> Result<&'static str, GrpcError> {
+async fn read_response(response: Response<RecvStream>) -> Result<&'static str, GrpcError> {
     if response.status() != StatusCode::OK {
         let text = format!(
             "unexpected HTTP status code received from server: {}",
             response.status()
         );
-        return Err(grpc_health::error(14, &text));
+        return Err(grpc_health::error(UNAVAILABLE, &text));
     }
-    // Without a message, the status may be in the head.
-    refused(response.headers())?;
+    // A response without a message may carry its gRPC status in the headers instead of the
+    // trailers.
+    check_grpc_status(response.headers())?;
+
     let mut stream = response.into_body();
     let mut answer = Vec::new();
     while let Some(data) = stream.data().await {
         let data = data.map_err(broken)?;
-        // An error here is also the error of the next read.
+        // If releasing capacity fails, the next read reports the same error.
         let _ = stream.flow_control().release_capacity(data.len());
         answer.extend_from_slice(&data);
         if answer.len() > ANSWER_BYTES_MAX {
-            return Err(grpc_health::error(8, "received message larger than max"));
+            return Err(grpc_health::error(
+                RESOURCE_EXHAUSTED,
+                "received message larger than max",
+            ));
         }
     }
     let trailers = stream.trailers().await.map_err(broken)?;
-    refused(&trailers.unwrap_or_default())?;
-    grpc_health::answer(&answer)
+    check_grpc_status(&trailers.unwrap_or_default())?;
+    grpc_health::decode_response(&answer)
 }
 
-/// The error of a status other than zero.
-fn refused(headers: &HeaderMap) -> Result<(), GrpcError> {
+/// Returns an error if the headers contain a `grpc-status` other than zero.
+fn check_grpc_status(headers: &HeaderMap) -> Result<(), GrpcError> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     match text("grpc-status").map(str::parse::<u32>) {
         None | Some(Ok(0)) => Ok(()),
         Some(code) => {
             let message = text("grpc-message").unwrap_or_default();
             let message = percent_encoding::percent_decode_str(message).decode_utf8_lossy();
-            Err(grpc_health::error(code.unwrap_or(2), &message))
+            Err(grpc_health::error(code.unwrap_or(UNKNOWN), &message))
         }
     }
 }
 
+fn dial_failed(error: ConnectError) -> GrpcError {
+    let description = format!("transport: Error while dialing: {error}");
+    grpc_health::error(
+        UNAVAILABLE,
+        &format!("connection error: desc = {description:?}"),
+    )
+}
+
 fn broken(error: h2::Error) -> GrpcError {
-    grpc_health::error(14, &format!("connection error: {error}"))
+    grpc_health::error(UNAVAILABLE, &format!("connection error: {error}"))
 }

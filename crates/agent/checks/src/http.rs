@@ -26,16 +26,16 @@ use super::{SocketProber, Stream, drive};
 /// The user agent of HTTP and gRPC checks.
 pub(super) const USER_AGENT: &str = "Consul Health Check";
 const ACCEPT: &str = "text/plain, text/*, */*";
-/// The limit of Go's client.
+/// The maximum number of redirects to follow, as in Go's HTTP client.
 const REDIRECTS_MAX: usize = 10;
-/// The answer to a health check has a small head.
+/// The size limit for a response's status line and headers, which are small for a health check.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 
 /// The largest part of a body that a check reads. It reads more than it keeps, so that the checked
 /// program can send its answer: otherwise the program reports an error at every check.
 const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Why a check has no response, in the words of Go's client.
+/// Why a check got no response. The messages are worded like those of Go's HTTP client.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RequestError {
     #[error(transparent)]
@@ -54,7 +54,7 @@ pub(super) enum RequestError {
     InvalidHeaderValue(#[from] InvalidHeaderValue),
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The client for outside servers has failed.
+    /// The HTTP client for external servers, which webhooks use, has failed.
     #[error("{0}")]
     Webhook(Box<dyn std::error::Error + Send + Sync>),
     #[error("net/http: malformed HTTP response")]
@@ -71,8 +71,8 @@ pub(super) enum RequestError {
     TooManyRedirects,
 }
 
-/// An error in the format of Go's client: the method with a capital letter, and the URL.
-pub(super) fn failure(probe: &HttpProbe, why: &RequestError) -> String {
+/// Formats an error as Go's HTTP client does: the capitalised method, the URL, and then the cause.
+pub(super) fn failure(probe: &HttpProbe, error: &RequestError) -> String {
     let mut letters = probe.method.chars();
     let mut method: String = letters
         .by_ref()
@@ -80,19 +80,19 @@ pub(super) fn failure(probe: &HttpProbe, why: &RequestError) -> String {
         .flat_map(char::to_uppercase)
         .collect();
     method.extend(letters.flat_map(char::to_lowercase));
-    format!("{method} \"{}\": {why}", url::printed(&probe.url))
+    format!("{method} \"{}\": {error}", url::printed(&probe.url))
 }
 
 /// How much of an answer's body a check reads.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BodyLimits {
-    /// The length of the output.
+    /// How many bytes of the body to keep for the check's output.
     pub bytes_max: usize,
-    /// The check ignores what arrives later.
+    /// The deadline for the body. The check ignores whatever arrives later.
     pub end: Instant,
 }
 
-/// Runs the probe. [`failure`] completes its error.
+/// Runs an HTTP probe. Pass its error to [`failure`] to get the check's output.
 pub(super) async fn probe(
     probe: &HttpProbe,
     prober: &SocketProber,
@@ -103,24 +103,26 @@ pub(super) async fn probe(
         .map_err(|_| RequestError::InvalidMethod(probe.method.clone()))?;
     let mut body = Bytes::from(probe.body.clone());
     let first = to.clone();
-    let mut carries = Carries::All;
+    let mut headers = SentHeaders::All;
     for _ in 0..=REDIRECTS_MAX {
-        let request = request(probe, &to, &method, body.clone(), carries)?;
+        let request = request(probe, &to, &method, body.clone(), headers)?;
         let answer = exchange(probe, &to, prober, request, limits).await?;
         match &answer.location {
             Some(location) => to = url::join(&to, location)?,
             None => return Ok(judge(probe, &answer)),
         }
+
         if prober.stays_at_host && !to.host().eq_ignore_ascii_case(first.host()) {
             return Err(RequestError::RedirectToOtherHost(to.host().to_owned()));
         }
-        // Once withheld, secrets stay so: another host may have chosen the way back.
-        if carries != Carries::NoSecrets {
+        // Once credentials are withheld, they stay withheld even if a redirect leads back to the
+        // first host, because another host has chosen that URL.
+        if headers != SentHeaders::WithoutSecrets {
             let is_inside = url::is_within(to.host(), first.host());
-            carries = if is_inside {
-                Carries::NoHost
+            headers = if is_inside {
+                SentHeaders::WithoutHost
             } else {
-                Carries::NoSecrets
+                SentHeaders::WithoutSecrets
             };
         }
         let keeps_method = matches!(answer.code.as_u16(), 307 | 308);
@@ -132,14 +134,14 @@ pub(super) async fn probe(
     Err(RequestError::TooManyRedirects)
 }
 
-/// Which headers of its check a request carries.
+/// Which of the headers from the check's definition a request carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Carries {
+enum SentHeaders {
     All,
-    /// After a redirection, whose URL sets the host.
-    NoHost,
-    /// After a redirection to another host, which must not learn the check's credentials.
-    NoSecrets,
+    /// All headers except `Host`. This applies after a redirect, whose URL determines the host.
+    WithoutHost,
+    /// Neither `Host` nor credentials. This applies after a redirect to another host.
+    WithoutSecrets,
 }
 
 /// The headers that only the check's own host and its subdomains receive.
@@ -156,13 +158,13 @@ const SECRETS: [HeaderName; 5] = [
 /// An obsolete companion of `Cookie`.
 const COOKIE_2: &str = "cookie2";
 
-impl Carries {
-    fn takes(self, name: &HeaderName) -> bool {
+impl SentHeaders {
+    fn includes(self, name: &HeaderName) -> bool {
         let is_secret = || SECRETS.contains(name) || name == COOKIE_2;
         match self {
-            Carries::All => true,
-            Carries::NoHost => name != header::HOST,
-            Carries::NoSecrets => name != header::HOST && !is_secret(),
+            SentHeaders::All => true,
+            SentHeaders::WithoutHost => name != header::HOST,
+            SentHeaders::WithoutSecrets => name != header::HOST && !is_secret(),
         }
     }
 }
@@ -229,7 +231,7 @@ fn request(
     to: &Url,
     method: &Method,
     body: Bytes,
-    carries: Carries,
+    sent_headers: SentHeaders,
 ) -> Result<Request<Full<Bytes>>, RequestError> {
     let mut request = Request::new(Full::new(body.clone()));
     *request.method_mut() = method.clone();
@@ -241,16 +243,14 @@ fn request(
         HeaderValue::from_str(to.authority.as_str()).map_err(|_| RequestError::InvalidHost)?;
     headers.insert(header::HOST, host);
     if let Some(user) = &to.user {
-        let basic = format!(
-            "Basic {}",
-            STANDARD.encode(Vec::from_iter(percent_decode_str(user)))
-        );
+        let credentials: Vec<u8> = percent_decode_str(user).collect();
+        let basic = format!("Basic {}", STANDARD.encode(credentials));
         headers.insert(header::AUTHORIZATION, HeaderValue::from_str(&basic)?);
     }
     for (name, values) in &probe.headers {
         let invalid = || RequestError::InvalidHeaderName(name.to_string());
         let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?;
-        if !carries.takes(&name) {
+        if !sent_headers.includes(&name) {
             continue;
         }
         headers.remove(&name);
@@ -266,10 +266,13 @@ fn request(
 /// Reads the head and the beginning of the body. An incomplete body does not change the status.
 async fn read(probe: &HttpProbe, response: Response<Incoming>, limits: BodyLimits) -> Answer {
     let code = response.status();
-    let leads_on = matches!(code.as_u16(), 301 | 302 | 303 | 307 | 308);
-    let location = response.headers().get(header::LOCATION);
-    let location = location.filter(|_| leads_on && probe.follow_redirects);
-    let location = location.map(|to| String::from_utf8_lossy(to.as_bytes()).into_owned());
+    let is_redirect = matches!(code.as_u16(), 301 | 302 | 303 | 307 | 308);
+    let location = if is_redirect && probe.follow_redirects {
+        let value = response.headers().get(header::LOCATION);
+        value.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
+    } else {
+        None
+    };
     let reason = match response.extensions().get::<hyper::ext::ReasonPhrase>() {
         Some(value) => String::from_utf8_lossy(value.as_bytes()).into_owned(),
         None => code.canonical_reason().unwrap_or_default().to_owned(),
@@ -280,6 +283,7 @@ async fn read(probe: &HttpProbe, response: Response<Incoming>, limits: BodyLimit
         location,
         body: Vec::new(),
     };
+
     let mut body = response.into_body();
     let mut bytes = 0;
     let read = async {

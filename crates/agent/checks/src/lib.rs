@@ -33,21 +33,21 @@ use self::dial::ConnectError;
 pub use self::tls::{TlsError, TlsFiles};
 pub use self::url::without_password;
 
-/// Runs checks on this machine's sockets. The default trusts the system's roots and shows no
-/// certificate. Clones share the resolver's answers.
+/// Runs checks on this machine's sockets. The default trusts the system's roots and presents no
+/// client certificate. Clones share the resolver's cache.
 #[derive(Clone, Default)]
 pub struct SocketProber {
     resolver: resolve::Resolver,
     trust: Arc<tls::Trust>,
     engine: docker::Engine,
-    /// True to follow no redirect to another host.
+    /// True to refuse redirects to another host.
     stays_at_host: bool,
-    /// True to send HTTP requests with the client for outside servers, which uses proxies.
+    /// True to send HTTP requests through the client for external servers, which supports proxies.
     is_for_webhooks: bool,
 }
 
 impl SocketProber {
-    /// For the HTTP handlers of watches. They follow redirects as checks do.
+    /// A prober for the HTTP handlers of watches, which follow redirects in the same way as checks.
     pub fn for_webhooks() -> SocketProber {
         SocketProber {
             is_for_webhooks: true,
@@ -55,10 +55,10 @@ impl SocketProber {
         }
     }
 
-    /// A prober that trusts these roots and shows this certificate.
+    /// A prober that trusts the root certificates in `files` and presents their client certificate.
     ///
     /// # Errors
-    /// If a file cannot be read or holds nothing of use.
+    /// If a file cannot be read, or contains no usable certificate or key.
     pub fn with_files(files: &TlsFiles) -> Result<SocketProber, TlsError> {
         Ok(SocketProber {
             trust: Arc::new(tls::Trust::load(files)?),
@@ -66,7 +66,7 @@ impl SocketProber {
         })
     }
 
-    /// The same, but no check leads to a link-local address, or by a redirect to another host.
+    /// Makes the prober refuse link-local addresses, and redirects to another host.
     #[must_use]
     pub fn hardened(mut self) -> SocketProber {
         self.resolver.refuses_link_local = true;
@@ -74,7 +74,7 @@ impl SocketProber {
         self
     }
 
-    /// Runs one check, which ends within the request's time.
+    /// Runs one probe. The future completes within the request's timeout.
     pub fn probe(&self, request: ProbeRequest) -> BoxFuture<'static, ProbeOutcome> {
         let prober = self.clone();
         Box::pin(async move { prober.run(&request).await })
@@ -85,13 +85,15 @@ impl SocketProber {
         let bytes_max = request.output_bytes_max;
         let end = Instant::now() + request.timeout;
         let timed_out = || critical(format!("Timed out ({limit}) running check"));
-        // The target, the outcome if the time ends first, and the probe. Each kind's future is
-        // boxed, so that none is as large as the largest of all.
+
+        // Each arm gives the target's address, the outcome on a timeout, and the probe's future.
+        // The futures are boxed, so that each takes only its own size and not that of the largest
+        // kind.
         let (target, overdue, probing): (&str, _, BoxFuture<Result<_, _>>) = match &*request.spec {
             ProbeSpec::Http(probe) => {
                 let body = http::BodyLimits { bytes_max, end };
                 let overdue = critical(http::failure(probe, &http::RequestError::Overdue));
-                let failed = |why| http::failure(probe, &why);
+                let failed = |error| http::failure(probe, &error);
                 (
                     &probe.url,
                     overdue,
@@ -103,7 +105,7 @@ impl SocketProber {
                 (
                     &probe.address,
                     overdue,
-                    Box::pin(self.tcp(probe).map_err(|why| why.to_string())),
+                    Box::pin(self.tcp(probe).map_err(|error| error.to_string())),
                 )
             }
             ProbeSpec::Udp(address) => {
@@ -111,12 +113,14 @@ impl SocketProber {
                 (
                     address,
                     udp::success(address),
-                    Box::pin(probing.map_err(|why| why.to_string())),
+                    Box::pin(probing.map_err(|error| error.to_string())),
                 )
             }
             ProbeSpec::Grpc(probe) => {
-                let overdue =
-                    critical(grpc_health::error(4, "context deadline exceeded").to_string());
+                let overdue = critical(
+                    grpc_health::error(grpc_health::DEADLINE_EXCEEDED, "context deadline exceeded")
+                        .to_string(),
+                );
                 (&probe.address, overdue, Box::pin(h2::grpc(probe, self)))
             }
             ProbeSpec::H2ping(probe) => {
@@ -127,13 +131,14 @@ impl SocketProber {
             ProbeSpec::Script(args) => ("", timed_out(), Box::pin(script::probe(args, bytes_max))),
             ProbeSpec::Docker(probe) => {
                 let probing = docker::probe(probe, self, bytes_max);
-                let probing = probing.map_err(|why| format!("docker: {why}"));
+                let probing = probing.map_err(|error| format!("docker: {error}"));
                 (&self.engine.address, timed_out(), Box::pin(probing))
             }
         };
+
         let ended = timeout_at(end, probing).await.unwrap_or(Ok(overdue));
         let ProbeOutcome { status, output } = ended.unwrap_or_else(critical);
-        // Every client can read the output.
+        // API clients can read the output, so it must not contain a password from the target's URL.
         ProbeOutcome {
             status,
             output: url::hide_password(target, output),
@@ -144,7 +149,7 @@ impl SocketProber {
         let mut stream = self
             .connect(&probe.address, probe.tls.as_ref(), false)
             .await?;
-        // Without the end of TLS the checked program reports an error at every check.
+        // Close TLS cleanly, or the checked program would log an error at every check.
         let _ = stream.shutdown().await;
         Ok(passing(format!("TCP connect {}: Success", probe.address)))
     }
@@ -168,8 +173,8 @@ impl SocketProber {
     }
 }
 
-/// Runs `work` to its end while it drives `connection`. It drops a connection that ends at once, so
-/// that work that waits for the connection fails.
+/// Runs `work` to completion while driving `connection`. If the connection ends first, it is
+/// dropped immediately, so that work which depends on it fails instead of hanging.
 async fn drive<W: Future>(connection: impl Future, work: W) -> W::Output {
     let mut work = std::pin::pin!(work);
     tokio::select! {

@@ -1,4 +1,4 @@
-//! The end of a program's output, with a note about the missing beginning.
+//! Keeps the end of a program's output, and says how much was dropped from its start.
 //! Source: transcripts/agent/runs.txt.
 
 use std::collections::VecDeque;

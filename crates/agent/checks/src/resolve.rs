@@ -18,35 +18,36 @@ use tribune_os::net::interfaces::index_of;
 /// Resolves names. Clones share the answers.
 #[derive(Clone)]
 pub(super) struct Resolver {
-    questions: Arc<Mutex<Questions>>,
+    lookups: Arc<Mutex<Lookups>>,
     threads: Arc<Semaphore>,
-    system: Arc<Lookup>,
-    /// Clouds serve the credentials of a machine at such an address.
+    system: Arc<SystemResolver>,
+    /// True to refuse link-local addresses, where cloud providers serve a machine's credentials.
     pub refuses_link_local: bool,
 }
 
 /// Looks up the addresses of a host, and blocks the thread meanwhile.
-type Lookup = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
+type SystemResolver = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
 
 /// Lookups under way, and recent answers.
 #[derive(Default)]
-struct Questions {
-    by_host: HashMap<String, Question>,
+struct Lookups {
+    by_host: HashMap<String, Lookup>,
     /// Lookups go on when the checks that started them have ended. The next check of the name waits
     /// for the same lookup, so that a name without an answer never blocks more than one thread.
     tasks: JoinSet<()>,
 }
 
 /// One lookup, which may still be under way.
-struct Question {
+struct Lookup {
     started: Instant,
     found: watch::Receiver<Option<Found>>,
 }
 
-/// Addresses, perhaps none.
+/// The result of a lookup. The list of addresses may be empty.
 type Found = Result<Vec<IpAddr>, LookupError>;
 
-/// Why `host:port` has no address. The messages have Go's words, without `dial`.
+/// Why `host:port` could not be resolved. The messages are worded as in Go, without the `dial`
+/// prefix.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ResolveError {
     #[error("address {0}: missing port in address")]
@@ -57,8 +58,8 @@ pub(super) enum ResolveError {
     InvalidPort(String),
     #[error("address {0}: a hardened agent does not check link-local addresses")]
     LinkLocal(String),
-    #[error("lookup {host}: {why}")]
-    Lookup { host: String, why: LookupError },
+    #[error("lookup {host}: {cause}")]
+    Lookup { host: String, cause: LookupError },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -67,21 +68,23 @@ pub(super) enum LookupError {
     UnknownHost,
     #[error("too many other names are being looked up")]
     Overloaded,
-    /// With the words of the system's resolver.
+    /// A temporary failure, with the message of the system's resolver.
     #[error("{0}")]
     Temporary(String),
 }
 
-/// The system's resolver blocks a thread: a dead name server must not block all of them.
+/// The maximum number of threads that wait for the system's resolver, so that a dead name server
+/// cannot block all of the runtime's threads.
 const LOOKUPS_MAX: usize = 64;
-/// Long enough for checks of one host that run together, and short enough for each to see a change
-/// at its next run.
+/// How long an answer is cached. This is long enough for checks of one host that run together to
+/// share it, and short enough for each check to see a change at its next run.
 const SHARED_FOR: Duration = Duration::from_secs(1);
-/// Beyond this number, the resolver deletes old answers.
+/// Once the cache has this many entries, the resolver deletes the expired ones.
 const ANSWERS_MAX: usize = 1024;
-/// Lookups at a time: as many as a large agent has checks. Their tasks need a few MiB.
+/// The maximum number of pending lookups, which is about as many as a large agent has checks. Their
+/// tasks need a few MiB in total.
 const UNDER_WAY_MAX: usize = 16 * 1024;
-/// The resolver ignores further addresses of a name.
+/// The maximum number of addresses to use for one name. Further ones are ignored.
 const ADDRESSES_MAX: usize = 8;
 
 fn is_link_local(ip: IpAddr) -> bool {
@@ -91,7 +94,8 @@ fn is_link_local(ip: IpAddr) -> bool {
     }
 }
 
-/// An address such as `fe80::1%eth0`, which a URL writes with `%25`. Source: RFC 6874.
+/// Parses a scoped IPv6 address such as `fe80::1%eth0`. A URL escapes the `%` as `%25`.
+/// Source: RFC 6874.
 fn with_interface(host: &str, port: u16) -> Option<SocketAddr> {
     let (address, interface) = host.split_once('%')?;
     let index = index_of(interface).or_else(|| index_of(interface.strip_prefix("25")?))?;
@@ -113,9 +117,13 @@ impl Resolver {
     /// The addresses of `host:port`, at least one.
     pub async fn find(&self, address: &str) -> Result<Vec<SocketAddr>, ResolveError> {
         let mut found = self.find_any(address).await?;
-        found.retain(|found| !self.refuses_link_local || !is_link_local(found.ip()));
-        let refusal = || ResolveError::LinkLocal(address.to_owned());
-        (!found.is_empty()).then_some(found).ok_or_else(refusal)
+        if self.refuses_link_local {
+            found.retain(|found| !is_link_local(found.ip()));
+        }
+        if found.is_empty() {
+            return Err(ResolveError::LinkLocal(address.to_owned()));
+        }
+        Ok(found)
     }
 
     async fn find_any(&self, address: &str) -> Result<Vec<SocketAddr>, ResolveError> {
@@ -141,11 +149,12 @@ impl Resolver {
             .collect())
     }
 
+    /// A resolver that calls the blocking function `system` for each lookup.
     pub fn asking(
         system: impl Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync + 'static,
     ) -> Self {
         Resolver {
-            questions: Arc::default(),
+            lookups: Arc::default(),
             threads: Arc::new(Semaphore::new(LOOKUPS_MAX)),
             system: Arc::new(system),
             refuses_link_local: false,
@@ -154,12 +163,12 @@ impl Resolver {
 
     async fn lookup(&self, host: &str) -> Result<Vec<IpAddr>, ResolveError> {
         let host = if host.is_empty() { "localhost" } else { host };
-        let failed = |why| ResolveError::Lookup {
+        let failed = |cause| ResolveError::Lookup {
             host: host.to_owned(),
-            why,
+            cause,
         };
         let mut found = self
-            .question(host)
+            .join_or_start(host)
             .ok_or_else(|| failed(LookupError::Overloaded))?;
         // The sender is gone if the resolver was dropped or its thread panicked.
         let found = found
@@ -168,51 +177,52 @@ impl Resolver {
             .map_err(|_| failed(LookupError::UnknownHost))?;
         match found.as_ref() {
             Some(Ok(found)) if !found.is_empty() => Ok(found.clone()),
-            Some(Err(why)) => Err(failed(why.clone())),
+            Some(Err(error)) => Err(failed(error.clone())),
             Some(Ok(_)) | None => Err(failed(LookupError::UnknownHost)),
         }
     }
 
-    /// The lookup of a host: one that is under way or recent, or a new one; none if too many are
-    /// under way.
-    fn question(&self, host: &str) -> Option<watch::Receiver<Option<Found>>> {
+    /// Joins a pending or recent lookup of a host, or starts a new one. Returns `None` if too many
+    /// lookups are pending.
+    fn join_or_start(&self, host: &str) -> Option<watch::Receiver<Option<Found>>> {
         let now = Instant::now();
-        let mut questions = self
-            .questions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let Questions { by_host, tasks } = &mut *questions;
-        if let Some(question) = by_host.get(host).filter(|question| question.is_usable(now)) {
-            return Some(question.found.clone());
+        let mut lookups = self.lookups.lock().unwrap_or_else(PoisonError::into_inner);
+        let Lookups { by_host, tasks } = &mut *lookups;
+        if let Some(lookup) = by_host.get(host).filter(|lookup| lookup.is_usable(now)) {
+            return Some(lookup.found.clone());
         }
+
+        // Remove the finished tasks, so that only pending ones count towards the limit.
         while tasks.try_join_next().is_some() {}
         if tasks.len() >= UNDER_WAY_MAX {
             return None;
         }
         if by_host.len() >= ANSWERS_MAX {
-            by_host.retain(|_, question| question.is_usable(now));
+            by_host.retain(|_, lookup| lookup.is_usable(now));
         }
+
         let (answer, found) = watch::channel(None);
         by_host.insert(
             host.to_owned(),
-            Question {
+            Lookup {
                 started: now,
                 found: found.clone(),
             },
         );
-        let asking = ask(
+        let task = run_lookup(
             self.system.clone(),
             self.threads.clone(),
             host.to_owned(),
             answer,
         );
-        tasks.spawn(asking.boxed());
+        tasks.spawn(task.boxed());
         Some(found)
     }
 }
 
-impl Question {
-    /// A lookup under way is always usable. A failure is only for checks that already wait for it.
+impl Lookup {
+    /// True if another check may share this lookup, because it is still pending or has succeeded
+    /// recently. A failure is never cached, and reaches only the checks that were already waiting.
     fn is_usable(&self, now: Instant) -> bool {
         match &*self.found.borrow() {
             None => self.found.has_changed().is_ok(),
@@ -222,8 +232,8 @@ impl Question {
     }
 }
 
-async fn ask(
-    system: Arc<Lookup>,
+async fn run_lookup(
+    system: Arc<SystemResolver>,
     threads: Arc<Semaphore>,
     host: String,
     answer: watch::Sender<Option<Found>>,
@@ -241,11 +251,12 @@ async fn ask(
     let found = work
         .await
         .unwrap_or_else(|error| Err(io::Error::other(error)));
-    answer.send_replace(Some(found.map_err(|error| why(&error))));
+    answer.send_replace(Some(found.map_err(|error| classify(&error))));
 }
 
-/// The name does not exist, or the lookup failed for now.
-fn why(error: &io::Error) -> LookupError {
+/// Decides whether a name does not exist or its lookup has failed temporarily. The standard library
+/// reports that difference only in the text of the error.
+fn classify(error: &io::Error) -> LookupError {
     let text = error.to_string();
     let temporary = text.split_once(": ").map(|(_, rest)| rest.to_lowercase());
     temporary
@@ -253,7 +264,7 @@ fn why(error: &io::Error) -> LookupError {
         .map_or(LookupError::UnknownHost, LookupError::Temporary)
 }
 
-/// A resolver without answers until the second value is dropped.
+/// A resolver whose lookups hang until the returned sender is dropped.
 #[cfg(test)]
 pub(super) fn hanging() -> (Resolver, std::sync::mpsc::Sender<()>) {
     let (release, held) = std::sync::mpsc::channel();

@@ -23,10 +23,12 @@ pub(super) async fn probe(args: &[String], bytes_max: usize) -> Result<ProbeOutc
     let ended =
         tribune_subprocess::run(command, b"", Duration::MAX, |bytes| tail.push(bytes)).await;
     let status = ended
-        .map_err(|error| refused(name, &error))?
+        .map_err(|error| spawn_failure(name, &error))?
         .ok_or("it did not exit")?;
     let mut output = tail.text();
-    if let Some(signal) = status.signal().filter(|_| output.is_empty()) {
+    if output.is_empty()
+        && let Some(signal) = status.signal()
+    {
         output = format!("signal: {signal}");
     }
     Ok(ProbeOutcome {
@@ -35,8 +37,10 @@ pub(super) async fn probe(args: &[String], bytes_max: usize) -> Result<ProbeOutc
     })
 }
 
-/// Source: transcripts/agent/runs.txt for a path; the system looks for a name in PATH.
-fn refused(program: &str, error: &io::Error) -> String {
+/// The check's output for a program that could not be started. A name without a slash is searched
+/// in `PATH`, and gets a message of its own if it is not found there.
+/// Source: transcripts/agent/runs.txt, for a program that is given by its path.
+fn spawn_failure(program: &str, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound if !program.contains('/') => {
             format!("exec: {program:?}: executable file not found in $PATH")

@@ -16,15 +16,16 @@ use tribune_client::wire::Stream;
 pub(super) struct Trust {
     credentials: Credentials,
     server_name: String,
-    /// One for each combination of verification and HTTP/2, made at first use.
+    /// A configuration for each combination of `skip_verify` and HTTP/2, built when it is first
+    /// used.
     configs: [OnceLock<Arc<ClientConfig>>; 4],
 }
 
-/// The name of HTTP/2 in a handshake.
+/// The ALPN protocol name of HTTP/2.
 const ALPN_H2: &[u8] = b"h2";
 
 impl Trust {
-    /// Reads the agent's own files.
+    /// Loads the agent's own certificates and key.
     pub fn load(files: &TlsFiles) -> Result<Trust, TlsError> {
         let server_name = files.server_name.clone().unwrap_or_default();
         Ok(Trust {
@@ -34,7 +35,7 @@ impl Trust {
         })
     }
 
-    /// Starts TLS on a connection to `host`, for HTTP/2 or for anything else.
+    /// Starts TLS on a connection to `host`. If `is_h2` is set, the handshake offers HTTP/2.
     pub async fn wrap(
         &self,
         stream: Box<dyn Stream>,
@@ -42,27 +43,32 @@ impl Trust {
         settings: &TlsProbe,
         is_h2: bool,
     ) -> Result<TlsStream<Box<dyn Stream>>, Cause> {
+        // The first of these names that is not empty is the one that the server must have.
         let names = [settings.server_name.as_str(), &self.server_name, host];
         shake(self.config(settings.skip_verify, is_h2), &names, stream).await
     }
 
     pub fn config(&self, skip_verify: bool, is_h2: bool) -> Arc<ClientConfig> {
-        let make = || {
-            let (mut config, unread) = self.credentials.client_config(!skip_verify);
-            if let Some(error) = unread {
-                tracing::warn!(
-                    %error,
-                    "no root certificates for TLS checks: no certificate is trusted"
-                );
-            }
-            if is_h2 {
-                config.alpn_protocols = vec![ALPN_H2.to_vec()];
-            }
-            Arc::new(config)
-        };
-        let number = usize::from(skip_verify) + 2 * usize::from(is_h2);
-        self.configs
-            .get(number)
-            .map_or_else(make, |cell| cell.get_or_init(make).clone())
+        let slot = usize::from(skip_verify) + 2 * usize::from(is_h2);
+        match self.configs.get(slot) {
+            Some(cell) => cell
+                .get_or_init(|| self.build_config(skip_verify, is_h2))
+                .clone(),
+            None => self.build_config(skip_verify, is_h2),
+        }
+    }
+
+    fn build_config(&self, skip_verify: bool, is_h2: bool) -> Arc<ClientConfig> {
+        let (mut config, roots_error) = self.credentials.client_config(!skip_verify);
+        if let Some(error) = roots_error {
+            tracing::warn!(
+                %error,
+                "no root certificates for TLS checks: no certificate is trusted"
+            );
+        }
+        if is_h2 {
+            config.alpn_protocols = vec![ALPN_H2.to_vec()];
+        }
+        Arc::new(config)
     }
 }

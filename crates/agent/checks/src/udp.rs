@@ -15,7 +15,7 @@ use super::dial::host;
 use super::passing;
 use super::resolve::{ResolveError, Resolver};
 
-/// Why a UDP check fails, in Go's words.
+/// Why a UDP check fails. The messages are worded as in Go.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum UdpError {
     #[error("dial udp: {0}")]
@@ -26,7 +26,7 @@ pub(super) enum UdpError {
     NoAddress(String),
     #[error("dial udp {to}: {}", io_text(.error))]
     Dial { to: SocketAddr, error: io::Error },
-    /// The verb is `read` or `write`.
+    /// Sending or receiving has failed. `verb` is `write` or `read`.
     #[error("{verb} udp {from}->{to}: {verb}: {}", io_text(.error))]
     Exchange {
         verb: &'static str,
@@ -36,9 +36,9 @@ pub(super) enum UdpError {
     },
 }
 
-/// Sends a datagram and waits for the answer or a refusal. Silence of the target passes, but not
-/// that of a name server: the lookup fails after `lookup_time_max`. If all targets fail, the error
-/// is that of the resolver's first choice.
+/// Sends a datagram and waits for an answer or a refusal. The caller treats a silent target as
+/// passing, but a silent name server is an error, so the lookup fails after `lookup_time_max`. If
+/// all addresses fail, the error is that of the resolver's first choice.
 pub(super) async fn probe(
     address: &str,
     resolver: &Resolver,
@@ -70,10 +70,10 @@ async fn exchange(to: SocketAddr) -> Result<(), UdpError> {
     } else {
         Ipv6Addr::UNSPECIFIED.into()
     };
-    let dialled = |error| UdpError::Dial { to, error };
-    let socket = UdpSocket::bind((any, 0)).await.map_err(dialled)?;
-    socket.connect(to).await.map_err(dialled)?;
-    let from = socket.local_addr().map_err(dialled)?;
+    let dial_failed = |error| UdpError::Dial { to, error };
+    let socket = UdpSocket::bind((any, 0)).await.map_err(dial_failed)?;
+    socket.connect(to).await.map_err(dial_failed)?;
+    let from = socket.local_addr().map_err(dial_failed)?;
     let failed = |verb, error| UdpError::Exchange {
         verb,
         from,
@@ -133,7 +133,7 @@ mod tests {
     async fn if_both_families_fail_the_error_names_the_first_address() {
         let both = [Ipv6Addr::LOCALHOST.into(), IpAddr::from([127, 0, 0, 1])];
         let resolver = Resolver::asking(move |_| Ok(both.to_vec()));
-        // Connected to itself, it keeps the port and refuses all others.
+        // A socket that is connected to itself keeps its port, and refuses all other senders.
         let refusing = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         refusing.connect(refusing.local_addr().unwrap()).unwrap();
         let port = refusing.local_addr().unwrap().port();

@@ -1,5 +1,4 @@
-//! The URLs of HTTP checks: it parses them, resolves redirections, and reports errors in Go's
-//! words.
+//! Parses the URLs of HTTP checks and resolves redirects, with errors worded as in Go.
 //! Invariant: a parsed URL has a host, a port and a path that are valid in a request.
 
 use std::net::IpAddr;
@@ -20,7 +19,7 @@ pub(super) struct Url {
     pub path: String,
 }
 
-/// Why a URL is invalid. It never contains a password.
+/// Why a URL is invalid. These errors never contain a password.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum UrlError {
     #[error("unsupported protocol scheme \"{0}\"")]
@@ -48,25 +47,22 @@ const UNSAFE: &AsciiSet = &CONTROLS
     .add(b'|')
     .add(b'}');
 
-/// A URL, or a host and port, without its password, in the format of Go's client.
+/// Replaces the password in a URL or in `host:port` with `***`, as Go's HTTP client does.
 pub fn without_password(text: &str) -> String {
     hide_password(text, text.to_owned())
 }
 
-/// A text about `url` without the password of that URL.
+/// Replaces the password of `url` with `***` wherever `text` quotes it, whether escaped or not.
 pub(super) fn hide_password(url: &str, text: String) -> String {
-    match password(url) {
-        None => text,
-        Some(password) => [password.to_owned(), printed(password)]
-            .iter()
-            .fold(text, |text, password| {
-                text.replace(&format!(":{password}@"), ":***@")
-            }),
-    }
+    let Some(password) = password(url) else {
+        return text;
+    };
+    let text = text.replace(&format!(":{password}@"), ":***@");
+    text.replace(&format!(":{}@", printed(password)), ":***@")
 }
 
-/// The password of a URL. Users forget to escape it: even if it contains a `/`, `?` or `#`, it ends
-/// at the last `@`.
+/// Finds the password in a URL. Users forget to escape passwords, so one that contains `/`, `?` or
+/// `#` is recognised too, and is taken to end at the last `@`.
 fn password(url: &str) -> Option<&str> {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -137,8 +133,10 @@ pub(super) fn join(base: &Url, location: &str) -> Result<Url, UrlError> {
     } else if location.starts_with('?') || location.starts_with('#') || location.is_empty() {
         format!("{base_path}{location}")
     } else {
-        let folder = base_path.rsplit_once('/').map_or("", |(folder, _)| folder);
-        format!("{folder}/{location}")
+        let directory = base_path
+            .rsplit_once('/')
+            .map_or("", |(directory, _)| directory);
+        format!("{directory}/{location}")
     };
     Ok(Url {
         path: request_path(&path),
@@ -150,13 +148,17 @@ pub(super) fn join(base: &Url, location: &str) -> Result<Url, UrlError> {
 pub(super) fn is_within(host: &str, domain: &str) -> bool {
     let host = host.to_ascii_lowercase();
     let domain = domain.to_ascii_lowercase();
-    let is_address = [&host, &domain]
-        .into_iter()
-        .any(|name| name.parse::<IpAddr>().is_ok());
-    let below = host
-        .strip_suffix(&domain)
-        .is_some_and(|rest| rest.ends_with('.'));
-    host == domain || (below && !is_address && !host.contains([':', '%']))
+    if host == domain {
+        return true;
+    }
+
+    // IP addresses have no subdomains.
+    let is_address = host.parse::<IpAddr>().is_ok() || domain.parse::<IpAddr>().is_ok();
+    if is_address || host.contains([':', '%']) {
+        return false;
+    }
+    host.strip_suffix(&domain)
+        .is_some_and(|rest| rest.ends_with('.'))
 }
 
 impl Url {
@@ -173,13 +175,13 @@ impl Url {
         format!("{}:{port}", self.host())
     }
 
-    /// The host; an IPv6 address has its brackets.
+    /// The URL's host. An IPv6 address includes its brackets.
     pub fn host(&self) -> &str {
         self.authority.host()
     }
 }
 
-/// The URL in the format of Go's errors.
+/// Percent-encodes unsafe characters, so that a URL looks as it does in Go's error messages.
 pub(super) fn printed(text: &str) -> String {
     utf8_percent_encode(text, UNSAFE).to_string()
 }
@@ -188,16 +190,16 @@ fn split_scheme(text: &str) -> (&str, &str) {
     let Some((scheme, rest)) = text.split_once(':') else {
         return ("", text);
     };
-    let starts = scheme.starts_with(|symbol: char| symbol.is_ascii_alphabetic());
+    let starts_with_letter = scheme.starts_with(|symbol: char| symbol.is_ascii_alphabetic());
     let in_scheme = |symbol: char| symbol.is_ascii_alphanumeric() || "+-.".contains(symbol);
-    if starts && scheme.chars().all(in_scheme) {
+    if starts_with_letter && scheme.chars().all(in_scheme) {
         (scheme, rest)
     } else {
         ("", text)
     }
 }
 
-/// A path with its query for a request line, with dots resolved and without a fragment.
+/// Builds the path and query for a request line: resolves `.` and `..`, and drops the fragment.
 fn request_path(text: &str) -> String {
     let (text, _) = text.split_once('#').unwrap_or((text, ""));
     let (path, query) = text.split_at(text.find('?').unwrap_or(text.len()));

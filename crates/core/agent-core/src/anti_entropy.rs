@@ -45,7 +45,7 @@ impl std::fmt::Display for Item {
     }
 }
 
-/// A position in the queue. A later change has a higher one.
+/// A position in the queue of changes. Later changes have higher positions.
 pub(crate) type QueuePosition = u64;
 
 /// The changes that are not in the catalog yet.
@@ -58,23 +58,24 @@ pub(crate) struct AntiEntropy {
     /// The items of the write under way.
     under_way: Vec<(QueuePosition, Item)>,
     reading: Option<Reading>,
-    /// True after a failed write, until the next request or comparison.
+    /// True if writes are paused after a failure. The next request or comparison resumes them.
     pub is_held: bool,
     /// True if a comparison was due during a read or a write, and has not started yet.
     is_comparison_postponed: bool,
     failures: u32,
-    /// How often an item was put in the queue.
+    /// Counts the calls of `touch`, which shows whether a request has changed anything.
     pub touches: u64,
-    /// The most items in the next write. A failure halves it, so that one item that the cluster
-    /// refuses cannot block the others forever.
+    /// The maximum number of items in the next write. A failure halves it, so that one item that
+    /// the cluster refuses cannot block the others forever.
     pub items_max: usize,
     node_is_synced: bool,
     /// True to read the catalog before the next write, and to write only the differences. The
-    /// catalog may already have the items of the queue, or tags that override theirs.
+    /// catalog may already contain the queued items, or tags that override a service's own tags.
     pub reads_first: bool,
-    /// The address of another living agent with the name of this one. Both may have the same id.
+    /// The address of another live agent with the same node name. Its node id may be the same too.
     name_holder: Option<String>,
-    /// Since when each read of the catalog has found the name in use by another agent.
+    /// The time since which every read of the catalog has found the node name in use by another
+    /// agent.
     name_taken_since: Option<Duration>,
     /// Items of failed writes. Such a write may still be applied after the catalog was read.
     uncertain: SortedSet<Item>,
@@ -83,25 +84,25 @@ pub(crate) struct AntiEntropy {
 /// A read of the catalog that is under way.
 #[derive(Debug)]
 struct Reading {
-    /// The items that changed since the read began. The answer may be older than they are.
-    since: SortedSet<Item>,
+    /// The items that have changed since the read began. The answer may predate these changes.
+    changed_meanwhile: SortedSet<Item>,
     /// True to compare all rows of the node, false to compare only the items of the queue.
     is_full: bool,
     /// The time after which the answer counts as lost.
     until: Duration,
 }
 
-/// Items in one entry of the log. Larger entries are not faster.
+/// The maximum number of items in one Raft log entry. Larger entries would not be faster.
 pub(crate) const ITEMS_PER_ENTRY_MAX: usize = 256;
-/// The approximate bytes of their rows: half of the limit for an entry of the log.
+/// The approximate size limit for the rows of one write: half of the limit for a Raft log entry.
 const ENTRY_BYTES_MAX: usize = 512 * 1024;
-/// The wait after the first failure. Each further failure doubles it. Jitter shortens it by up to a
-/// quarter.
+/// The wait after the first failed read or write of the catalog. Each further failure doubles it.
+/// Jitter shortens it by up to a quarter.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 /// The longest wait after a failure. Source: Consul 2.1 documentation, "Anti-entropy".
 const RETRY_LONGEST: Duration = Duration::from_secs(15);
-/// After a restart with a new address, the earlier process holds the name until the pool notices
-/// that it is gone. That needs no warning.
+/// How long a conflict over the node name must last before it is reported. After a restart with a
+/// new address, the earlier process holds the name until the gossip pool notices that it is gone.
 const NAME_TAKEN_GRACE: Duration = Duration::from_secs(20);
 /// How long a read of the catalog may take. A later answer is still used if no new read has begun.
 const READ_TIME_MAX: Duration = Duration::from_secs(30);
@@ -111,7 +112,7 @@ impl AntiEntropy {
     pub fn touch(&mut self, item: Item) {
         self.touches += 1;
         if let Some(reading) = &mut self.reading {
-            reading.since.insert(item.clone());
+            reading.changed_meanwhile.insert(item.clone());
         }
         if !self.positions.contains_key(&item) {
             self.last_position += 1;
@@ -134,28 +135,36 @@ impl AntiEntropy {
         self.under_way.iter().map(|(_, item)| item)
     }
 
-    /// The position of the oldest change whose write has not ended.
-    pub fn first_open(&self) -> Option<QueuePosition> {
+    /// The position of the oldest change that is still queued or being written.
+    pub fn first_unwritten(&self) -> Option<QueuePosition> {
         let sent = self.under_way.first().map(|(position, _)| *position);
         sent.or(self.queue.first_key_value().map(|(position, _)| *position))
     }
+
+    /// True while a read or a write of the catalog is under way.
+    fn is_busy(&self) -> bool {
+        !self.under_way.is_empty() || self.reading.is_some()
+    }
 }
 
-/// Starts the comparison now, or after the write that is under way.
+/// Schedules a full comparison with the catalog for now. A read or write under way postpones it.
 pub(crate) fn compare_soon(state: &mut State) {
     state.schedule.timers.set(Timer::FullSync, state.now);
 }
 
-/// The comparison is due.
+/// Starts the full comparison with the catalog that is now due, or postpones it if a read or write
+/// is under way.
 pub(crate) fn on_full_sync(state: &mut State) {
+    // Give up on a read that has taken too long.
     state
         .sync
         .reading
         .take_if(|reading| reading.until <= state.now);
-    let is_busy = !state.sync.under_way.is_empty() || state.sync.reading.is_some();
+    let is_busy = state.sync.is_busy();
     state.sync.is_comparison_postponed = is_busy;
     if is_busy {
-        // `flush` starts it once the queue is empty. The timer covers a queue that never is.
+        // `flush` starts the postponed comparison once the queue is empty. The timer is for the
+        // case that the queue never empties.
         state
             .schedule
             .timers
@@ -172,7 +181,7 @@ pub(crate) fn on_full_sync(state: &mut State) {
 fn read_catalog(state: &mut State, is_full: bool) {
     let until = state.now + READ_TIME_MAX;
     state.sync.reading = Some(Reading {
-        since: SortedSet::new(),
+        changed_meanwhile: SortedSet::new(),
         is_full,
         until,
     });
@@ -183,7 +192,7 @@ fn read_catalog(state: &mut State, is_full: bool) {
 /// Writes the items of the queue, unless a write is under way or the last one failed.
 pub(crate) fn flush(state: &mut State) {
     let sync = &mut state.sync;
-    let is_busy = !sync.under_way.is_empty() || sync.reading.is_some();
+    let is_busy = sync.is_busy();
     if sync.is_comparison_postponed && !is_busy && !sync.is_held && sync.queue.is_empty() {
         return on_full_sync(state);
     }
@@ -196,21 +205,22 @@ pub(crate) fn flush(state: &mut State) {
         read_catalog(state, false);
         return;
     }
-    // One write has one token.
+    // A write carries a single token, so it takes only the leading items that share one.
     let mut callers = state
         .sync
         .queue
         .values()
         .map(|item| catalog_tokens::caller_of(state, item));
     let caller = callers.next().unwrap_or_default();
-    let items = 1 + callers
+    let items_with_caller = 1 + callers
         .take(state.sync.items_max - 1)
         .take_while(|next| *next == caller)
         .count();
     state.tokens.of_write = caller;
+
     let sync = &mut state.sync;
     let mut bytes = 0;
-    while sync.under_way.len() < items && bytes < ENTRY_BYTES_MAX {
+    while sync.under_way.len() < items_with_caller && bytes < ENTRY_BYTES_MAX {
         let Some((position, item)) = sync.queue.pop_first() else {
             break;
         };
@@ -228,6 +238,7 @@ pub(crate) fn flush(state: &mut State) {
         sync.positions.remove(&item);
         sync.under_way.push((position, item));
     }
+
     let command = Command::Catalog(CatalogCommand::Batch(commands(state)));
     state.effects.push(Effect::Propose(Box::new(command)));
 }
@@ -241,7 +252,8 @@ pub(crate) fn set_node_meta(state: &mut State, meta: Option<TextMap>) {
     }
 }
 
-/// Another living agent has the name of this one, or none has it any more.
+/// Records the address of another live agent that uses this node's name, or `None` if the conflict
+/// is over.
 pub(crate) fn set_name_holder(state: &mut State, holder: Option<String>) {
     if state.sync.name_holder != holder {
         state.sync.name_holder = holder;
@@ -249,54 +261,65 @@ pub(crate) fn set_name_holder(state: &mut State, holder: Option<String>) {
     }
 }
 
-/// A write has ended.
+/// Handles the result of the catalog write that was under way.
 pub(crate) fn on_proposed(state: &mut State, result: WriteResult) {
     let sync = &mut state.sync;
     let written = std::mem::take(&mut sync.under_way);
     if written.is_empty() {
         return;
     }
-    if result == WriteResult::Denied {
-        return on_denied(state, written);
+    match result {
+        WriteResult::Written => on_written(state, &written),
+        WriteResult::Denied => on_denied(state, written),
+        WriteResult::Failed => on_failed(state, written),
     }
-    if result == WriteResult::Written {
-        sync.failures = 0;
-        sync.items_max = (sync.items_max * 2).min(ITEMS_PER_ENTRY_MAX);
-        sync.node_is_synced |= writes_node(&state.tokens, &written);
-        state
-            .tokens
-            .of_removed
-            .retain(|item, _| sync.is_queued(item));
-        for (_, item) in &written {
-            sync.uncertain.remove(item);
-            if let Item::Service(id) = item
-                && !sync.is_queued(item)
-                && let Some(service) = state.services.get_mut(id)
-            {
-                service.has_new_tags = false;
-            }
+}
+
+fn on_written(state: &mut State, written: &[(QueuePosition, Item)]) {
+    let sync = &mut state.sync;
+    sync.failures = 0;
+    sync.items_max = (sync.items_max * 2).min(ITEMS_PER_ENTRY_MAX);
+    sync.node_is_synced |= writes_node(&state.tokens, written);
+    state
+        .tokens
+        .of_removed
+        .retain(|item, _| sync.is_queued(item));
+
+    for (_, item) in written {
+        sync.uncertain.remove(item);
+        if let Item::Service(id) = item
+            && !sync.is_queued(item)
+            && let Some(service) = state.services.get_mut(id)
+        {
+            service.has_new_tags = false;
         }
-        written
-            .iter()
-            .for_each(|(_, item)| catalog_tokens::note_written(state, item));
-        return;
     }
+    for (_, item) in written {
+        catalog_tokens::note_written(state, item);
+    }
+}
+
+fn on_failed(state: &mut State, written: Vec<(QueuePosition, Item)>) {
+    let sync = &mut state.sync;
     sync.items_max = (written.len() / 2).max(1);
-    // Put them at the end of the queue, so that the others are written first.
+    // The failed items go to the end of the queue, so that other items are written first.
     for (_, item) in written {
         sync.uncertain.insert(item.clone());
         sync.touch(item);
     }
-    // The write may still have been applied: compare, which also writes the rest.
+    // The write may have been applied despite the failure. A comparison finds out, and then writes
+    // whatever is still missing.
     compare_after_failure(state);
 }
 
-/// Finds the item that is not allowed, and leaves it to a later comparison. The others do not wait.
+/// Narrows a denied write down to the offending item, by retrying at once with half as many items.
+/// A single denied item is left for a later retry, so that it does not hold up the others.
 fn on_denied(state: &mut State, written: Vec<(QueuePosition, Item)>) {
     let sync = &mut state.sync;
     if let [(_, item)] = written.as_slice() {
         state.tokens.of_removed.remove(item);
-        if state.tokens.repeated.remove(item) {
+        let was_denied_before = state.tokens.repeated.remove(item);
+        if was_denied_before {
             return;
         }
         state
@@ -304,6 +327,8 @@ fn on_denied(state: &mut State, written: Vec<(QueuePosition, Item)>) {
             .push(Effect::Note(Note::Denied(item.to_string())));
         return catalog_tokens::note_denied(state, item);
     }
+
+    // Return the items to their old positions in the queue.
     sync.items_max = written.len() / 2;
     for (position, item) in written {
         if let Some(later) = sync.positions.insert(item.clone(), position) {
@@ -313,13 +338,14 @@ fn on_denied(state: &mut State, written: Vec<(QueuePosition, Item)>) {
     }
 }
 
-/// True if a write may also update the node. A token for a service lacks the right.
+/// True if a write of these items may also update the node's row. A service's token usually lacks
+/// the permission for that.
 fn writes_node(tokens: &catalog_tokens::SyncTokens, items: &[(QueuePosition, Item)]) -> bool {
-    (tokens.of_write == tokens.of_node() && tokens.retries == 0)
-        || items.iter().any(|(_, item)| *item == Item::Node)
+    let uses_node_token = tokens.of_write == tokens.of_node() && tokens.retries == 0;
+    uses_node_token || items.iter().any(|(_, item)| *item == Item::Node)
 }
 
-/// The catalog could not be read.
+/// Handles a failed read of the catalog.
 pub(crate) fn on_catalog_unavailable(state: &mut State) {
     if state.sync.reading.take().is_some() {
         compare_after_failure(state);
@@ -341,15 +367,24 @@ fn compare_after_failure(state: &mut State) {
     state.schedule.timers.set(Timer::FullSync, state.now + wait);
 }
 
-/// The catalog has been read: queue the differences.
+/// Handles a completed read of the catalog by queueing the items that differ from it.
 pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
-    let Some(Reading { since, is_full, .. }) = state.sync.reading.take() else {
+    let Some(Reading {
+        changed_meanwhile,
+        is_full,
+        ..
+    }) = state.sync.reading.take()
+    else {
         return;
     };
-    let in_catalog =
-        || other_agent(&state.settings.node, snapshot).map(|node| node.address.clone());
-    if let Some(address) = state.sync.name_holder.clone().or_else(in_catalog) {
-        if state.now >= *state.sync.name_taken_since.get_or_insert(state.now) + NAME_TAKEN_GRACE {
+
+    let name_holder =
+        state.sync.name_holder.clone().or_else(|| {
+            other_agent(&state.settings.node, snapshot).map(|node| node.address.clone())
+        });
+    if let Some(address) = name_holder {
+        let taken_since = *state.sync.name_taken_since.get_or_insert(state.now);
+        if state.now >= taken_since + NAME_TAKEN_GRACE {
             state
                 .effects
                 .push(Effect::Note(Note::NameTaken { address }));
@@ -358,6 +393,7 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
         return compare_after_failure(state);
     }
     state.sync.name_taken_since = None;
+
     let node = snapshot.node.as_ref();
     let mut differs = SortedSet::new();
     state.sync.node_is_synced = node.is_some_and(|node| node_is_synced(&state.settings.node, node));
@@ -369,12 +405,13 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     if is_full {
         catalog_tokens::retry_denied(state, &mut differs);
     }
+
     // Items that are already in the catalog need no write, unless an older write may still be
     // applied, or they changed after the catalog was read.
     let sync = &mut state.sync;
     differs.retain(|item| is_full || sync.is_queued(item));
     differs.extend(sync.uncertain.iter().cloned());
-    differs.extend(since);
+    differs.extend(changed_meanwhile);
     sync.queue.retain(|_, item| differs.contains(item));
     sync.positions.retain(|item, _| differs.contains(item));
     for item in differs {
@@ -385,13 +422,17 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     }
 }
 
-/// The token of a service may not create its node.
+/// Moves the node to the front of the queue if the first item has a token of its own, because a
+/// service's token may lack the permission to create the node.
 fn queue_node_first(state: &mut State) {
     let Some((first, item)) = state.sync.queue.first_key_value() else {
         return;
     };
     let has_own_token = catalog_tokens::caller_of(state, item) != state.tokens.of_node();
-    let Some(position) = first.checked_sub(1).filter(|_| has_own_token) else {
+    if !has_own_token {
+        return;
+    }
+    let Some(position) = first.checked_sub(1) else {
         return;
     };
     if let Some(later) = state.sync.positions.insert(Item::Node, position) {
@@ -400,7 +441,8 @@ fn queue_node_first(state: &mut State) {
     state.sync.queue.insert(position, Item::Node);
 }
 
-/// The node of another agent that is alive and has the name of this one. Its rows must not change.
+/// Returns the catalog's node if it belongs to another live agent with the same name. This agent
+/// must not change that agent's rows.
 fn other_agent<'a>(own_node: &NodeRow, snapshot: &'a CatalogSnapshot) -> Option<&'a NodeRow> {
     let is_health = |check: &&Arc<CheckRow>| check.id.as_str() == SERF_HEALTH;
     let health = snapshot.checks.iter().find(is_health)?;
@@ -428,8 +470,9 @@ fn compare_services(
     for in_catalog in &snapshot.services {
         missing.remove(&in_catalog.id);
         let Some(service) = state.services.get_mut(&in_catalog.id) else {
-            let is_servers = state.settings.server && in_catalog.id.as_str() == SERVER_SERVICE;
-            if is_servers {
+            let is_maintained_by_leader =
+                state.settings.server && in_catalog.id.as_str() == SERVER_SERVICE;
+            if is_maintained_by_leader {
                 continue;
             }
             let item = Item::Service(in_catalog.id.clone());
@@ -442,7 +485,7 @@ fn compare_services(
             continue;
         };
         let tags = in_catalog.tags.clone().unwrap_or_default();
-        if service.leaves_tags() && service.row.tags.as_ref() != Some(&tags) {
+        if service.prefers_catalog_tags() && service.row.tags.as_ref() != Some(&tags) {
             service.take_tags(tags);
             state.journal.put(&Line::Service(service.persisted.clone()));
             state.effects.publish(Change::Service(
@@ -468,7 +511,8 @@ fn compare_checks(state: &mut State, snapshot: &CatalogSnapshot, differs: &mut S
             }
             continue;
         };
-        // A note about a proxy is a further line. One from before a restart must not stay.
+        // A note about a proxy adds a line to the check's output. If the catalog has more lines
+        // than this agent, it may show a note from before a restart, which must be removed.
         let is_proxy = state
             .services
             .get(&check.row.service_id)
@@ -477,15 +521,16 @@ fn compare_checks(state: &mut State, snapshot: &CatalogSnapshot, differs: &mut S
             differs.insert(item);
             continue;
         }
-        let waits = state
+        let is_output_deferred = state
             .schedule
             .timers
             .get(&Timer::Output(in_catalog.id.clone()))
             .is_some();
-        if check.is_synced(in_catalog, waits) {
+        if check.is_synced(in_catalog, is_output_deferred) {
             continue;
         }
-        // After a restart the catalog has the output of a run before the restart.
+        // Until the check has run, the catalog may show the output from before a restart. If only
+        // the output differs, the write is not urgent.
         if check.history.results == 0 && check.is_synced(in_catalog, true) {
             state.defer_output(&in_catalog.id);
         } else {
@@ -495,7 +540,7 @@ fn compare_checks(state: &mut State, snapshot: &CatalogSnapshot, differs: &mut S
     differs.extend(missing.into_iter().map(Item::Check));
 }
 
-/// The commands for the items under way. One registration has a service and its checks.
+/// Builds the commands for the items under way. A service and its checks share one registration.
 fn commands(state: &State) -> Vec<CatalogCommand> {
     let node = &state.settings.node;
     let skip_node_update =
@@ -510,6 +555,7 @@ fn commands(state: &State) -> Vec<CatalogCommand> {
         node: node.node.clone(),
         ..Deregister::default()
     };
+
     let mut registers: SortedMap<ServiceId, Register> = SortedMap::new();
     let mut deregisters = Vec::new();
     for (_, item) in &state.sync.under_way {
@@ -544,14 +590,16 @@ fn commands(state: &State) -> Vec<CatalogCommand> {
             },
         }
     }
+
     // Once one registration has created the node, the others need not repeat most of its row.
     let with_service = registers
         .values_mut()
-        .filter(|it| skip_node_update && it.service.is_some());
+        .filter(|registration| skip_node_update && registration.service.is_some());
     for Register { node, .. } in with_service.skip(1) {
         node.meta = None;
         node.tagged_addresses = None;
     }
+
     // Deregistrations come first: an id may have moved to another service.
     let deregisters = deregisters.into_iter().map(CatalogCommand::Deregister);
     let registers = registers

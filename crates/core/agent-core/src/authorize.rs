@@ -12,28 +12,13 @@ use crate::register::{self, Origin, ReadyService};
 use crate::service::sidecar_ports::SidecarPorts;
 use crate::state::State;
 
-/// Checks the permissions for a request. One that is invalid, or names an unknown id, passes: it is
-/// refused when it is carried out.
+/// Checks the permissions for a request. A request that is invalid or refers to an unknown id
+/// passes here, because it is refused when it is carried out.
 pub(crate) fn authorize(state: &State, request: &Request, rights: &Rights) -> Result<(), Denial> {
-    let node = &state.settings.node.node;
-    let owner = |id: &ServiceId| match state.services.get(id) {
-        Some(service) => rights.require(Resource::Service.write(&service.row.service)),
-        None if id.is_empty() => rights.require(Resource::Node.write(node)),
-        None if state.settings.server && id.as_str() == SERVER_SERVICE => {
-            rights.require(Resource::Service.write(id))
-        }
-        None => Ok(()),
-    };
-    // Some ids have an owner before such a check exists.
-    let check = |id: &CheckId| match (state.checks.get(id), id.as_str()) {
-        (Some(old), _) => owner(&old.persisted.service),
-        (None, SERF_HEALTH | NODE_MAINTENANCE_CHECK) => owner(&ServiceId::default()),
-        (None, id) => id
-            .strip_prefix(SERVICE_MAINTENANCE_CHECK)
-            .map_or(Ok(()), |id| owner(&id.into())),
-    };
+    if *rights == Rights::All {
+        return Ok(());
+    }
     match request {
-        _ if *rights == Rights::All => Ok(()),
         Request::RegisterService { definition, .. } => {
             let ready = register::ready_service(
                 state,
@@ -43,24 +28,63 @@ pub(crate) fn authorize(state: &State, request: &Request, rights: &Rights) -> Re
             );
             for ReadyService { service, checks } in ready.unwrap_or_default() {
                 may_write_service(rights, &service.row)?;
-                owner(&service.row.id)?;
-                checks.iter().try_for_each(|new| check(&new.id))?;
+                require_service_write(state, rights, &service.row.id)?;
+                for check in &checks {
+                    require_check_write(state, rights, &check.id)?;
+                }
             }
             Ok(())
         }
         Request::RegisterCheck(new) => {
-            owner(&new.service_id.as_str().into())?;
-            let of = state.services.get(new.service_id.as_str());
-            register::ready_check(state, (**new).clone(), of, Origin::Request)
-                .map_or(Ok(()), |new| check(&new.id))
+            require_service_write(state, rights, &new.service_id.as_str().into())?;
+            let service = state.services.get(new.service_id.as_str());
+            match register::ready_check(state, (**new).clone(), service, Origin::Request) {
+                Ok(check) => require_check_write(state, rights, &check.id),
+                Err(_) => Ok(()),
+            }
         }
-        Request::DeregisterService(id) | Request::ProbeNow(id) => owner(id),
-        Request::DeregisterCheck(id) | Request::UpdateTtl(TtlUpdate { check: id, .. }) => check(id),
-        Request::Maintain { service, .. } => owner(&service.clone().unwrap_or_default()),
+        Request::DeregisterService(id) | Request::ProbeNow(id) => {
+            require_service_write(state, rights, id)
+        }
+        Request::DeregisterCheck(id) | Request::UpdateTtl(TtlUpdate { check: id, .. }) => {
+            require_check_write(state, rights, id)
+        }
+        Request::Maintain { service, .. } => {
+            require_service_write(state, rights, &service.clone().unwrap_or_default())
+        }
         Request::Declare(_)
         | Request::SyncNow
         | Request::Reload(_)
         | Request::Proxies(_)
-        | Request::ProxyPort(..) => rights.require(Resource::Agent.write(node)),
+        | Request::ProxyPort(..) => {
+            rights.require(Resource::Agent.write(&state.settings.node.node))
+        }
+    }
+}
+
+/// Requires write permission for the service with this id. The empty id stands for the node.
+fn require_service_write(state: &State, rights: &Rights, id: &ServiceId) -> Result<(), Denial> {
+    match state.services.get(id) {
+        Some(service) => rights.require(Resource::Service.write(&service.row.service)),
+        None if id.is_empty() => rights.require(Resource::Node.write(&state.settings.node.node)),
+        None if state.settings.server && id.as_str() == SERVER_SERVICE => {
+            rights.require(Resource::Service.write(id))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Requires write permission for the service or node that owns a check id. The ids of `serfHealth`
+/// and of maintenance checks have an owner even while no such check exists.
+fn require_check_write(state: &State, rights: &Rights, id: &CheckId) -> Result<(), Denial> {
+    if let Some(check) = state.checks.get(id) {
+        return require_service_write(state, rights, &check.persisted.service);
+    }
+    if matches!(id.as_str(), SERF_HEALTH | NODE_MAINTENANCE_CHECK) {
+        return require_service_write(state, rights, &ServiceId::default());
+    }
+    match id.as_str().strip_prefix(SERVICE_MAINTENANCE_CHECK) {
+        Some(service) => require_service_write(state, rights, &service.into()),
+        None => Ok(()),
     }
 }

@@ -1,8 +1,8 @@
 //! The agent writes each service and check to the catalog with the token that registered it, so
 //! that the servers authorise it again, and nobody borrows the agent's own token.
 //!
-//! Invariant: an item that the agent still has stays denied until a write of it succeeds. Each
-//! comparison writes it again, since a row that happens to be right says nothing of its token.
+//! Invariant: a denied item that is still registered stays denied until a write of it succeeds.
+//! Each full comparison writes it again, since a matching row does not prove that its token works.
 //! Source: Consul 2.1 documentation, "Anti-entropy".
 
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use tribune_state::catalog::ServiceRow;
 use tribune_state::ids::ServiceId;
 
 use crate::anti_entropy::Item;
+use crate::check::Check;
 use crate::check::plan::Run;
 use crate::schedule::timer_queue::Timer;
 use crate::state::State;
@@ -23,19 +24,20 @@ use crate::state::State;
 #[derive(Debug, Default)]
 pub(crate) struct SyncTokens {
     pub of_agent: AgentTokens,
-    /// The tokens of removed items, until the catalog has the removal.
+    /// The tokens that deregister removed items. Each is kept until the removal is in the catalog.
     pub of_removed: SortedMap<Item, Caller>,
     /// The permissions of the request that the next step carries out.
     pub of_request: Rights,
-    /// That of the write under way.
+    /// The token of the catalog write that is under way.
     pub of_write: Caller,
     /// The items whose writes the servers deny. The catalog keeps their old rows.
     pub denied: SortedSet<Item>,
     /// The denied items that are in the queue, or under way, only to try their tokens again.
     pub repeated: SortedSet<Item>,
-    /// The next such try goes on after this item.
+    /// The last denied item that was retried. The next round of retries continues after it.
     pub last_repeated: Option<Item>,
-    /// How often a refusal has caused a comparison.
+    /// How many comparisons were brought forward because of a denial. Each one doubles the wait
+    /// before the next.
     pub retries: u32,
 }
 
@@ -48,82 +50,86 @@ impl SyncTokens {
 /// The token with which an item is written.
 pub(crate) fn caller_of(state: &State, item: &Item) -> Caller {
     let tokens = &state.tokens.of_agent;
-    let or_files = |token: Caller, is_declared| {
-        if is_declared {
-            token.or(&tokens.files)
-        } else {
-            token
-        }
-    };
-    let of_service = |id: &ServiceId| {
-        let persisted = &state.services.get(id)?.persisted;
-        Some(or_files(
-            persisted.definition.token.as_str().into(),
-            persisted.is_declared,
-        ))
-    };
     let registered = match item {
         Item::Node => None,
-        Item::Service(id) => of_service(id),
-        Item::Check(id) => state.checks.get(id).map(|check| {
-            let token = check
-                .persisted
-                .token
-                .or(&of_service(&check.persisted.service).unwrap_or_default());
-            // The agent vouches for the node checks in its files, unless they read other nodes.
-            let is_own = check.is_declared
-                && check.persisted.service.is_empty()
-                && !matches!(check.plan.run, Run::Follow(..));
-            let of_node = if is_own {
-                &tokens.agent
-            } else {
-                &Caller::Anonymous
-            };
-            or_files(token.or(of_node), check.is_declared)
-        }),
+        Item::Service(id) => service_token(state, id),
+        Item::Check(id) => state.checks.get(id).map(|check| check_token(state, check)),
     };
-    let removed = || {
-        tokens.agent.or(state
-            .tokens
-            .of_removed
-            .get(item)
-            .unwrap_or(&Caller::Anonymous))
-    };
-    registered.unwrap_or_else(removed).or(&tokens.default)
+    let token = registered.unwrap_or_else(|| {
+        let of_removed = state.tokens.of_removed.get(item);
+        tokens.agent.or(of_removed.unwrap_or(&Caller::Anonymous))
+    });
+    token.or(&tokens.default)
 }
 
-/// A service or check, with what its writes to the catalog need.
+/// The token of a service. A service from a configuration file falls back to the token for files.
+/// Returns `None` if the service is not registered.
+fn service_token(state: &State, id: &ServiceId) -> Option<Caller> {
+    let persisted = &state.services.get(id)?.persisted;
+    let token: Caller = persisted.definition.token.as_str().into();
+    if persisted.is_declared {
+        Some(token.or(&state.tokens.of_agent.files))
+    } else {
+        Some(token)
+    }
+}
+
+/// The token of a check, or else that of its service. A check from a configuration file has further
+/// fallbacks.
+fn check_token(state: &State, check: &Check) -> Caller {
+    let of_service = service_token(state, &check.persisted.service).unwrap_or_default();
+    let token = check.persisted.token.or(&of_service);
+    if !check.is_declared {
+        return token;
+    }
+
+    // The agent lends its own token to the node checks in its configuration files, unless they read
+    // other nodes.
+    let tokens = &state.tokens.of_agent;
+    let reads_other_node = matches!(check.plan.run, Run::Follow(..));
+    if check.persisted.service.is_empty() && !reads_other_node {
+        token.or(&tokens.agent).or(&tokens.files)
+    } else {
+        token.or(&tokens.files)
+    }
+}
+
+/// A registered service or check, with the token that writes it to the catalog.
 #[derive(Debug)]
 pub struct Registration {
     pub label: String,
     pub caller: Caller,
-    /// None for a check of the node.
+    /// The service itself, or the service of the check. `None` for a check of the node.
     pub service: Option<Arc<ServiceRow>>,
 }
 
-/// All services, and the checks that do not have the token of a service.
+/// Lists all services, and every check except those that use the same token as their service.
 pub(crate) fn registrations(state: &State) -> Vec<Registration> {
-    let of = |item: Item, id: &ServiceId| Registration {
+    let registration_of = |item: Item, id: &ServiceId| Registration {
         label: item.to_string(),
         caller: caller_of(state, &item),
         service: state.services.get(id).map(|service| service.row.clone()),
     };
-    let checks = state.checks.by_id().iter().filter_map(|(id, check)| {
+
+    let mut all = Vec::new();
+    for id in state.services.keys() {
+        all.push(registration_of(Item::Service(id.clone()), id));
+    }
+    for (id, check) in state.checks.by_id() {
         let service = &check.persisted.service;
-        Some(of(Item::Check(id.clone()), service)).filter(|check| {
-            service.is_empty() || check.caller != caller_of(state, &Item::Service(service.clone()))
-        })
-    });
-    state
-        .services
-        .keys()
-        .map(|id| of(Item::Service(id.clone()), id))
-        .chain(checks)
-        .collect()
+        let registration = registration_of(Item::Check(id.clone()), service);
+        let shares_service_token = !service.is_empty()
+            && registration.caller == caller_of(state, &Item::Service(service.clone()));
+        if !shares_service_token {
+            all.push(registration);
+        }
+    }
+    all
 }
 
-/// To be called before an item is removed. The token that removes it is valid now, and the one that
-/// registered it may have ended.
+/// Remembers the token that will deregister an item from the catalog. Call this before removing the
+/// item. The token of the removing request is preferred, because it is valid now, while the token
+/// that registered the item may have expired.
 pub(crate) fn keep_token(state: &mut State, item: Item) {
     let SyncTokens {
         of_agent,
@@ -138,38 +144,42 @@ pub(crate) fn keep_token(state: &mut State, item: Item) {
         Item::Check(id) => state.checks.get(id).map(|check| &check.persisted.service),
         Item::Node => None,
     };
-    let need = match service.and_then(|id| state.services.get(id)) {
+    let permission = match service.and_then(|id| state.services.get(id)) {
         Some(service) => Resource::Service.write(&service.row.service),
         None => Resource::Node.write(&state.settings.node.node),
     };
-    let remover = of_request.caller().filter(|_| of_request.allows(need));
-    let caller = remover
-        .unwrap_or(&Caller::Anonymous)
-        .or(&caller_of(state, &item));
+    let remover = match of_request.caller() {
+        Some(caller) if of_request.allows(permission) => caller,
+        _ => &Caller::Anonymous,
+    };
+    let caller = remover.or(&caller_of(state, &item));
     if caller != of_agent.default {
         state.tokens.of_removed.entry(item).or_insert(caller);
     }
 }
 
-/// The wait after the first denial. Each further one doubles it, up to the usual interval.
+/// The wait before a comparison after the first denial. Each further denial doubles the wait, up to
+/// the usual interval between comparisons.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
-/// A policy may be repaired at any time, and nothing tells the agent. So it writes some of the
-/// denied items again after this pause and some jitter, without a comparison.
+/// An ACL policy may be fixed at any time, and nothing notifies the agent. So the agent writes some
+/// of the denied items again after this pause plus jitter, without a comparison.
 const REPEAT_PAUSE: Duration = Duration::from_secs(4);
 const REPEAT_JITTER: Duration = Duration::from_secs(1);
-/// Each denied item takes a request of its own.
+/// The maximum number of denied items to retry in one round, since each needs a request of its own.
 const REPEATED_ITEMS_MAX: usize = 16;
 
-/// The write of this item alone was denied.
+/// Records that the servers denied a write that contained only this item, and schedules a retry.
 pub(crate) fn note_denied(state: &mut State, item: &Item) {
-    // An agent may go without a token of its own, and leave its node to the servers.
+    // An agent is allowed to have no token of its own, and to leave its node's row to the servers.
+    // Such a denial is expected and is not recorded.
     let is_expected = state.tokens.of_write.is_anonymous() && !is_registered(state, item);
     if !is_expected {
         state.tokens.denied.insert(item.clone());
         schedule_repeat(state);
     }
     let wait = RETRY_FIRST * 2_u32.saturating_pow(state.tokens.retries.min(16));
-    if compare_within(state, wait) {
+    let is_brought_forward = compare_within(state, wait);
+    if is_brought_forward {
         state.tokens.retries += 1;
     }
 }
@@ -181,7 +191,7 @@ fn schedule_repeat(state: &mut State) {
     }
 }
 
-/// Queues the denied items whose turn it is.
+/// Queues the next denied items for a retry, in round-robin order.
 pub(crate) fn on_retry_due(state: &mut State) {
     let SyncTokens {
         denied,
@@ -214,23 +224,27 @@ pub(crate) fn on_retry_due(state: &mut State) {
 
 pub(crate) fn note_written(state: &mut State, item: &Item) {
     let tokens = &mut state.tokens;
-    if tokens.denied.remove(item) && tokens.denied.is_empty() {
+    let was_denied = tokens.denied.remove(item);
+    if was_denied && tokens.denied.is_empty() {
         tokens.retries = 0;
     }
-    // What has repaired this item may have repaired the others.
-    if tokens.repeated.remove(item) {
+    // If a retry has succeeded, the same fix may also allow the other denied items.
+    let was_retry = tokens.repeated.remove(item);
+    if was_retry {
         compare_within(state, RETRY_FIRST);
     }
 }
 
-/// A registration may have brought a valid token for a check that it does not write itself.
+/// Schedules an early comparison if any items are denied. A new registration of a service may bring
+/// a valid token for an existing check, which that registration does not write itself.
 pub(crate) fn retry_denied_soon(state: &mut State) {
     if !state.tokens.denied.is_empty() {
         compare_within(state, RETRY_FIRST);
     }
 }
 
-/// Adds the denied items to those that a full comparison has found, and forgets the removed ones.
+/// Adds the denied items to the differences that a full comparison has found, and forgets denied
+/// items that no longer need a write.
 pub(crate) fn retry_denied(state: &mut State, differs: &mut SortedSet<Item>) {
     let mut denied = std::mem::take(&mut state.tokens.denied);
     let has_node_token = !state.tokens.of_node().is_anonymous();
@@ -251,7 +265,8 @@ fn is_registered(state: &State, item: &Item) -> bool {
     }
 }
 
-/// False if a comparison is due by then anyway.
+/// Makes sure that a full comparison starts within `wait`. Returns false if one was already due by
+/// then.
 fn compare_within(state: &mut State, wait: Duration) -> bool {
     let due = state.now + wait;
     let is_earlier = state

@@ -1,4 +1,4 @@
-//! What differs between two registrations, for the log.
+//! Finds the fields that differ between two registrations, and formats them for the log.
 
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -7,15 +7,13 @@ use tribune_sorted::SortedSet;
 /// A field with its old and its new value. A value that is absent is null.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangedField {
-    /// Its name in the API.
+    /// The field's name in the HTTP API.
     pub name: String,
-    /// The value before.
     pub old: Value,
-    /// The value now.
     pub new: Value,
 }
 
-/// The fields that differ, by name.
+/// Returns the fields that differ between `old` and `new`, sorted by name.
 pub fn changed_fields<T: Serialize + ?Sized>(old: &T, new: &T) -> Vec<ChangedField> {
     let old = fields(old);
     let new = fields(new);
@@ -29,9 +27,10 @@ pub fn changed_fields<T: Serialize + ?Sized>(old: &T, new: &T) -> Vec<ChangedFie
     changed.filter(|field| field.old != field.new).collect()
 }
 
-/// The fields of a registration. Those that the state does not use are JSON within a string.
-fn fields<T: Serialize + ?Sized>(of: &T) -> Map<String, Value> {
-    let Ok(Value::Object(mut fields)) = serde_json::to_value(of) else {
+/// The JSON fields of a registration. A row stores the fields that the replicated state does not
+/// interpret as JSON inside one string, which is unpacked here.
+fn fields<T: Serialize + ?Sized>(registration: &T) -> Map<String, Value> {
+    let Ok(Value::Object(mut fields)) = serde_json::to_value(registration) else {
         return Map::new();
     };
     if let Some(Value::String(others)) = fields.remove(OTHERS)
@@ -42,12 +41,12 @@ fn fields<T: Serialize + ?Sized>(of: &T) -> Map<String, Value> {
     fields
 }
 
-/// The name of the fields that the state does not use.
+/// The JSON key under which a row stores the fields that the replicated state does not interpret.
 const OTHERS: &str = "*";
 
 impl ChangedField {
-    /// `Port: 80 -> 81`. Settings, such as a proxy's, may have passwords, so that only their
-    /// name is shown.
+    /// Formats the change as in `Port: 80 -> 81`. Nested settings, such as a proxy's, may contain
+    /// passwords, so only the name of such a field is shown.
     pub fn to_text(&self) -> String {
         let has_settings = self.old.is_object() || self.new.is_object();
         if has_settings && !PUBLIC.contains(&self.name.as_str()) {
@@ -62,10 +61,10 @@ impl ChangedField {
     }
 }
 
-/// The fields with further fields that every client of the catalog needs.
+/// The nested fields whose values are safe to log, because every client of the catalog needs them.
 const PUBLIC: [&str; 3] = ["Meta", "TaggedAddresses", "Weights"];
 
-/// The most of a value in one line of the log. A service may have thousands of tags.
+/// The maximum length of one value in a log line. A service may have thousands of tags.
 const VALUE_CHARS_MAX: usize = 100;
 
 fn short_text(value: &Value) -> String {
@@ -77,27 +76,28 @@ fn short_text(value: &Value) -> String {
     text
 }
 
-/// A value without the signs of JSON.
+/// Formats a value without JSON's quotes and brackets.
 fn value_text(value: &Value) -> String {
-    let joined = |parts: Vec<String>| {
-        if parts.is_empty() {
-            "none".to_owned()
-        } else {
-            parts.join(",")
-        }
-    };
     match value {
         Value::Null => "none".to_owned(),
         Value::String(text) if text.is_empty() => "none".to_owned(),
         Value::String(text) => text.clone(),
-        Value::Array(values) => joined(values.iter().map(value_text).collect()),
-        Value::Object(fields) => joined(
+        Value::Array(values) => join_or_none(values.iter().map(value_text).collect()),
+        Value::Object(fields) => join_or_none(
             fields
                 .iter()
                 .map(|(name, value)| format!("{name}={}", value_text(value)))
                 .collect(),
         ),
         other => other.to_string(),
+    }
+}
+
+fn join_or_none(parts: Vec<String>) -> String {
+    if parts.is_empty() {
+        "none".to_owned()
+    } else {
+        parts.join(",")
     }
 }
 

@@ -26,7 +26,7 @@ pub fn refusals(settings: Settings, declared: Declarations) -> Vec<RequestError>
 /// Replaces all earlier declarations by these.
 ///
 /// # Errors
-/// The first refusal.
+/// The error of the first definition that is refused.
 pub(crate) fn declare(state: &mut State, declared: Declarations) -> Result<(), RequestError> {
     let validation = validate(state, declared);
     if let Some(error) = validation.refusals.into_iter().next() {
@@ -42,7 +42,7 @@ pub(crate) fn declare(state: &mut State, declared: Declarations) -> Result<(), R
         register::put_check(state, ready, Origin::File);
     }
     drop_others(state, &services, &checks);
-    // Most declarations are in the catalog already.
+    // Most declarations are in the catalog already, so read it first and write only what differs.
     state.sync.reads_first = true;
     Ok(())
 }
@@ -53,7 +53,7 @@ struct Validation {
     services: SortedMap<ServiceId, ReadyService>,
     /// The checks that are not part of a service's definition.
     checks: Vec<ReadyCheck>,
-    /// The id of each check, with the name of its definition.
+    /// Maps each check id to the label of the definition that declares it.
     check_ids: SortedMap<CheckId, String>,
     refusals: Vec<RequestError>,
 }
@@ -62,36 +62,41 @@ struct Validation {
 fn validate(state: &State, declared: Declarations) -> Validation {
     let mut validation = Validation::default();
     let mut ports = SidecarPorts::default();
-    for (at, DeclaredService { definition, source }) in declared.services.into_iter().enumerate() {
-        let mut label = label("service", at, [&definition.name, &definition.id]);
+    for (position, DeclaredService { definition, source }) in
+        declared.services.into_iter().enumerate()
+    {
+        let mut label = label("service", position, &definition.name, &definition.id);
         if !source.is_empty() {
             label = format!("{label} at {source}");
         }
-        let ready = validation.service(state, definition, &mut ports, &label);
-        validation
-            .refusals
-            .extend(ready.err().map(|error| error.about(&label)));
+        if let Err(error) = validation.service(state, definition, &mut ports, &label) {
+            validation.refusals.push(error.about(&label));
+        }
     }
+
     let all_services_are_known = validation.refusals.is_empty();
-    for (at, check) in declared.checks.into_iter().enumerate() {
-        let label = label("check", at, [&check.name, &check.id]);
+    for (position, check) in declared.checks.into_iter().enumerate() {
+        let label = label("check", position, &check.name, &check.id);
         match validation.check(state, check, &label) {
+            Ok(()) => {}
+            // The check's service may be one of those that were refused above.
             Err(RequestError::NotFound(_)) if !all_services_are_known => {}
-            done => validation
-                .refusals
-                .extend(done.err().map(|error| error.about(&label))),
+            Err(error) => validation.refusals.push(error.about(&label)),
         }
     }
     validation
 }
 
-/// The name of a definition for errors.
-fn label(kind: &str, at: usize, names: [&String; 2]) -> String {
-    let name = names.into_iter().find(|name| !name.is_empty());
-    name.map_or_else(
-        || format!("{kind}s[{at}]"),
-        |name| format!("{kind} {name:?}"),
-    )
+/// Identifies a definition in errors: by its name, or else its id, or else its position in the
+/// list.
+fn label(kind: &str, position: usize, name: &str, id: &str) -> String {
+    if !name.is_empty() {
+        format!("{kind} {name:?}")
+    } else if !id.is_empty() {
+        format!("{kind} {id:?}")
+    } else {
+        format!("{kind}s[{position}]")
+    }
 }
 
 impl Validation {
@@ -102,14 +107,14 @@ impl Validation {
         ports: &mut SidecarPorts,
         label: &str,
     ) -> Result<(), RequestError> {
-        let ready = register::ready_service(state, definition, Origin::File, ports)?;
-        for one in ready {
-            for check in &one.checks {
+        for ready in register::ready_service(state, definition, Origin::File, ports)? {
+            for check in &ready.checks {
                 self.take_id(&check.id, label)?;
             }
-            ports.reserve(one.service.row.port);
-            let id = one.service.row.id.clone();
-            if self.services.insert(id.clone(), one).is_some() {
+            ports.reserve(ready.service.row.port);
+            let id = ready.service.row.id.clone();
+            let duplicate = self.services.insert(id.clone(), ready);
+            if duplicate.is_some() {
                 let text = format!("service ID \"{id}\" is declared twice");
                 return Err(RequestError::Invalid(text));
             }
@@ -123,20 +128,22 @@ impl Validation {
         check: CheckRegistration,
         label: &str,
     ) -> Result<(), RequestError> {
-        let of = ServiceId::from(check.service_id.as_str());
-        let here = self.services.get(&of).map(|ready| &ready.service);
-        // A service that the files no longer declare is removed after this.
-        let registered = here.or(state
+        let service_id = ServiceId::from(check.service_id.as_str());
+        let declared = self.services.get(&service_id).map(|ready| &ready.service);
+        // A service from an earlier declaration does not count: unless the files still declare it,
+        // it is about to be removed.
+        let from_request = state
             .services
-            .get(&of)
-            .filter(|service| !service.persisted.is_declared));
+            .get(&service_id)
+            .filter(|service| !service.persisted.is_declared);
+        let registered = declared.or(from_request);
         let ready = register::ready_check(state, check, registered, Origin::File)?;
         self.take_id(&ready.id, label)?;
         self.checks.push(ready);
         Ok(())
     }
 
-    /// Refuses an id that another check has: only one of the two would run.
+    /// Claims a check id. A duplicate is refused, because only one of the two checks would run.
     fn take_id(&mut self, id: &CheckId, label: &str) -> Result<(), RequestError> {
         let text = match self.check_ids.insert(id.clone(), label.to_owned()) {
             Some(first) => format!("check ID \"{id}\" is declared twice, first by {first}"),

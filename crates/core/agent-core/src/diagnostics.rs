@@ -15,7 +15,7 @@ use crate::check::plan::Run;
 use crate::schedule::timer_queue::Timer;
 use crate::state::State;
 
-/// The runs of a service's checks and of the node's.
+/// Returns diagnostics about the runs of a service's checks and of the node's checks.
 pub(crate) fn of(state: &State, now: Duration, service: &ServiceId) -> BTreeMap<CheckId, WhyRuns> {
     let mut ids = state.checks.of_service(service);
     ids.extend(state.checks.of_service(&ServiceId::default()));
@@ -25,13 +25,16 @@ pub(crate) fn of(state: &State, now: Duration, service: &ServiceId) -> BTreeMap<
         .collect_map()
 }
 
-/// The port that a check tests, if the clients of its service get another one.
+/// Returns the port that a check probes, if its service advertises only other ports.
 fn other_port(state: &State, check: &Check) -> Option<u16> {
-    // A check that goes through a proxy has a port of its own there.
     let Run::Probe(probe) = &check.plan.run else {
         return None;
     };
-    let port = probe.spec.port().filter(|_| check.listener.is_none())?;
+    // A check that is exposed through a proxy is expected to use a port of its own there.
+    if check.listener.is_some() {
+        return None;
+    }
+    let port = probe.spec.port()?;
     let service = state.services.get(&check.persisted.service)?;
     let named = service
         .persisted
@@ -40,24 +43,32 @@ fn other_port(state: &State, check: &Check) -> Option<u16> {
         .iter()
         .flatten()
         .map(|named| named.port);
-    let mut known = [service.row.port]
-        .into_iter()
+    let mut advertised = std::iter::once(service.row.port)
         .chain(named)
         .filter(|port| *port != 0)
         .peekable();
-    (known.peek().is_some() && known.all(|known| known != i64::from(port))).then_some(port)
+    let has_ports = advertised.peek().is_some();
+    let is_advertised = advertised.any(|advertised| advertised == i64::from(port));
+    if has_ports && !is_advertised {
+        Some(port)
+    } else {
+        None
+    }
 }
 
 pub(crate) fn runs(state: &State, now: Duration, check: &Check) -> WhyRuns {
     let id = &check.row.id;
     let history = &check.history;
-    let left = |timer: Timer| {
+    let time_left = |timer: Timer| {
         let at = state.schedule.timers.get(&timer);
         at.map(|at| at.saturating_sub(now))
             .unwrap_or_default()
             .into()
     };
-    let held = state.settings.flap.filter(|_| check.flap.is_held);
+    let damped_for = match &state.settings.flap {
+        Some(damping) if check.flap.is_held => check.flap.reuse_in(now, damping),
+        _ => Duration::ZERO,
+    };
     WhyRuns {
         results: history.results,
         last: history.last.as_ref().map(|last| WhyLastRun {
@@ -70,16 +81,13 @@ pub(crate) fn runs(state: &State, now: Duration, check: &Check) -> WhyRuns {
             RunState::Running { began, .. } => now.saturating_sub(began).into(),
             RunState::Idle | RunState::Queued { .. } => Duration::ZERO.into(),
         },
-        next_due_in: left(Timer::Run(id.clone())),
-        expires_in: left(Timer::Ttl(id.clone())),
+        next_due_in: time_left(Timer::Run(id.clone())),
+        expires_in: time_left(Timer::Ttl(id.clone())),
         successes_in_a_row: history.successes,
         failures_in_a_row: history.failures,
         transitions: history.transitions,
-        damped_for: held
-            .map(|damping| check.flap.reuse_in(now, &damping))
-            .unwrap_or_default()
-            .into(),
-        removal_in: left(Timer::Remove(id.clone())),
+        damped_for: damped_for.into(),
+        removal_in: time_left(Timer::Remove(id.clone())),
         untold: state.sync.is_unsynced(&Item::Check(id.clone())),
         other_port: other_port(state, check).unwrap_or_default(),
     }

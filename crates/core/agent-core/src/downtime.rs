@@ -18,7 +18,8 @@ use crate::journal::{PersistedState, SavedRegistrations};
 pub enum Downtime {
     /// A quick restart. All saved results are kept, so that no check flaps.
     Brief,
-    /// More than a minute. Only the results of TTL checks are kept: they carry their own deadline.
+    /// The agent was stopped for more than a minute. Only the results of TTL checks are kept,
+    /// because they carry their own deadline.
     Long,
     /// The machine has rebooted, and its services have stopped with it. No result is kept.
     Reboot,
@@ -96,7 +97,7 @@ pub(crate) fn reset_old_results(saved: &mut SavedRegistrations, downtime: Downti
             .retain(|_, state| state.until_wall_ms.is_some()),
         Downtime::Reboot => saved.states.retain(|id, _| is_drain(id)),
     }
-    // The statuses in the catalog are as old as the saved ones.
+    // The statuses in the catalog are as old as the saved ones, so checks must not inherit them.
     saved.inherits_statuses = false;
     // Only the checks that programs have registered are saved. They start as critical whatever
     // their initial status is, because those programs may no longer run.
@@ -113,7 +114,8 @@ pub(crate) fn reset_old_results(saved: &mut SavedRegistrations, downtime: Downti
     }
 }
 
-/// A drain has the form of a TTL check, but its status is an operator's order and not a result.
+/// True for the check that drains a service. It has the form of a TTL check, but its status is an
+/// operator's instruction and not a result, so it stays valid after any downtime.
 fn is_drain(id: &CheckId) -> bool {
     id.as_str().starts_with(SERVICE_DRAIN_CHECK)
 }
@@ -124,5 +126,5 @@ pub const HEARTBEAT_FILE: &str = "heartbeat";
 /// The time between two heartbeats. The downtime may seem this much longer than it was.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Long enough for a restart or an upgrade of the agent.
+/// The longest downtime that counts as brief. It is enough to restart or upgrade the agent.
 const BRIEF_DOWNTIME_MAX: Duration = Duration::from_secs(60);

@@ -37,37 +37,37 @@ pub enum Effect {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Follow {
     pub check: CheckId,
-    /// The number of the check's registration.
+    /// Identifies the check's current registration, so that a result for an earlier one is dropped.
     pub generation: u64,
     pub node: NodeName,
-    /// The indexes of the last read. Wait for newer ones, for some minutes at most.
+    /// The indexes of the last read. The driver waits for newer ones, up to a time limit.
     pub after: SeenIndexes,
 }
 
-/// A changed row for readers; none if it was removed.
+/// A changed row to publish to readers. The row is `None` if the service or check was removed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
     Service(ServiceId, Option<Arc<ServiceRow>>),
     Check(CheckId, Option<Arc<CheckRow>>),
 }
 
-/// A fact for the log.
+/// An event that the driver writes to the agent's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// A check has another status, or its first result gives the reason for its status.
+    /// A check has changed its status, or its first result explains why it is not passing.
     CheckChanged {
         check: CheckId,
-        /// Its service, empty for a check of the node.
+        /// The check's service, or the empty id for a check of the node.
         service: ServiceId,
-        /// Its new status.
+        /// The check's new status.
         status: CheckStatus,
-        /// The first line of its output.
+        /// The first line of the check's output.
         reason: String,
     },
     /// A check changes too often and is held at its worse status from now on.
     Held {
         check: CheckId,
-        /// The points of its flap damping.
+        /// The penalty points that flap damping has accumulated for the check.
         points: u32,
     },
     /// A held check has been stable for long enough and is released.
@@ -90,13 +90,13 @@ pub enum Note {
     /// A check was registered again with another definition.
     CheckRedefined {
         check: CheckId,
-        /// The names of the fields that differ. Their values may be secrets.
+        /// The names of the fields that differ. The values are omitted because they may be secret.
         changed: Vec<String>,
     },
     /// The interval of a check is below the minimum.
     IntervalRaised {
         check: CheckId,
-        /// The interval in its definition.
+        /// The interval in the check's definition.
         configured: Duration,
         /// The interval that the agent uses.
         every: Duration,
@@ -123,21 +123,22 @@ pub enum Note {
     },
     /// The catalog has a service or check that is not registered here. The agent removes it.
     NotOurs { id: String },
-    /// Another agent that is alive has the name of this one. Nothing is written until it is gone.
+    /// Another live agent uses this node's name. Nothing is written to the catalog until it is
+    /// gone.
     NameTaken {
-        /// The address of its node.
+        /// The address of the other agent's node.
         address: String,
     },
     /// The token of this node, service or check may not write it to the catalog.
     Denied(String),
     /// The last write to the catalog failed. The agent tries again.
     SyncFailed {
-        /// The number of services and checks to write.
+        /// The number of items that still wait to be written.
         waiting: usize,
     },
 }
 
-/// The effects of a step so far.
+/// Collects the effects of the current step.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
     changes: Vec<Change>,
@@ -153,10 +154,15 @@ impl Effects {
         self.others.push(effect);
     }
 
-    /// All effects, the changes for readers first.
+    /// Takes all collected effects. The changes for readers come first.
     pub fn take(&mut self) -> Vec<Effect> {
-        let Effects { changes, others } = std::mem::take(self);
-        let publish = (!changes.is_empty()).then_some(Effect::Publish(changes));
-        publish.into_iter().chain(others).collect()
+        let Effects {
+            changes,
+            mut others,
+        } = std::mem::take(self);
+        if !changes.is_empty() {
+            others.insert(0, Effect::Publish(changes));
+        }
+        others
     }
 }

@@ -24,20 +24,20 @@ pub enum RequestError {
 }
 
 impl RequestError {
-    /// The error on one line, with the name of its definition as a prefix.
+    /// Puts the error's message on one line, and prefixes it with the name of the definition.
     #[must_use]
     pub(crate) fn about(mut self, definition: &str) -> RequestError {
         use RequestError::{Invalid, NotFound, Refused};
-        if let Invalid(why) | NotFound(why) | Refused(why) = &mut self {
-            // Go's list of errors has a line for each item.
-            let message = format!("{definition}: {}", why.trim_end().replace("\n\t* ", " * "));
-            *why = visible::line(&message).into_owned();
+        if let Invalid(text) | NotFound(text) | Refused(text) = &mut self {
+            // A list of validation errors, formatted as in Go, has one line for each item.
+            let message = format!("{definition}: {}", text.trim_end().replace("\n\t* ", " * "));
+            *text = visible::line(&message).into_owned();
         }
         self
     }
 
-    /// All results, or the first error. Invalid requests come before those that the agent does not
-    /// allow.
+    /// Collects all values, or returns the first error. A `Refused` error is returned only if there
+    /// is no error of another kind, so that invalid input is reported first.
     pub(crate) fn collect_invalid_first<T>(
         results: impl Iterator<Item = Result<T, RequestError>>,
     ) -> Result<Vec<T>, RequestError> {

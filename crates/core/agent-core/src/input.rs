@@ -14,7 +14,7 @@ use tribune_state::ids::{CheckId, Index, ServiceId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId(pub u64);
 
-/// One input.
+/// An event that the driver passes to one step of the agent's core.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
     /// Time has passed: a timer may be due.
@@ -36,8 +36,8 @@ pub enum Input {
     CatalogUnavailable,
     /// Registrations were saved, or could not be.
     Persisted(Result<(), String>),
-    /// The address of another living agent that has the name of this one in the gossip pool; none
-    /// if this one has it.
+    /// The address of another live agent that holds this node's name in the gossip pool, or `None`
+    /// if this agent holds the name itself.
     NameHolder(Option<String>),
 }
 
@@ -56,15 +56,15 @@ pub enum WriteResult {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeResult {
     pub check: CheckId,
-    /// The number of the check's registration.
+    /// The generation from the probe's request. A result for an earlier registration is dropped.
     pub generation: u64,
-    /// The status by this probe.
+    /// The status that this probe found, before thresholds are applied.
     pub status: CheckStatus,
-    /// The output for people.
+    /// The human-readable output of the probe.
     pub output: String,
-    /// The time from its request to its start.
+    /// The time between the request for the probe and its start.
     pub waited: Duration,
-    /// The time from its start to its end.
+    /// How long the probe ran.
     pub took: Duration,
 }
 
@@ -73,7 +73,7 @@ pub struct ProbeResult {
 pub struct FollowResult {
     /// The alias check.
     pub check: CheckId,
-    /// The number of the check's registration.
+    /// The generation from the request. A result for an earlier registration is dropped.
     pub generation: u64,
     /// The node's rows, or why they could not be read.
     pub found: Result<FollowedNode, String>,
@@ -92,7 +92,7 @@ pub struct FollowedNode {
 /// The indexes of a read of a node; zero if it was never read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SeenIndexes {
-    /// The index of the node with its services.
+    /// The index of the query for the node and its services.
     pub node: Index,
     pub checks: Index,
 }
@@ -124,7 +124,7 @@ pub enum Request {
         enable: bool,
         /// The reason for operators.
         reason: String,
-        /// Writes the check to the catalog.
+        /// The token with which the maintenance check is written to the catalog.
         token: tribune_state::Caller,
     },
     /// Compare the registrations with the catalog now.
@@ -135,16 +135,17 @@ pub enum Request {
     ProbeNow(ServiceId),
     /// Replace what is known of the proxies that run on this machine.
     Proxies(ProxyFacts),
-    /// Add to that the port of a proxy that has just connected.
+    /// Record the port of a proxy that has just connected.
     ProxyPort(ServiceId, u16),
 }
 
-/// What the mesh knows of running proxies, by the ids that they have or had.
+/// What the service mesh knows about running proxies, by service id. A proxy may keep running after
+/// its id was deregistered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProxyFacts {
-    /// No other sidecar gets one of these ports.
+    /// The port on which each proxy listens. These ports are not assigned to other sidecars.
     pub ports: BTreeMap<ServiceId, u16>,
-    /// The output of a proxy's checks ends with its note.
+    /// A note for each proxy that has one. It is appended to the output of the proxy's probes.
     pub notes: BTreeMap<ServiceId, String>,
 }
 
@@ -166,8 +167,8 @@ pub struct Declarations {
     pub checks: Vec<CheckRegistration>,
 }
 
-/// A service of a configuration file. Checks outside services have no source, because their errors
-/// have the recorded text of Consul.
+/// A service from a configuration file, with its location. Standalone checks carry no location,
+/// because their error messages match those recorded from Consul.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct DeclaredService {

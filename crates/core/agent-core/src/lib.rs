@@ -82,9 +82,10 @@ pub struct AgentCore {
 /// What a request waits for before it is answered.
 #[derive(Clone, Copy, Debug)]
 struct Waiting {
-    /// All changes up to this position are in the catalog, or their write has failed.
+    /// The request waits until all changes up to this position are in the catalog, or their write
+    /// has failed.
     synced: Option<anti_entropy::QueuePosition>,
-    /// This many lines of the journal are on disk.
+    /// The request waits until this many lines of the journal are on disk.
     saved: u64,
 }
 
@@ -137,12 +138,13 @@ impl AgentCore {
         self.downtime == Downtime::Brief || is_rewritten
     }
 
-    /// The agent's node.
+    /// The name of the agent's node.
     pub fn node_name(&self) -> &NodeName {
         &self.state.settings.node.node
     }
 
-    /// Replaces the agent's tokens. They are no input or effect, so that no recorded run has them.
+    /// Replaces the agent's tokens. Tokens are deliberately kept out of inputs and effects, so that
+    /// a recording of those contains no secrets of the agent.
     pub fn set_tokens(&mut self, tokens: AgentTokens) {
         self.state.tokens.of_agent = tokens;
         self.state.tokens.retries = 0;
@@ -164,7 +166,7 @@ impl AgentCore {
         catalog_tokens::caller_of(&self.state, &anti_entropy::Item::Check(id.clone()))
     }
 
-    /// The tokens of services and checks.
+    /// Lists the registered services and checks with the tokens that write them to the catalog.
     pub fn registrations(&self) -> Vec<Registration> {
         catalog_tokens::registrations(&self.state)
     }
@@ -174,7 +176,8 @@ impl AgentCore {
         !self.state.tokens.denied.is_empty()
     }
 
-    /// True if the write under way only repeats denied ones, so that another denial is no news.
+    /// True if the catalog write under way only retries items that were denied before, so that
+    /// another denial need not be reported.
     pub fn is_repeating_denied(&self) -> bool {
         self.state
             .sync
@@ -192,7 +195,8 @@ impl AgentCore {
             .collect()
     }
 
-    /// To be called right before the step with a client's request.
+    /// Checks that `rights` allow a client's request. Call this immediately before the step that
+    /// handles the request, because that step uses these permissions.
     ///
     /// # Errors
     /// If a permission is missing.
@@ -207,8 +211,8 @@ impl AgentCore {
         self.state.schedule.timers.earliest()
     }
 
-    /// Stops the agent. A save that is under way must end first; `saved` is its result. Returns the
-    /// last save, if something is not on disk yet.
+    /// Stops the agent. The caller must first wait for any save that is under way, and pass its
+    /// result as `saved`. Returns a final save if some changes are not on disk yet.
     pub fn stop(mut self, saved: Option<Result<(), String>>) -> Option<Save> {
         if let Some(saved) = saved {
             journal::on_persisted(&mut self.state, saved.is_ok());
@@ -216,7 +220,7 @@ impl AgentCore {
         journal::unsaved(&self.state)
     }
 
-    /// The runs of a service's checks and of the node's, for diagnostics.
+    /// Returns diagnostics about the runs of a service's checks and of the node's checks.
     pub fn runs(&self, now: Duration, service: &ServiceId) -> BTreeMap<CheckId, WhyRuns> {
         diagnostics::of(&self.state, now.max(self.state.now), service)
     }
@@ -233,6 +237,7 @@ impl AgentCore {
         if !suspended.is_zero() {
             run::on_suspended(&mut self.state, suspended);
         }
+
         self.state.now = self.state.now.max(now);
         match input {
             Input::Tick | Input::Suspended(_) => {}
@@ -258,9 +263,11 @@ impl AgentCore {
             Input::Persisted(saved) => self.on_persisted(saved),
             Input::NameHolder(holder) => anti_entropy::set_name_holder(&mut self.state, holder),
         }
+
         while let Some((at, timer)) = self.state.schedule.timers.pop_expired(self.state.now) {
             self.on_timer(at, timer);
         }
+
         listeners::assign_listeners(&mut self.state);
         run::start_waiting(&mut self.state);
         run::watch_for_suspend(&mut self.state);
@@ -275,10 +282,11 @@ impl AgentCore {
     /// catalog and on disk.
     fn on_request(&mut self, id: RequestId, request: Request) {
         let state = &mut self.state;
-        let touches = state.sync.touches;
+        let touches_before = state.sync.touches;
         let put = state.journal.put;
         let waits_for_catalog = matches!(request, Request::SyncNow);
-        // Configuration files are read again at each start.
+        // Declarations need not wait for the disk, because each start reads the configuration files
+        // again.
         let waits_for_disk = !matches!(request, Request::Declare(_));
         if matches!(
             request,
@@ -286,6 +294,7 @@ impl AgentCore {
         ) {
             catalog_tokens::retry_denied_soon(state);
         }
+
         let result = match request {
             Request::RegisterService {
                 definition,
@@ -329,11 +338,12 @@ impl AgentCore {
             state.effects.push(Effect::Reply(id, result));
             return;
         }
+
         let mut waiting = Waiting {
             synced: None,
             saved: 0,
         };
-        if waits_for_catalog || state.sync.touches != touches {
+        if waits_for_catalog || state.sync.touches != touches_before {
             // The caller expects to read the change: write now, even if the last write failed.
             state.sync.is_held = false;
             waiting.synced = Some(state.sync.last_position);
@@ -368,34 +378,36 @@ impl AgentCore {
         }
     }
 
-    /// Answers the callers whose changes are not in the catalog yet. They do not wait for the next
-    /// attempt.
+    /// Stops all requests from waiting for the catalog, so that their callers get an answer without
+    /// waiting for the next attempt to write.
     fn answer_unsynced(&mut self) {
-        self.waiting
-            .values_mut()
-            .for_each(|waiting| waiting.synced = None);
+        for waiting in self.waiting.values_mut() {
+            waiting.synced = None;
+        }
     }
 
     fn on_persisted(&mut self, saved: Result<(), String>) {
         journal::on_persisted(&mut self.state, saved.is_ok());
-        let Err(why) = saved else { return };
+        let Err(reason) = saved else { return };
         let on_disk = self.state.journal.saved;
         for (id, _) in self.waiting.remove_if(|_, waiting| waiting.saved > on_disk) {
-            let error = RequestError::NotSaved(why.clone());
+            let error = RequestError::NotSaved(reason.clone());
             self.state.effects.push(Effect::Reply(id, Err(error)));
         }
     }
 
-    /// The effects of this step: changes for readers first, the answers last.
+    /// Returns the effects of this step. Changes for readers come first, and the replies to
+    /// completed requests come last.
     fn take_effects(&mut self) -> Vec<Effect> {
         let state = &mut self.state;
         let mut effects = state.effects.take();
-        let open = state.sync.first_open();
+        let first_unwritten = state.sync.first_unwritten();
         let saved = state.journal.saved;
         self.waiting.retain(|request, waiting| {
-            let is_synced = waiting
-                .synced
-                .is_none_or(|at| open.is_none_or(|open| open > at));
+            let is_synced = match (waiting.synced, first_unwritten) {
+                (Some(needed), Some(unwritten)) => unwritten > needed,
+                _ => true,
+            };
             let is_done = is_synced && waiting.saved <= saved;
             if is_done {
                 effects.push(Effect::Reply(*request, Ok(())));

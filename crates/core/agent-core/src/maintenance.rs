@@ -16,7 +16,7 @@ use crate::register::{self, Origin, ReadyCheck};
 use crate::size_limits;
 use crate::state::State;
 
-/// Enables or disables maintenance mode of a service, or of the node if there is none.
+/// Enables or disables maintenance mode for a service, or for the node if `service` is `None`.
 pub(crate) fn maintain(
     state: &mut State,
     service: Option<ServiceId>,
@@ -43,7 +43,7 @@ pub(crate) fn maintain(
         register::drop_check(state, &check);
         return Ok(());
     }
-    // The first reason stays. Source: transcripts/agent/maintenance.txt.
+    // Enabling maintenance again keeps the first reason. Source: transcripts/agent/maintenance.txt.
     if state.checks.by_id().contains_key(&check) {
         return Ok(());
     }
@@ -66,7 +66,7 @@ pub(crate) fn maintain(
     Ok(())
 }
 
-/// The check that stands for the maintenance of a service, or of the node if there is none.
+/// The check that represents maintenance mode of a service, or of the node if `service` is `None`.
 pub fn maintenance_check(service: Option<&ServiceId>, reason: String) -> CheckDefinition {
     let (id, name, default_reason) = match service {
         Some(service) => (

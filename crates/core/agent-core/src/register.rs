@@ -40,7 +40,7 @@ pub(crate) enum Origin {
     Request,
     /// A configuration file, which is read again at each start.
     File,
-    /// The agent's own disk.
+    /// The journal in the data directory, which is replayed at the start.
     Disk,
 }
 
@@ -102,28 +102,26 @@ pub(crate) fn put_ready(
     replace_existing_checks: bool,
     origin: Origin,
 ) {
-    let of = ready.service.row.id.clone();
+    let service_id = ready.service.row.id.clone();
     put_service(state, ready.service, origin);
     let mut ids = SortedSet::new();
     for check in ready.checks {
-        if !ids.insert(check.id.clone()) {
-            note_replaced(&mut state.effects, &check.id, &of, &of);
+        let is_duplicate = !ids.insert(check.id.clone());
+        if is_duplicate {
+            note_replaced(&mut state.effects, &check.id, &service_id, &service_id);
         }
         put_check(state, check, origin);
     }
     if replace_existing_checks {
-        for id in state
-            .checks
-            .of_service(&of)
-            .iter()
-            .filter(|id| !ids.contains(*id))
-        {
-            drop_check(state, id);
+        for id in state.checks.of_service(&service_id) {
+            if !ids.contains(&id) {
+                drop_check(state, &id);
+            }
         }
     }
 }
 
-/// The checks of a definition with their ids, names and plans.
+/// Validates the checks in a service's definition, and fills in their default ids and names.
 fn ready_checks(
     state: &State,
     service: &Service,
@@ -133,11 +131,11 @@ fn ready_checks(
     let target = service.target(&state.settings);
     let id = service.row.id.as_str();
     let count = checks.len();
-    let ready = checks.into_iter().enumerate().map(|(at, mut check)| {
+    let ready = checks.into_iter().enumerate().map(|(position, mut check)| {
         if check.check_id.is_empty() {
             check.check_id = match (check.id.as_str(), count) {
                 ("", 1) => format!("service:{id}"),
-                ("", _) => format!("service:{id}:{}", at + 1),
+                ("", _) => format!("service:{id}:{}", position + 1),
                 (given, _) => given.to_owned(),
             };
         }
@@ -145,37 +143,54 @@ fn ready_checks(
         if check.name.is_empty() {
             check.name = messages::service_check_name(service.row.service.as_str());
         }
-        let named = |error: RequestError| match origin {
-            Origin::File => error.about(&format!("check {:?}", check.check_id)),
-            Origin::Request | Origin::Disk => error,
-        };
         let scope = CheckScope {
             target: target.as_deref(),
             within_service: true,
         };
-        let plan = match plan_in(state, &check, scope, origin) {
-            Err(error @ RequestError::Invalid(_)) => return Err(named(error)),
-            plan => plan,
-        };
-        let bad_status = |_| RequestError::Invalid(messages::BAD_STATUS_IN_SERVICE.to_owned());
-        refuse_status(&check, origin).map_err(bad_status)?;
-        let plan = plan.map_err(named)?;
-        size_limits::refuse_check(&check.check_id, &check.name, &check.notes).map_err(named)?;
-        let check_id = check.check_id.as_str().into();
-        let service = id.into();
-        let persisted = PersistedCheck {
-            definition: check,
-            service,
-            within_service: true,
-            ..PersistedCheck::default()
-        };
-        Ok(ReadyCheck {
-            id: check_id,
-            persisted,
-            plan,
-        })
+        ready_check_in_service(state, check, id, scope, origin)
     });
     RequestError::collect_invalid_first(ready)
+}
+
+/// Validates one check of a service's definition, once the check has its id and name.
+fn ready_check_in_service(
+    state: &State,
+    check: CheckDefinition,
+    service_id: &str,
+    scope: CheckScope<'_>,
+    origin: Origin,
+) -> Result<ReadyCheck, RequestError> {
+    let named = |error: RequestError| match origin {
+        Origin::File => error.about(&format!("check {:?}", check.check_id)),
+        Origin::Request | Origin::Disk => error,
+    };
+
+    // The order of errors is: an invalid definition, an invalid status, and last a kind of check
+    // that this agent does not allow.
+    let plan = match plan_in(state, &check, scope, origin) {
+        Err(error @ RequestError::Invalid(_)) => return Err(named(error)),
+        plan => plan,
+    };
+    if refuse_status(&check, origin).is_err() {
+        return Err(RequestError::Invalid(
+            messages::BAD_STATUS_IN_SERVICE.to_owned(),
+        ));
+    }
+    let plan = plan.map_err(named)?;
+    size_limits::refuse_check(&check.check_id, &check.name, &check.notes).map_err(named)?;
+
+    let id = check.check_id.as_str().into();
+    let persisted = PersistedCheck {
+        definition: check,
+        service: service_id.into(),
+        within_service: true,
+        ..PersistedCheck::default()
+    };
+    Ok(ReadyCheck {
+        id,
+        persisted,
+        plan,
+    })
 }
 
 pub(crate) fn plan_in(
@@ -186,7 +201,8 @@ pub(crate) fn plan_in(
 ) -> Result<CheckPlan, RequestError> {
     let settings = &state.settings;
     let is_file = origin == Origin::File;
-    // For the API the text names the one key that allows scripts. For files there are two.
+    // The error for an API request mentions the one setting that would allow the script. The error
+    // for a file mentions both settings.
     let scripts_refused = match (settings.scripts, is_file) {
         (Scripts::Enabled, _) | (Scripts::FilesOnly, true) => None,
         (Scripts::Disabled, true) => Some(messages::SCRIPTS_OF_FILES_DISABLED),
@@ -198,16 +214,16 @@ pub(crate) fn plan_in(
         remove_after_min: settings.check_delays.removal,
     };
     plan::plan(check, scope, allowed).map_err(|error| match error {
-        // Errors for files begin with the check's name instead.
-        RequestError::Invalid(why) if !is_file => {
-            RequestError::Invalid(messages::invalid_check(&why))
+        // Errors for files get no such prefix, because they begin with the check's name instead.
+        RequestError::Invalid(reason) if !is_file => {
+            RequestError::Invalid(messages::invalid_check(&reason))
         }
         other => other,
     })
 }
 
-/// Refuses a request whose initial status is unknown. In a file it means critical, since the first
-/// run replaces it: packages of other programs have `failing` there.
+/// Refuses an unknown initial status, except in a configuration file. Some software packages ship
+/// files with the status `failing`. That counts as critical until the first run replaces it.
 fn refuse_status(check: &CheckDefinition, origin: Origin) -> Result<(), RequestError> {
     match CheckStatus::from(check.status.as_str()) {
         CheckStatus::Other(text) if !text.is_empty() && origin != Origin::File => {
@@ -223,18 +239,19 @@ pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origi
     if let Some(old) = old {
         service.inherit_tags(old);
     }
-    let is_kept = match origin {
+    let is_already_saved = match origin {
         Origin::Request => false,
         Origin::File => old.is_some_and(|old| old.persisted == service.persisted),
         Origin::Disk => true,
     };
-    if !is_kept {
+    if !is_already_saved {
         let line = RegistrationLine::Service(&service.persisted);
         state.journal.put_registration(&line, old.is_none());
     }
-    if service.leaves_tags() {
+    if service.prefers_catalog_tags() {
         state.sync.reads_first = true;
     }
+
     let checks = state.checks.of_service(&id);
     let target = if checks.is_empty() {
         None
@@ -243,6 +260,7 @@ pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origi
     };
     state.services.insert(id.clone(), service);
     state.service_changed(&id);
+
     let Some(address) = target else { return };
     let spec = Arc::new(ProbeSpec::Tcp(TcpProbe { address, tls: None }));
     for id in checks {
@@ -276,12 +294,13 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
     let old = state.checks.get(&id);
     let was_declared = old.is_some_and(|old| old.is_declared);
     let is_declared_again = was_declared && origin == Origin::File;
-    let from = old
-        .map(|old| &old.persisted.service)
-        .filter(|from| **from != service);
-    if let Some(from) = from.filter(|_| !is_declared_again) {
-        note_replaced(&mut state.effects, &id, from, &service);
+    if let Some(old) = old
+        && old.persisted.service != service
+        && !is_declared_again
+    {
+        note_replaced(&mut state.effects, &id, &old.persisted.service, &service);
     }
+
     match origin {
         Origin::Request => {
             let line = RegistrationLine::Check(&id, &ready.persisted);
@@ -292,39 +311,38 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
         }
         Origin::File | Origin::Disk => {}
     }
+
     let is_same = old.is_some_and(|old| {
         old.plan == ready.plan && old.persisted.service == service && !old.is_eager()
     });
     if is_same {
-        // Clients that register every few seconds must not delay the next run.
+        // An unchanged check keeps running, so that a client that registers it every few seconds
+        // does not postpone its next run forever.
         if let Some(check) = state.checks.get_mut(&id) {
             check.persisted = ready.persisted;
         }
         run::renew(state, &id);
     } else {
-        let of_same = old.filter(|old| old.persisted.service == service);
-        let changed = of_same.map(|old| {
-            let old = &old.persisted.definition;
-            let new = &ready.persisted.definition;
-            changed_fields(old, new)
-                .into_iter()
-                .map(|field| field.name)
-                .collect()
-        });
-        if let Some(changed) = changed.filter(|changed: &Vec<String>| !changed.is_empty()) {
-            state.effects.push(Effect::Note(Note::CheckRedefined {
-                check: id.clone(),
-                changed,
-            }));
+        if let Some(old) = old
+            && old.persisted.service == service
+        {
+            note_redefined(
+                &mut state.effects,
+                &id,
+                &old.persisted.definition,
+                &ready.persisted.definition,
+            );
         }
         replace_check(state, ready, restored.as_ref());
     }
+
     let Some(check) = state.checks.get_mut(&id) else {
         return;
     };
     check.is_declared = origin == Origin::File;
     if is_same && is_declared_again {
-        // A reload does not change the status: the catalog gets the output when it is due.
+        // A reload leaves the check's status as it is, so nothing is published, and a pending timer
+        // for its output keeps running.
         state.sync.touch(Item::Check(id));
         return;
     }
@@ -338,7 +356,8 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
     state.check_changed(&id);
 }
 
-/// Adds a check and starts it. It begins with the status of an earlier check with its id.
+/// Adds a check and starts it. If an earlier or a restored check had the same id, the new check
+/// begins with its status and output.
 fn replace_check(state: &mut State, ready: ReadyCheck, restored: Option<&PersistedState>) {
     let ReadyCheck {
         id,
@@ -348,19 +367,17 @@ fn replace_check(state: &mut State, ready: ReadyCheck, restored: Option<&Persist
     for note in plan::adjustments(&id, &persisted.definition, &plan) {
         state.effects.push(Effect::Note(note));
     }
-    let past = state
+    let replaced = state
         .checks
         .get(&id)
         .map(|old| (old.row.status.clone(), old.row.output.clone()));
-    if past.is_some() {
+    if replaced.is_some() {
         state.remove_check(&id);
     }
-    let past = past.or(restored.map(|saved| (saved.status.clone(), saved.output.clone())));
-    let first = || match CheckStatus::from(&*persisted.definition.status.to_lowercase()) {
-        CheckStatus::Other(_) => CheckStatus::Critical,
-        status => status,
-    };
-    let (status, output) = past.unwrap_or_else(|| (first(), String::new()));
+    let previous = replaced.or(restored.map(|saved| (saved.status.clone(), saved.output.clone())));
+    let (status, output) =
+        previous.unwrap_or_else(|| (initial_status(&persisted.definition), String::new()));
+
     let generation = state.checks.next_generation();
     let row = CheckRow {
         node: state.settings.node.node.clone(),
@@ -392,6 +409,33 @@ fn replace_check(state: &mut State, ready: ReadyCheck, restored: Option<&Persist
         row: Arc::new(row),
     });
     run::begin(state, &id);
+}
+
+/// The status that a definition gives its check before the first run. The default is critical.
+fn initial_status(definition: &CheckDefinition) -> CheckStatus {
+    match CheckStatus::from(&*definition.status.to_lowercase()) {
+        CheckStatus::Other(_) => CheckStatus::Critical,
+        status => status,
+    }
+}
+
+/// Notes for the log which fields of a check's definition have changed, if any.
+fn note_redefined(
+    effects: &mut Effects,
+    id: &CheckId,
+    old: &CheckDefinition,
+    new: &CheckDefinition,
+) {
+    let changed: Vec<String> = changed_fields(old, new)
+        .into_iter()
+        .map(|field| field.name)
+        .collect();
+    if !changed.is_empty() {
+        effects.push(Effect::Note(Note::CheckRedefined {
+            check: id.clone(),
+            changed,
+        }));
+    }
 }
 
 /// Notes for the log that an earlier check with this id is replaced.
@@ -427,8 +471,8 @@ pub(crate) fn drop_check(state: &mut State, id: &CheckId) {
 
 /// Registers a check of a service or of the node.
 pub(crate) fn check(state: &mut State, check: CheckRegistration) -> Result<(), RequestError> {
-    let of = state.services.get(check.service_id.as_str());
-    let ready = ready_check(state, check, of, Origin::Request)?;
+    let service = state.services.get(check.service_id.as_str());
+    let ready = ready_check(state, check, service, Origin::Request)?;
     put_check(state, ready, Origin::Request);
     Ok(())
 }
@@ -440,8 +484,9 @@ pub(crate) fn ready_check(
     registered: Option<&Service>,
     origin: Origin,
 ) -> Result<ReadyCheck, RequestError> {
-    // In a file, an id is enough.
-    let is_named = !check.name.is_empty() || (origin == Origin::File && !check.id.is_empty());
+    // A check in a configuration file needs no name if it has an id.
+    let id_is_enough = origin == Origin::File && !check.id.is_empty();
+    let is_named = !check.name.is_empty() || id_is_enough;
     if !is_named {
         return Err(RequestError::Invalid(
             messages::MISSING_CHECK_NAME.to_owned(),
@@ -501,8 +546,8 @@ pub(crate) fn remove_service(state: &mut State, id: &ServiceId) -> Result<(), Re
         drop_check(state, &check);
     }
     let sidecar = sidecar::id_of(id);
-    let is_ours = |sidecar: &Service| sidecar.persisted.sidecar_of.as_ref() == Some(id);
-    if state.services.get(&sidecar).is_some_and(is_ours) {
+    let is_its_sidecar = |sidecar: &Service| sidecar.persisted.sidecar_of.as_ref() == Some(id);
+    if state.services.get(&sidecar).is_some_and(is_its_sidecar) {
         remove_service(state, &sidecar)?;
     }
     Ok(())

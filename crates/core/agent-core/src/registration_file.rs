@@ -1,6 +1,6 @@
 //! The file of registrations. The power can fail during any write, so saved bytes are never
 //! overwritten: new lines are appended, or a complete new file replaces the old one by a rename.
-//! The agent reads it at the start, and `journal.rs` defines its contents.
+//! The agent reads the file at the start, and the `journal` module defines its contents.
 //!
 //! Invariant: after a crash the file is the old or the new one, and at most the last line is torn.
 
@@ -23,10 +23,10 @@ pub fn read_registrations(disk: &mut dyn Disk) -> Result<Vec<u8>, DiskError> {
             Err(error) => Err(error),
         };
     };
-    // The page cache may show bytes of an earlier process that never reached the disk. Without this
-    // write a later power cut would lose them.
+    // The page cache may hold bytes that an earlier process wrote but never synced. Writing the
+    // file again makes sure that a later power cut does not lose them.
     if replace_file(disk, REGISTRATIONS_FILE, &bytes).is_err() {
-        // The disk may have no room for a second copy.
+        // The disk may have no room for a second copy, so sync the existing file instead.
         disk.sync(REGISTRATIONS_FILE)?;
         disk.sync_dir()?;
     }
@@ -49,7 +49,7 @@ impl Save {
     /// If the disk fails.
     pub fn write_to(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         match self {
-            // The bytes would go to a file that the next start does not find.
+            // If the file was removed or moved, the next start would not find the appended bytes.
             Save::Append(_) if !disk.is_in_place(REGISTRATIONS_FILE) => Err(DiskError::Removed),
             Save::Append(bytes) => {
                 let end = disk.len(REGISTRATIONS_FILE)?;

@@ -29,14 +29,15 @@ pub(crate) fn restore(
 ) -> Result<(), RestoreError> {
     let saved_states: SortedSet<CheckId> = persisted.states.keys().cloned().collect();
     state.journal.restored = persisted.states;
-    let known: SortedSet<ServiceId> = persisted.services.keys().cloned().collect();
+    let saved_services: SortedSet<ServiceId> = persisted.services.keys().cloned().collect();
     for service in persisted.services.into_values() {
         restore_service(state, service);
     }
     declare::declare(state, declared).map_err(RestoreError::Declared)?;
     for (id, service) in &mut state.services {
-        // The tags in the catalog may be newer than those on disk.
-        service.has_new_tags &= known.contains(id);
+        // For a service that was not saved on disk, the catalog may have newer tags, so the tags of
+        // its definition must not override them.
+        service.has_new_tags &= saved_services.contains(id);
     }
     for (id, check) in persisted.checks {
         let is_orphan = !check.service.is_empty() && !state.services.contains_key(&check.service);
@@ -70,8 +71,8 @@ fn restore_check(state: &mut State, id: CheckId, persisted: PersistedCheck) {
     }
     let service = state.services.get(&persisted.service);
     if service.is_none() && !persisted.service.is_empty() {
-        // Its service is no longer declared, or a power cut interrupted a removal. Drop the state
-        // too, or a later check with this id would begin with it.
+        // The check's service is no longer declared, or a power cut interrupted its removal. Drop
+        // the saved state too, or a later check with this id would begin with it.
         state.journal.restored.remove(&id);
         return;
     }

@@ -18,11 +18,11 @@ pub struct Settings {
     pub server: bool,
     /// Which checks may run programs.
     pub scripts: Scripts,
-    /// The most probes that run at a time.
+    /// The limits on how many probes run at a time.
     pub probes_max: ProbesMax,
     /// Flap damping for checks that keep changing; none to disable it.
     pub flap: Option<FlapSettings>,
-    /// The most bytes of a check's output. A check may set a lower limit.
+    /// The maximum size of a check's output. A check may set a lower limit.
     pub check_output_bytes_max: usize,
     pub check_delays: CheckDelays,
     /// About how long a changed output waits before it is written to the catalog, if the status is
@@ -44,7 +44,7 @@ pub struct Settings {
     pub seed: [u8; 32],
 }
 
-/// The shortest times for which checks wait. By default there are none.
+/// Lower bounds on the times that checks wait. Both are zero by default.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CheckDelays {
     /// The time before the first run of a check, unless its interval is shorter.
@@ -56,11 +56,11 @@ pub struct CheckDelays {
 /// Which checks may run programs on this machine or in its containers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scripts {
-    /// None.
+    /// No check may run a program.
     Disabled,
     /// Only script checks from configuration files: `enable_local_script_checks`.
     FilesOnly,
-    /// All: `enable_script_checks`.
+    /// Checks from files and from the API may run programs: `enable_script_checks`.
     Enabled,
 }
 
@@ -68,7 +68,7 @@ pub enum Scripts {
 #[derive(Clone, Debug)]
 pub struct ProxyPorts {
     pub sidecar: RangeInclusive<u16>,
-    /// For listeners of exposed checks.
+    /// The ports for the listeners through which proxies expose checks.
     pub expose: RangeInclusive<u16>,
 }
 

@@ -12,11 +12,12 @@ use tribune_state::codec::encoded_bytes;
 
 use crate::error::RequestError;
 
-/// One service in the catalog: a quarter of an entry, because its checks may be in the same entry.
+/// The maximum size of a service's row. It is a quarter of the limit for a Raft log entry, because
+/// the service's checks may be in the same entry.
 pub(crate) const SERVICE_BYTES_MAX: usize = 256 * 1024;
-/// The id, name and notes of one check in the catalog.
+/// The maximum combined size of a check's id, name and notes.
 pub(crate) const CHECK_BYTES_MAX: usize = 64 * 1024;
-/// The node's part of each registration.
+/// The approximate size of the node's row, which each registration includes.
 const NODE_BYTES: usize = 512;
 
 /// Refuses a service that is too large, or has too many checks.

@@ -74,7 +74,8 @@ impl State {
         self.sync.touch(Item::Check(id.clone()));
     }
 
-    /// Publishes a check whose output has changed but not its status. The catalog gets it later.
+    /// Publishes a check whose output has changed while its status has not. The write to the
+    /// catalog is deferred.
     pub fn output_changed(&mut self, id: &CheckId) {
         let interval = self.settings.check_update_interval;
         if interval.is_zero() {
@@ -104,11 +105,14 @@ impl State {
             id.clone(),
             check.map(|check| check.row.clone()),
         ));
-        // For a check that is gone, `remove_check` has done this.
-        self.checks.aliases.due.extend(service);
+        // For a check that was removed, `remove_check` has already marked the aliases for an
+        // update.
+        if let Some(service) = service {
+            self.checks.aliases.due.insert(service);
+        }
     }
 
-    /// Removes a check with its timers; false if there is none.
+    /// Removes a check and its timers. Returns false if there is no such check.
     pub fn remove_check(&mut self, id: &CheckId) -> bool {
         let existed = self.checks.remove(id);
         if existed {

@@ -24,16 +24,16 @@ struct NodeRead {
     caller: Caller,
 }
 
-/// The reads under way.
+/// The reads of other nodes that are under way for alias checks.
 #[derive(Debug, Default)]
 pub struct NodeWatches {
     tasks: TaskSet<(NodeRead, Result<FollowedNode, ClusterError>)>,
-    /// The checks that wait for each read, with the numbers of their registrations.
+    /// The checks that wait for each read, each with the generation of its registration.
     waiting: SortedMap<NodeRead, Vec<(CheckId, u64)>>,
 }
 
 impl NodeWatches {
-    /// Reads the node, or waits for the same read that is under way.
+    /// Starts to read a node for an alias check, or joins an identical read that is under way.
     pub fn begin(&mut self, cluster: &Arc<dyn Cluster>, follow: Follow, caller: Caller) {
         let target = NodeRead {
             name: follow.node,
@@ -55,7 +55,7 @@ impl NodeWatches {
         self.tasks.is_empty()
     }
 
-    /// The result of the next read that ends, for each of its checks.
+    /// Waits for the next read to finish, and returns one input for each check that shares it.
     pub async fn next(&mut self) -> Vec<Input> {
         let (target, found) = match self.tasks.join_next().await {
             Some(Ok(ended)) => ended,
@@ -70,15 +70,16 @@ impl NodeWatches {
         };
         let found = found.map_err(|error| error.to_string());
         let waiting = self.waiting.remove(&target).unwrap_or_default();
-        let followed = |(check, generation)| {
-            let found = found.clone();
-            Input::Followed(Box::new(FollowResult {
+        let mut inputs = Vec::with_capacity(waiting.len());
+        for (check, generation) in waiting {
+            let result = FollowResult {
                 check,
                 generation,
-                found,
-            }))
-        };
-        waiting.into_iter().map(followed).collect()
+                found: found.clone(),
+            };
+            inputs.push(Input::Followed(Box::new(result)));
+        }
+        inputs
     }
 }
 
@@ -88,22 +89,24 @@ async fn read_node(cluster: &dyn Cluster, target: &NodeRead) -> Result<FollowedN
         after,
         caller,
     } = target;
-    let read = |after| Read {
-        caller: caller.clone(),
-        ..read(after)
-    };
     let node = query::node(name.clone());
     let checks = query::node_checks(name.clone());
+
+    // After the first read, block until either the node or its checks change. Then read both.
     if *after != SeenIndexes::default() {
-        let of_node = cluster.read(node.clone(), read(after.node));
-        let of_checks = cluster.read(checks.clone(), read(after.checks));
+        let of_node = cluster.read(node.clone(), stale_read(caller, after.node));
+        let of_checks = cluster.read(checks.clone(), stale_read(caller, after.checks));
         tokio::select! {
             answer = of_node => drop(answer?),
             answer = of_checks => drop(answer?),
         }
     }
-    let node = cluster.read(node, read(Index::default())).await?;
-    let checks = cluster.read(checks, read(Index::default())).await?;
+    let node = cluster
+        .read(node, stale_read(caller, Index::default()))
+        .await?;
+    let checks = cluster
+        .read(checks, stale_read(caller, Index::default()))
+        .await?;
     Ok(FollowedNode {
         at: SeenIndexes {
             node: node.shared().answer().index,
@@ -118,13 +121,18 @@ async fn read_node(cluster: &dyn Cluster, target: &NodeRead) -> Result<FollowedN
     })
 }
 
-/// A read of this server's own state, past `after` unless that is zero.
-fn read(after: Index) -> Read {
-    let wait = (after != Index::default()).then_some(Wait {
-        index: after,
-        max: WAIT_MAX,
-    });
+/// The options for a stale read. Unless `after` is zero, the read blocks until its index is higher.
+fn stale_read(caller: &Caller, after: Index) -> Read {
+    let wait = if after == Index::default() {
+        None
+    } else {
+        Some(Wait {
+            index: after,
+            max: WAIT_MAX,
+        })
+    };
     Read {
+        caller: caller.clone(),
         consistency: Consistency::Stale,
         wait,
         source: Source::Agent,

@@ -23,7 +23,7 @@ impl ChecksByService {
         ChecksByService(groups)
     }
 
-    /// The checks of one service and the node's own checks, by id.
+    /// The checks of one service together with the node's own checks, sorted by id.
     pub fn concerning(&self, service_id: &str) -> Vec<Arc<CheckRow>> {
         let mut checks = self.0.get(service_id).cloned().unwrap_or_default();
         if let Some(of_node) = self.0.get("") {

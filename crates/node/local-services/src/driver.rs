@@ -1,6 +1,6 @@
 //! The task that drives the agent's core: it waits for the next input, steps, and carries out the
 //! effects.
-//! It makes no decision, and a restart loses none of its state.
+//! The driver makes no decisions, and holds no state that must survive a restart.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -42,8 +42,8 @@ pub(super) struct Driver {
     /// Where to send the answer to each open request, by the number of the request.
     pub answers: HashMap<u64, oneshot::Sender<Result<(), RequestError>>>,
     pub requests: u64,
-    /// True if the last write was denied only as in a first installation: the cluster has no
-    /// tokens yet, or this agent has just started without one.
+    /// True if the last write was denied for a reason that is normal in a new installation: ACLs
+    /// are not bootstrapped yet, or this agent has just started without a token.
     pub awaits_token: Arc<AtomicBool>,
     /// True while the core has denied items, unless they only await a token.
     pub denied: watch::Sender<bool>,
@@ -73,15 +73,18 @@ impl Driver {
         loop {
             let is_heartbeat_wanted = self.disk.is_some() && self.core.may_write_heartbeat();
             let deadline = self.core.next_deadline().map(|at| self.began + at);
-            let far = self.began + Duration::from_secs(u64::from(u32::MAX));
+            let far_future = self.began + Duration::from_secs(u64::from(u32::MAX));
             tokio::select! {
                 () = shutdown.cancelled() => break,
-                () = tokio::time::sleep_until(deadline.unwrap_or(far)), if deadline.is_some() => {
+                () = tokio::time::sleep_until(deadline.unwrap_or(far_future)),
+                    if deadline.is_some() =>
+                {
                     self.step(Input::Tick);
                 }
                 Some(done) = self.running.join_next(), if !self.running.is_empty() => match done {
                     Ok(input) => {
-                        // The pool names the holder before it names a server that could answer.
+                        // Gossip reports a conflict over the node name before it reports a server
+                        // that could answer. Pass such a conflict to the core before the catalog.
                         if matches!(input, Input::Catalog(_)) {
                             self.follow_name(&mut name_holder);
                         }
@@ -97,7 +100,9 @@ impl Driver {
                     self.write_heartbeat(&mut heartbeat_write);
                 }
                 followed = self.watches.next(), if !self.watches.is_empty() => {
-                    followed.into_iter().for_each(|input| self.step(input));
+                    for input in followed {
+                        self.step(input);
+                    }
                 }
                 Ok(()) = tokens.changed() => {
                     self.core.set_tokens(tokens.borrow_and_update().clone());
@@ -133,21 +138,24 @@ impl Driver {
     }
 
     fn accept(&mut self, message: Message) {
+        // Errors from `send` are ignored below, because they only mean that the caller has gone.
         match message {
             Message::Request(request, rights, answer) => {
-                if let Err(why) = self.core.authorize(&request, rights) {
-                    return drop(answer.send(Err(RequestError::Denied(why))));
+                if let Err(denial) = self.core.authorize(&request, rights) {
+                    let _ = answer.send(Err(RequestError::Denied(denial)));
+                    return;
                 }
                 self.requests += 1;
                 self.answers.insert(self.requests, answer);
                 self.step(Input::Request(RequestId(self.requests), Box::new(request)));
             }
-            Message::Registrations(answer) => drop(answer.send(self.core.registrations())),
+            Message::Registrations(answer) => {
+                let _ = answer.send(self.core.registrations());
+            }
             Message::ExposedPaths(service, answer) => {
-                _ = answer.send(self.core.exposed_paths(&service))
+                let _ = answer.send(self.core.exposed_paths(&service));
             }
             Message::Runs(service, answer) => {
-                // The caller may be gone.
                 let _ = answer.send(self.core.runs(self.began.elapsed(), &service));
             }
         }
@@ -158,6 +166,7 @@ impl Driver {
             self.perform(effect);
         }
         if !self.core.has_denied_items() {
+            // Reset the flag, and notify its receivers only if it was set.
             self.denied.send_if_modified(std::mem::take);
         }
     }
@@ -194,13 +203,10 @@ impl Driver {
                     check,
                 } = &note
                 {
-                    let id = service.clone();
-                    let name = name.clone();
-                    let check = check.clone();
                     let removed = RemovedService {
-                        id,
-                        name,
-                        check,
+                        id: service.clone(),
+                        name: name.clone(),
+                        check: check.clone(),
                         at: Instant::now(),
                     };
                     self.published
@@ -249,9 +255,9 @@ impl Driver {
                 ..Source::Agent.into()
             };
             let outcome = cluster.propose(command, write).await;
-            let is_early = matches!(&outcome, Err(ClusterError::Denied(why))
-                if may_lack_token || *why == Denial::NotBootstrapped);
-            let was_early = awaits_token.swap(is_early, Ordering::Relaxed);
+            let lacks_first_token = matches!(&outcome, Err(ClusterError::Denied(denial))
+                if may_lack_token || *denial == Denial::NotBootstrapped);
+            let was_awaiting_token = awaits_token.swap(lacks_first_token, Ordering::Relaxed);
             let result = match outcome {
                 Ok(Outcome::Refused(refusal)) => {
                     warn!(%refusal, "the catalog refuses a service or check of this agent");
@@ -259,8 +265,8 @@ impl Driver {
                 }
                 Ok(_) => WriteResult::Written,
                 Err(ClusterError::NoLeader) if is_starting => WriteResult::Failed,
-                Err(ClusterError::Denied(_)) if is_early => {
-                    if !was_early {
+                Err(ClusterError::Denied(_)) if lacks_first_token => {
+                    if !was_awaiting_token {
                         info!(
                             "the catalog gets this agent's data once it has a valid token: after \
                              `tribune acl bootstrap`, set acl.tokens.agent"
@@ -269,9 +275,9 @@ impl Driver {
                     WriteResult::Denied
                 }
                 Err(ClusterError::Denied(_)) if is_repeat => WriteResult::Denied,
-                Err(ClusterError::Denied(why)) => {
+                Err(ClusterError::Denied(denial)) => {
                     warn!(
-                        %why,
+                        why = %denial,
                         "the servers refuse a token of this agent"
                     );
                     WriteResult::Denied
@@ -294,10 +300,11 @@ impl Driver {
         };
         self.running.spawn_blocking(move || {
             let saved = save.write_to(&mut disk);
+            // A removed data directory is not logged here, because the agent reports it once
+            // elsewhere.
             if let Err(error) = &saved
                 && *error != DiskError::Removed
             {
-                // Without the directory, the agent says so once.
                 warn!(
                     %error, data_dir = ?disk.root(),
                     "cannot save the registered services and checks: the agent will retry"
@@ -307,12 +314,13 @@ impl Driver {
         });
     }
 
-    /// Meanwhile, a missing leader is usual, and the parts that know its cause report it.
+    /// True shortly after the start. A missing leader is normal then and is not logged here,
+    /// because the components that know its cause report it.
     fn is_starting(&self) -> bool {
         self.began.elapsed() < START_TIME
     }
 
-    /// Reads this node's rows. A stale read has the writes of this agent, which is sufficient.
+    /// Reads this node's rows. A stale read is sufficient, because it includes this agent's writes.
     fn read_catalog(&mut self) {
         let cluster = self.cluster.clone();
         let read = Read {
@@ -324,7 +332,8 @@ impl Driver {
         self.running.spawn(boxed(async move {
             match cluster.read(query, read).await {
                 Ok(answer) => Input::Catalog(Box::new(snapshot(&answer))),
-                // Services may have tokens that work.
+                // Treat a denied read as an empty catalog, because services may have tokens of
+                // their own that are allowed to write.
                 Err(ClusterError::Denied(_)) => Input::Catalog(Box::default()),
                 Err(ClusterError::NoLeader) if is_starting => Input::CatalogUnavailable,
                 Err(error) => {
@@ -339,8 +348,8 @@ impl Driver {
         }));
     }
 
-    /// Saves what is not on disk yet. Cancels writes to the catalog: the next start compares with
-    /// it anyway.
+    /// Saves what is not on disk yet. Writes to the catalog are cancelled, because the next start
+    /// compares the registrations with the catalog anyway.
     async fn finish(mut self) {
         // A save that has begun cannot be aborted: wait for it before the last save.
         self.running.abort_all();
@@ -350,7 +359,8 @@ impl Driver {
                 saved = Some(result);
             }
         }
-        let (Some(mut disk), Some(save)) = (self.disk, self.core.stop(saved)) else {
+        let last_save = self.core.stop(saved);
+        let (Some(mut disk), Some(save)) = (self.disk, last_save) else {
             return;
         };
         if let Err(error) = save.write_to(&mut disk)
@@ -365,12 +375,12 @@ impl Driver {
 }
 
 fn snapshot(found: &[NodeInfo]) -> CatalogSnapshot {
-    found
-        .first()
-        .cloned()
-        .map_or_else(CatalogSnapshot::default, |info| CatalogSnapshot {
-            node: Some(info.node),
-            services: info.services,
-            checks: info.checks,
-        })
+    let Some(info) = found.first().cloned() else {
+        return CatalogSnapshot::default();
+    };
+    CatalogSnapshot {
+        node: Some(info.node),
+        services: info.services,
+        checks: info.checks,
+    }
 }

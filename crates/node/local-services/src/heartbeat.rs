@@ -33,7 +33,7 @@ pub fn establish_downtime(data_dir: &Path) -> Downtime {
     }
 }
 
-/// Records that the agent runs now. This blocks.
+/// Records that the agent is running now. This blocks the thread while it writes the file.
 pub fn record_now(data_dir: &Path) {
     record(data_dir, now());
 }
@@ -49,7 +49,8 @@ fn record(data_dir: &Path, heartbeat: Heartbeat) {
     }
 }
 
-/// The last heartbeat for a directory that is new, or that an earlier version has used.
+/// Estimates the last heartbeat for a data directory that has none, because the directory is new or
+/// comes from an earlier version.
 fn assumed(data_dir: &Path, now: Heartbeat) -> Heartbeat {
     let modified = fs::metadata(data_dir.join(REGISTRATIONS_FILE)).and_then(|file| file.modified());
     match modified

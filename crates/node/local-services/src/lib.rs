@@ -59,26 +59,25 @@ enum Message {
     /// A request for a change.
     Request(Request, Rights, oneshot::Sender<Result<(), RequestError>>),
     Registrations(oneshot::Sender<Vec<Registration>>),
-    /// A request for the diagnostics of a service's checks and of the node's.
+    /// A request for diagnostics about the runs of a service's checks and of the node's checks.
     Runs(ServiceId, oneshot::Sender<BTreeMap<CheckId, WhyRuns>>),
     ExposedPaths(ServiceId, oneshot::Sender<Vec<ExposePath>>),
 }
 
-/// What decides whether the agent may write to the catalog. A channel without a sender keeps its
-/// last value.
+/// The inputs that decide whether the agent may write to the catalog. A channel whose sender is
+/// gone keeps its last value.
 #[derive(Debug)]
 pub struct CatalogAccess {
     pub tokens: watch::Receiver<AgentTokens>,
-    /// Another living agent with the name of this one in the gossip pool. While there is one, this
-    /// agent writes nothing.
+    /// The address of another live agent that holds this node's name in the gossip pool. While
+    /// there is one, this agent writes nothing to the catalog.
     pub name_holder: watch::Receiver<Option<SocketAddr>>,
 }
 
 impl Default for CatalogAccess {
     fn default() -> CatalogAccess {
-        let tokens = watch::Sender::default().subscribe();
         CatalogAccess {
-            tokens,
+            tokens: watch::Sender::default().subscribe(),
             name_holder: watch::Sender::default().subscribe(),
         }
     }
@@ -89,7 +88,7 @@ impl Default for CatalogAccess {
 pub struct LocalRows {
     services: BTreeMap<String, Arc<ServiceRow>>,
     checks: BTreeMap<String, Arc<CheckRow>>,
-    /// For the services that a task waits on. Each is cancelled by the next change of its row.
+    /// A token for each service that a task waits on. The next change of that service cancels it.
     signals: Mutex<HashMap<ServiceId, CancellationToken>>,
     /// The latest removals, oldest first.
     removed: VecDeque<RemovedService>,
@@ -102,6 +101,16 @@ pub struct RemovedService {
     pub name: ServiceName,
     pub check: CheckId,
     pub at: Instant,
+}
+
+impl RemovedService {
+    /// The approximate memory that this record uses.
+    fn bytes(&self) -> usize {
+        size_of::<RemovedService>()
+            + self.id.as_str().len()
+            + self.name.as_str().len()
+            + self.check.as_str().len()
+    }
 }
 
 impl Local {
@@ -125,11 +134,13 @@ impl Local {
         settings.persist = disk.is_some();
         settings.wall_ms_at_zero = wall_ms();
         let downtime = data_dir.map_or(Downtime::Brief, heartbeat::establish_downtime);
-        let file = disk
-            .as_mut()
-            .map_or(Ok(Vec::new()), |disk| read_registrations(disk))?;
+        let file = match &mut disk {
+            Some(disk) => read_registrations(disk)?,
+            None => Vec::new(),
+        };
         let core = AgentCore::after_downtime(settings, &file, downtime)?;
         log::downtime(downtime);
+
         let (messages, inbox) = mpsc::channel(MESSAGES_MAX);
         let (publisher, published) = watch::channel(LocalRows::default());
         let (denied, is_denied) = watch::channel(false);
@@ -155,7 +166,8 @@ impl Local {
         })
     }
 
-    /// True while the servers deny the writes of the node, a service or a check.
+    /// Returns a channel whose value is true while the servers deny the writes of the node, a
+    /// service or a check.
     pub fn is_denied(&self) -> watch::Receiver<bool> {
         self.is_denied.clone()
     }
@@ -169,16 +181,16 @@ impl Local {
         self.request_with(request, Rights::All).await
     }
 
-    /// The same for a client with these permissions.
+    /// Like [`Local::request`], but on behalf of a client with these permissions.
     ///
     /// # Errors
-    /// Also if a permission is missing.
+    /// If a permission is missing, the request is refused, or the agent is stopping.
     pub async fn request_with(&self, request: Request, rights: Rights) -> Result<(), RequestError> {
         self.send(|answer| Message::Request(request, rights, answer))
             .await?
     }
 
-    /// The runs of a service's checks and of the node's, for diagnostics.
+    /// Returns diagnostics about the runs of a service's checks and of the node's checks.
     ///
     /// # Errors
     /// If the agent is stopping.
@@ -187,12 +199,12 @@ impl Local {
             .await
     }
 
-    /// The tokens of services and checks; none while the agent stops.
+    /// Lists the services and checks with their tokens. The list is empty while the agent stops.
     pub async fn registrations(&self) -> Vec<Registration> {
         self.send(Message::Registrations).await.unwrap_or_default()
     }
 
-    /// The listeners that the proxy of a service opens for its checks; none while the agent stops.
+    /// The listeners that a service's proxy opens for its checks, or `None` while the agent stops.
     pub async fn exposed_paths(&self, service: &str) -> Option<Vec<ExposePath>> {
         self.send(|answer| Message::ExposedPaths(service.into(), answer))
             .await
@@ -229,7 +241,7 @@ impl Local {
         self.published.borrow().checks.clone()
     }
 
-    /// One service.
+    /// The service with this id, if it is registered.
     pub fn service(&self, id: &str) -> Option<Arc<ServiceRow>> {
         self.published.borrow().services.get(id).cloned()
     }
@@ -248,7 +260,7 @@ impl Local {
         ChecksByService::new(self.published.borrow().checks.values())
     }
 
-    /// Signals changes of services and checks.
+    /// Returns a channel that is notified whenever services or checks change.
     pub fn changed(&self) -> watch::Receiver<LocalRows> {
         self.published.clone()
     }
@@ -264,11 +276,12 @@ impl Local {
 }
 
 impl LocalRows {
-    /// None if the row is outdated already.
+    /// Returns a token that is cancelled when this row changes, or `None` if it already has.
     fn signal_of(&self, row: &Arc<ServiceRow>) -> Option<CancellationToken> {
-        self.services
-            .get(row.id.as_str())
-            .filter(|current| Arc::ptr_eq(current, row))?;
+        let current = self.services.get(row.id.as_str())?;
+        if !Arc::ptr_eq(current, row) {
+            return None;
+        }
         let mut signals = self.signals.lock().unwrap_or_else(PoisonError::into_inner);
         Some(signals.entry(row.id.clone()).or_default().clone())
     }
@@ -281,15 +294,13 @@ impl LocalRows {
     /// Records a removal, and forgets the oldest ones if they take too much memory.
     pub fn remember(&mut self, removed: RemovedService) {
         self.removed.push_back(removed);
-        let bytes = |service: &RemovedService| {
-            let texts = [
-                service.id.as_str(),
-                service.name.as_str(),
-                service.check.as_str(),
-            ];
-            size_of::<RemovedService>() + texts.map(str::len).iter().sum::<usize>()
-        };
-        while self.removed.iter().map(bytes).sum::<usize>() > REMOVED_BYTES_MAX {
+        while self
+            .removed
+            .iter()
+            .map(RemovedService::bytes)
+            .sum::<usize>()
+            > REMOVED_BYTES_MAX
+        {
             self.removed.pop_front();
         }
     }
@@ -306,17 +317,27 @@ impl LocalRows {
                 signal.cancel();
             }
             match change {
-                Change::Service(id, Some(row)) => _ = self.services.insert(id.to_string(), row),
-                Change::Service(id, None) => _ = self.services.remove(id.as_str()),
-                Change::Check(id, Some(row)) => _ = self.checks.insert(id.to_string(), row),
-                Change::Check(id, None) => _ = self.checks.remove(id.as_str()),
+                Change::Service(id, Some(row)) => {
+                    self.services.insert(id.to_string(), row);
+                }
+                Change::Service(id, None) => {
+                    self.services.remove(id.as_str());
+                }
+                Change::Check(id, Some(row)) => {
+                    self.checks.insert(id.to_string(), row);
+                }
+                Change::Check(id, None) => {
+                    self.checks.remove(id.as_str());
+                }
             }
         }
     }
 }
 
-/// The memory for removed services, several hundred of them. They are only for diagnostics.
+/// The memory limit for records of removed services, which serve only for diagnostics. It is enough
+/// for several hundred records.
 const REMOVED_BYTES_MAX: usize = 64 << 10;
 
-/// The most messages that wait for the agent's core: more than one client may have connections.
+/// The capacity of the queue of messages to the agent's core. It exceeds the number of connections
+/// that a single client may open.
 const MESSAGES_MAX: usize = 1024;

@@ -12,8 +12,8 @@ use super::LocalRows;
 /// The kind of the checks of maintenance mode.
 const KIND_MAINTENANCE: &str = "maintenance";
 
-/// The maximum number of lines with the same text for one step. A start or a reload may register
-/// thousands of services: one line then has their number.
+/// The maximum number of log lines with the same message in one step. A start or a reload may
+/// register thousands of services, and then a single line gives their count instead.
 const LINES_MAX: usize = 20;
 
 /// Explains at the start why checks that passed before are now critical.
@@ -34,19 +34,20 @@ pub(super) fn changes(published: &LocalRows, changes: &[Change]) {
     if !tracing::enabled!(tracing::Level::INFO) {
         return;
     }
-    // A step may change a service or check more than once: the log has the result, services first.
+    // A step may change a service or check more than once, so keep only the last change of each.
     let last: SortedMap<_, _> = changes
         .iter()
-        .map(|change| (subject(change), change))
+        .map(|change| (sort_key(change), change))
         .collect();
     let lines: Vec<_> = last
         .into_values()
         .filter_map(|change| line(published, change))
         .collect();
     let mut counts = SortedMap::new();
-    lines
-        .iter()
-        .for_each(|line| *counts.entry(line.text).or_insert(0) += 1);
+    for line in &lines {
+        *counts.entry(line.text).or_insert(0) += 1;
+    }
+
     for Line {
         text,
         service,
@@ -65,14 +66,15 @@ pub(super) fn changes(published: &LocalRows, changes: &[Change]) {
     }
 }
 
-fn subject(change: &Change) -> (bool, &str) {
+/// Identifies the subject of a change. Services sort before checks.
+fn sort_key(change: &Change) -> (bool, &str) {
     match change {
         Change::Service(id, _) => (false, id.as_str()),
         Change::Check(id, _) => (true, id.as_str()),
     }
 }
 
-/// A text with its fields.
+/// A log message with its fields.
 #[derive(Default)]
 struct Line<'a> {
     text: &'static str,
@@ -107,9 +109,13 @@ fn line<'a>(published: &'a LocalRows, change: &'a Change) -> Option<Line<'a>> {
         Change::Check(id, new) => {
             let old = published.checks.get(id.as_str());
             let row = new.as_ref().or(old)?;
-            line.service = Some(row.service_id.as_str()).filter(|id| !id.is_empty());
+            if !row.service_id.is_empty() {
+                line.service = Some(row.service_id.as_str());
+            }
             let is_maintenance = row.kind == KIND_MAINTENANCE;
-            line.check = Some(id.as_str()).filter(|_| !is_maintenance);
+            if !is_maintenance {
+                line.check = Some(id.as_str());
+            }
             line.text = match (old, new) {
                 (None, Some(_)) if is_maintenance => {
                     line.reason = Some(&row.notes);
@@ -133,9 +139,11 @@ pub(super) fn note(note: Note) {
             status,
             reason,
         } => {
-            let service = Some(&service)
-                .filter(|id| !id.is_empty())
-                .map(field::display);
+            let service = if service.is_empty() {
+                None
+            } else {
+                Some(field::display(&service))
+            };
             let status_text = status.as_str();
             match status {
                 CheckStatus::Passing => info!(service, %check, "check is now passing"),

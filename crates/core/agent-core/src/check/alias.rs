@@ -15,47 +15,53 @@ use crate::check::table::checks_of;
 use crate::check::{Check, run};
 use crate::state::State;
 
-/// An alias of an alias has its status after the second round. Cycles end there.
+/// How many rounds of alias updates one step makes. An alias of an alias gets its status in the
+/// second round, and the limit stops a cycle of aliases from looping forever.
 const ROUNDS: usize = 2;
 
 /// Updates the alias checks of services that have changed. A new alias check of an unknown service
-/// first reaches the catalog as it was registered. The reason follows like any other output.
+/// first reaches the catalog as it was registered. The output that explains why it is critical is
+/// written later, like any other change of output.
 ///
 /// Source: recordings random/agent1, random/agent8.
 pub(crate) fn follow(state: &mut State) {
-    let mut later = SortedSet::new();
+    let mut postponed = SortedSet::new();
     for _ in 0..ROUNDS {
         let due = std::mem::take(&mut state.checks.aliases.due);
         if state.checks.aliases.of.is_empty() || due.is_empty() {
             break;
         }
-        let all = &state.checks.aliases.of;
-        let followers: Vec<(ServiceId, CheckId)> = if due.iter().any(ServiceId::is_empty) {
-            all.iter().cloned().collect()
-        } else {
-            due.iter()
-                .flat_map(|target| {
-                    checks_of(all, target)
-                        .into_iter()
-                        .map(|id| (target.clone(), id))
-                })
-                .collect()
-        };
-        for (target, id) in followers {
+        for (target, id) in aliases_of(state, &due) {
             let is_critical = state
                 .checks
                 .get(&id)
                 .is_some_and(|check| check.row.status == CheckStatus::Critical);
             let follows_nothing = is_critical && !state.services.contains_key(&target);
             if follows_nothing && state.sync.is_unsynced(&Item::Check(id.clone())) {
-                later.insert(target);
+                postponed.insert(target);
                 continue;
             }
             let (status, output) = judge(state, &target);
             run::follow(state, &id, status, output);
         }
     }
-    state.checks.aliases.due = later;
+    state.checks.aliases.due = postponed;
+}
+
+/// Lists the alias checks that follow the changed services, each with the service that it follows.
+/// The empty id stands for the node, whose checks affect every alias.
+fn aliases_of(state: &State, changed: &SortedSet<ServiceId>) -> Vec<(ServiceId, CheckId)> {
+    let all = &state.checks.aliases.of;
+    if changed.iter().any(ServiceId::is_empty) {
+        return all.iter().cloned().collect();
+    }
+    let mut aliases = Vec::new();
+    for target in changed {
+        for id in checks_of(all, target) {
+            aliases.push((target.clone(), id));
+        }
+    }
+    aliases
 }
 
 fn judge(state: &State, target: &ServiceId) -> (CheckStatus, String) {
@@ -68,8 +74,8 @@ fn judge(state: &State, target: &ServiceId) -> (CheckStatus, String) {
     let checks = |id: CheckId| state.checks.get(&id);
     // An alias check that belongs to the node does not count as a check of the node. It would count
     // for itself too, and stay critical forever.
-    let follows = |check: &&Check| matches!(check.plan.run, Run::Alias(_) | Run::Follow(..));
-    let of_node = of_node.filter_map(checks).filter(|check| !follows(check));
+    let is_alias = |check: &&Check| matches!(check.plan.run, Run::Alias(_) | Run::Follow(..));
+    let of_node = of_node.filter_map(checks).filter(|check| !is_alias(check));
     worst(
         of_target
             .filter_map(checks)

@@ -17,7 +17,7 @@ use crate::settings::Settings;
 /// The proxies that expose checks, and the ports of these checks.
 #[derive(Debug, Default)]
 pub(crate) struct Exposes {
-    /// The service and the host of each proxy.
+    /// Maps each proxy's id to the service whose checks it exposes, and to the proxy's host.
     pub proxies: SortedMap<ServiceId, (ServiceId, String)>,
     /// The port of each exposed check.
     pub ports: SortedMap<CheckId, u16>,
@@ -33,24 +33,25 @@ pub(crate) struct Listener {
 }
 
 impl Exposes {
-    /// A service was registered, deregistered or changed.
+    /// Updates the list of proxies after a service was registered, changed or deregistered.
     pub fn service_changed(
         &mut self,
         id: &ServiceId,
         service: Option<&Service>,
         settings: &Settings,
     ) {
-        let now = service.and_then(|service| exposes(service, settings));
-        if self.proxies.get(id) != now.as_ref() {
+        let exposed = service.and_then(|service| exposes(service, settings));
+        if self.proxies.get(id) != exposed.as_ref() {
             self.is_due = true;
-            match now {
-                Some(now) => self.proxies.insert(id.clone(), now),
+            match exposed {
+                Some(exposed) => self.proxies.insert(id.clone(), exposed),
                 None => self.proxies.remove(id),
             };
         }
     }
 
-    /// A check of a service was registered or deregistered.
+    /// Notes that a check of this service was added or removed. If a proxy exposes the service's
+    /// checks, the listeners must be assigned again.
     pub fn check_moved(&mut self, service: &ServiceId) {
         if !self.is_due {
             self.is_due = self
@@ -69,14 +70,14 @@ fn exposes(service: &Service, settings: &Settings) -> Option<(ServiceId, String)
         .proxy
         .as_ref()
         .filter(|proxy| proxy.expose.checks)?;
-    let of = proxy.destination_service_id.as_str();
-    if service.row.kind != KIND_CONNECT_PROXY || of.is_empty() {
+    let destination = proxy.destination_service_id.as_str();
+    if service.row.kind != KIND_CONNECT_PROXY || destination.is_empty() {
         return None;
     }
-    Some((of.into(), service.host(settings).to_owned()))
+    Some((destination.into(), service.host(settings).to_owned()))
 }
 
-/// The probe with the listener as its target.
+/// Redirects a probe to the proxy's listener, if the check has one.
 pub(crate) fn via_listener(spec: &Arc<ProbeSpec>, listener: Option<&Listener>) -> Arc<ProbeSpec> {
     let Some(Listener { host, port }) = listener else {
         return spec.clone();
@@ -95,21 +96,21 @@ pub(crate) fn via_listener(spec: &Arc<ProbeSpec>, listener: Option<&Listener>) -
     }
 }
 
-/// What the proxy must open for a check; none if the check is not exposed.
+/// The path and ports that the proxy must expose for a check, or `None` if the check is not
+/// exposed.
 pub(crate) fn path_of(check: &super::Check) -> Option<ExposePath> {
-    let (listener, super::plan::Run::Probe(probe)) = (check.listener.as_ref()?, &check.plan.run)
-    else {
+    let listener = check.listener.as_ref()?;
+    let super::plan::Run::Probe(probe) = &check.plan.run else {
         return None;
     };
     let (protocol, path) = match &*probe.spec {
         ProbeSpec::Http(http) => {
-            let rest = http.url.split_once("://")?.1.split(['?', '#']).next()?;
-            (
-                "http",
-                rest.find('/')
-                    .and_then(|from| rest.get(from..))
-                    .unwrap_or("/"),
-            )
+            let (_, after_scheme) = http.url.split_once("://")?;
+            let host_and_path = after_scheme.split(['?', '#']).next()?;
+            let path = host_and_path
+                .find('/')
+                .and_then(|start| host_and_path.get(start..));
+            ("http", path.unwrap_or("/"))
         }
         _ => ("http2", "/grpc.health.v1.Health/Check"),
     };
@@ -122,7 +123,7 @@ pub(crate) fn path_of(check: &super::Check) -> Option<ExposePath> {
     })
 }
 
-/// A URL with another host and port.
+/// Replaces the host and port of a URL with `target`.
 fn at_host(url: &str, target: &str) -> String {
     let Some((scheme, rest)) = url.split_once("://") else {
         return url.to_owned();

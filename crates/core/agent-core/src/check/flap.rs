@@ -11,9 +11,9 @@ pub struct FlapSettings {
     pub penalty: u32,
     /// The time in which the points halve.
     pub half_life: Duration,
-    /// The most points of a check. It bounds how long a check can be held.
+    /// The maximum number of points that a check can have. It bounds how long a check can be held.
     pub ceiling: u32,
-    /// A check with more points is held.
+    /// A check with more points than this is held at its worse status.
     pub suppress: u32,
     /// A held check with this many points or fewer is released.
     pub reuse: u32,
@@ -30,10 +30,10 @@ impl FlapSettings {
     };
 }
 
-/// The points of one check.
+/// The penalty points that one check has accumulated.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Flap {
-    /// Thousandths of a point, at `at`.
+    /// The check's points at the time `at`, in thousandths of a point.
     milli: u64,
     at: Duration,
     /// True while the check is held.
@@ -44,13 +44,13 @@ pub(crate) struct Flap {
 const MILLI: u64 = 1000;
 
 impl Flap {
-    /// Points at `now`.
+    /// The points that remain at `now`, after decay.
     pub fn points(&self, now: Duration, settings: &FlapSettings) -> u32 {
         let milli = decayed(self.milli, now.saturating_sub(self.at), settings.half_life);
         u32::try_from(milli / MILLI).unwrap_or(u32::MAX)
     }
 
-    /// Adds the penalty of a change; true if the check is held from now on.
+    /// Adds the penalty for a change of status. Returns true if this change starts a hold.
     pub fn changed(&mut self, now: Duration, settings: &FlapSettings) -> bool {
         let milli = decayed(self.milli, now.saturating_sub(self.at), settings.half_life);
         let ceiling = u64::from(settings.ceiling) * MILLI;
@@ -61,7 +61,7 @@ impl Flap {
         self.is_held && !was_held
     }
 
-    /// The time until the points are down to `reuse`; zero if they are.
+    /// The time until the points have decayed to `reuse`, or zero if they already have.
     pub fn reuse_in(&self, now: Duration, settings: &FlapSettings) -> Duration {
         let milli = decayed(self.milli, now.saturating_sub(self.at), settings.half_life);
         time_until(milli, u64::from(settings.reuse) * MILLI, settings.half_life)
@@ -133,7 +133,7 @@ mod tests {
         assert!(!flap.changed(secs(0), &SETTINGS));
         assert!(!flap.changed(secs(1), &SETTINGS));
         assert!(flap.changed(secs(2), &SETTINGS));
-        // It is held once, however often it changes.
+        // Only the change that starts a hold reports it, however many changes follow.
         for _ in 0..100 {
             assert!(!flap.changed(secs(3), &SETTINGS));
         }

@@ -17,13 +17,13 @@ pub(crate) struct History {
     /// The number of results since the registration.
     pub results: u64,
     pub last: Option<LastRun>,
-    /// Successes in a row; thresholds do not matter.
+    /// The number of consecutive successes, counted independently of the thresholds.
     pub successes: u32,
-    /// Failures in a row; thresholds do not matter.
+    /// The number of consecutive failures, counted independently of the thresholds.
     pub failures: u32,
-    /// Changes of status by results. The first result does not count.
+    /// How often a result has changed the status. The first result does not count.
     pub transitions: u64,
-    /// For an alias of another node: the indexes of the last read.
+    /// If the check is an alias of another node, the indexes of the last read of that node.
     pub seen: SeenIndexes,
     /// True if the output of the last probe ended with a note about its proxy.
     pub had_note: bool,
@@ -34,13 +34,14 @@ pub(crate) struct History {
 pub(crate) enum RunState {
     #[default]
     Idle,
-    /// It is due, and waits because too many other probes run.
+    /// The check is due, but waits because too many other probes are running.
     Queued { due: Duration },
-    /// Its probe is under way.
+    /// The check's probe is under way.
     Running { due: Duration, began: Duration },
 }
 
-/// What the checks without a known status wait for: see `inherit.rs`.
+/// The progress of taking over check statuses from a Consul agent that this agent replaces. Each
+/// set holds the checks whose status is still unknown. See `inherit.rs`.
 #[derive(Debug, Default)]
 pub(crate) enum Inheritance {
     #[default]
@@ -60,7 +61,7 @@ pub(crate) struct LastRun {
 }
 
 impl History {
-    /// Counts a result; true if it is the first.
+    /// Counts a result. Returns true if it is the check's first.
     pub fn count(&mut self, found: &CheckStatus) -> bool {
         self.results = self.results.saturating_add(1);
         if is_failure(found) {

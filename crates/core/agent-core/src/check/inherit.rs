@@ -1,7 +1,7 @@
 //! An agent that replaces Consul's on a node does not find the status of most checks on disk. They
 //! would begin as critical, and take healthy services out of discovery. So each one begins with its
-//! status in the catalog. Checks that the catalog lacks run first: the agent's token may not
-//! read every service.
+//! status in the catalog. A check may be missing there, because the agent's token may not be
+//! allowed to read every service. Such checks run before anything is written.
 //!
 //! Invariant: nothing is written to the catalog until each check has a status, or the wait ends.
 
@@ -18,12 +18,14 @@ use crate::journal::Line;
 use crate::schedule::timer_queue::Timer;
 use crate::state::State;
 
-/// How long first results may delay all writes: the default timeout of a probe.
+/// How long the wait for first results may delay writes to the catalog. This equals the default
+/// timeout of a probe.
 const RESULTS_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The first probes wait this long, because their target may be a port of this agent.
 const FIRST_RUN_AT: Duration = INTERVAL_MIN;
 
-/// Notes the checks whose status is unknown. A TTL check knows its own if it is among `saved`.
+/// Starts to inherit statuses, by recording the checks whose status is unknown. The status of a TTL
+/// check is known if the check is in `saved`.
 pub(crate) fn begin(state: &mut State, saved: &SortedSet<CheckId>) {
     let mut unknown = SortedSet::new();
     for (id, check) in state.checks.by_id() {
@@ -48,7 +50,8 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     let mut unknown = std::mem::take(unknown);
     unknown.retain(|id| state.checks.get(id).is_some_and(lacks_result));
     for id in &unknown {
-        // A read of another node may have failed only because no server was known yet.
+        // An alias of another node reads it again now, because its first read may have failed only
+        // for lack of a known server.
         if state
             .checks
             .get(id)
@@ -60,12 +63,16 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
                 .set(Timer::Follow(id.clone()), state.now);
         }
     }
+
     for row in &snapshot.checks {
-        if unknown.remove(&row.id) {
+        let was_unknown = unknown.remove(&row.id);
+        if was_unknown {
             run::inherit(state, &row.id, row.status.clone(), row.output.clone());
         }
     }
-    // Only its program can tell the status of a TTL check.
+
+    // Do not wait for TTL checks: the agent cannot run them, and only their programs report a
+    // status.
     let is_ttl = |check: &Check| matches!(check.plan.run, Run::Ttl(_));
     unknown.retain(|id| !state.checks.get(id).is_some_and(is_ttl));
     for timer in unknown.iter().cloned().map(Timer::Run) {
@@ -83,14 +90,13 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     state.inheritance = Inheritance::AwaitsResults(unknown);
 }
 
-/// Ends the wait once the last of the checks has a result.
+/// Resumes writes to the catalog once every check with an unknown status has a result.
 pub(crate) fn count_results(state: &mut State) {
     let Inheritance::AwaitsResults(unknown) = &mut state.inheritance else {
         return;
     };
-    while unknown
-        .first()
-        .is_some_and(|id| !state.checks.get(id).is_some_and(lacks_result))
+    while let Some(id) = unknown.first()
+        && !state.checks.get(id).is_some_and(lacks_result)
     {
         unknown.pop_first();
     }

@@ -17,26 +17,22 @@ use crate::state::State;
 
 /// Assigns a listener to each exposed check, and removes it from the others.
 pub(crate) fn assign_listeners(state: &mut State) {
-    if !std::mem::take(&mut state.checks.exposes.is_due) {
+    if !state.checks.exposes.is_due {
         return;
     }
+    state.checks.exposes.is_due = false;
+
     let exposed = checks_to_expose(state);
     let mut ports = std::mem::take(&mut state.checks.exposes.ports);
     for (id, _) in ports.remove_if(|id, _| !exposed.contains_key(id)) {
         set_listener(state, &id, None);
     }
+
     let mut used: SortedSet<u16> = ports.values().copied().collect();
     for (id, host) in exposed {
         let current_port = ports.get(&id).copied();
-        let free = || {
-            state
-                .settings
-                .proxy_ports
-                .expose
-                .clone()
-                .find(|port| !used.contains(port))
-        };
-        let Some(port) = current_port.or_else(free) else {
+        let mut range = state.settings.proxy_ports.expose.clone();
+        let Some(port) = current_port.or_else(|| range.find(|port| !used.contains(port))) else {
             state
                 .effects
                 .push(Effect::Note(Note::NotExposed { check: id.clone() }));

@@ -36,9 +36,11 @@ use crate::service::Service;
 pub(crate) struct Check {
     pub persisted: PersistedCheck,
     pub plan: CheckPlan,
-    /// The number of its registration. A result for an earlier registration is dropped.
+    /// A number that is unique to this registration of the check. A probe result with an earlier
+    /// generation is dropped.
     pub generation: u64,
-    /// The status by its results. The status in the row differs only while the check is held.
+    /// The status according to the check's results. The published status in `row` differs from it
+    /// only while flap damping holds the check.
     pub judged: CheckStatus,
     pub streak: Streak,
     pub stage: Stage,
@@ -47,7 +49,7 @@ pub(crate) struct Check {
     /// True once `deregister_critical_service_after` is over: if the next run fails, the service is
     /// removed.
     pub is_last_chance: bool,
-    /// True if a configuration file declares it. Such a check is not saved.
+    /// True if a configuration file declares the check. Its definition is then not saved to disk.
     pub is_declared: bool,
     /// The listener of the proxy that exposes the check, if there is one.
     pub listener: Option<Listener>,
@@ -59,13 +61,13 @@ pub(crate) struct Check {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct PersistedCheck {
     pub definition: CheckDefinition,
-    /// Its service, empty for a check of the node.
+    /// The check's service, or the empty id for a check of the node.
     pub service: ServiceId,
-    /// True if it is part of its service's definition.
+    /// True if the check was registered as part of its service's definition.
     pub within_service: bool,
     /// True for the check that puts its service or node into maintenance.
     pub maintenance: bool,
-    /// The token that registered it, unless that of its service did.
+    /// The token that registered the check. It is anonymous if the check uses its service's token.
     #[serde(default, skip_serializing_if = "Caller::is_anonymous")]
     pub token: Caller,
 }
@@ -73,29 +75,32 @@ pub(crate) struct PersistedCheck {
 /// The phase of a check that runs probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// It has not run yet.
+    /// The check has not run yet.
     New,
-    /// Its definition has no target, and its service may not listen yet: it runs often, and
-    /// failures do not lead to removal.
+    /// The check's definition has no target, and its service may not be listening yet. In this
+    /// phase the check runs often, and failures do not lead to the removal of the service.
     Starting {
         /// The end of this phase.
         until: Duration,
     },
-    /// It runs at its interval.
+    /// The check runs at its configured interval.
     Steady,
 }
 
 impl Check {
-    /// True if its definition has no target, so that it runs often at first.
+    /// True if the check's definition has no target. Such a check probes its service's address,
+    /// and runs often at first.
     pub fn is_eager(&self) -> bool {
         matches!(&self.plan.run, Run::Probe(probe) if probe.eager)
     }
 
-    /// How long it may be critical before its service is removed, if the service is ever removed.
+    /// How long the check may be critical before its service is removed. `None` means never.
     pub fn remove_after(&self) -> Option<Duration> {
-        self.plan
-            .remove_after
-            .filter(|_| !self.persisted.service.is_empty())
+        let is_node_check = self.persisted.service.is_empty();
+        if is_node_check {
+            return None;
+        }
+        self.plan.remove_after
     }
 
     /// Copies the name and tags of the service to the row. Only a registration of the check does
@@ -108,16 +113,16 @@ impl Check {
         row.service_tags.clone_from(&service.row.tags);
     }
 
-    /// True if the catalog's row equals ours. The copied fields of the service are ignored, and so
-    /// is the output while its change waits.
-    pub fn is_synced(&self, in_catalog: &CheckRow, output_waits: bool) -> bool {
+    /// True if the catalog's row equals the local row. The fields copied from the service are
+    /// ignored, and so is the output if `ignores_output` is set.
+    pub fn is_synced(&self, in_catalog: &CheckRow, ignores_output: bool) -> bool {
         let mut desired = self.row.as_ref().clone();
         desired.node = in_catalog.node.clone();
         desired.create_index = in_catalog.create_index;
         desired.modify_index = in_catalog.modify_index;
         desired.service_name = in_catalog.service_name.clone();
         desired.service_tags.clone_from(&in_catalog.service_tags);
-        if output_waits {
+        if ignores_output {
             desired.output.clone_from(&in_catalog.output);
         }
         desired == *in_catalog

@@ -23,7 +23,7 @@ use crate::error::RequestError;
 pub(crate) struct CheckPlan {
     pub name: String,
     pub notes: String,
-    /// The kind as Consul names it.
+    /// The check's type in Consul's API, such as `http` or `ttl`.
     pub kind: &'static str,
     pub run: Run,
     /// The interval as text for clients.
@@ -32,20 +32,20 @@ pub(crate) struct CheckPlan {
     pub timeout: String,
     pub thresholds: Thresholds,
     pub output_bytes_max: usize,
-    /// How long it may be critical before its service is removed.
+    /// How long the check may be critical before its service is removed.
     pub remove_after: Option<Duration>,
 }
 
 /// How a check gets its status.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Run {
-    /// By probes.
+    /// The agent runs a probe at an interval.
     Probe(ProbePlan),
-    /// By updates of a client, at least this often.
+    /// A client must report the status at least this often.
     Ttl(Duration),
-    /// By the checks of another service.
+    /// The status follows the checks of another service on this agent.
     Alias(ServiceId),
-    /// By the checks of another node in the catalog.
+    /// The status follows the checks of another node, which are read from the catalog.
     Follow(NodeName, ServiceId),
     /// The status never changes.
     #[default]
@@ -65,14 +65,14 @@ pub(crate) struct ProbePlan {
 /// Where a check is registered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckScope<'a> {
-    /// The host and port of its service for clients, if it has a port.
+    /// The `host:port` that the check's service advertises, if the service has a port.
     pub target: Option<&'a str>,
-    /// True if it is part of a service's definition. Durations that it omits are then empty texts
-    /// for clients.
+    /// True if the check is part of a service's definition. The API then shows an omitted interval
+    /// or timeout as an empty string.
     pub within_service: bool,
 }
 
-/// The limits of the agent's configuration.
+/// The limits that the agent's configuration sets for checks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckLimits {
     /// The error for scripts, if the agent does not allow them.
@@ -104,54 +104,54 @@ enum CheckKind {
 }
 
 impl CheckKind {
-    /// The kind of a definition, with its name in Consul.
+    /// The kind of check that a definition describes, with its name in Consul's API.
     fn of(check: &CheckDefinition) -> Option<(CheckKind, &'static str)> {
-        let has_args = |args: &Option<Vec<String>>| args.as_ref().is_some_and(|a| !a.is_empty());
+        let has_args =
+            |args: &Option<Vec<String>>| args.as_ref().is_some_and(|args| !args.is_empty());
         let is_alias = !check.alias_node.is_empty() || !check.alias_service.is_empty();
-        let named = [
-            (!check.grpc.is_empty(), CheckKind::Grpc, "grpc"),
-            (!check.http.is_empty(), CheckKind::Http, "http"),
-            (check.ttl > GoDuration::ZERO, CheckKind::Ttl, "ttl"),
-            (!check.tcp.is_empty(), CheckKind::Tcp, "tcp"),
-            (!check.udp.is_empty(), CheckKind::Udp, "udp"),
-            (is_alias, CheckKind::Alias, "alias"),
-            (
-                !check.docker_container_id.is_empty(),
-                CheckKind::Docker,
-                "docker",
-            ),
-            (
-                has_args(&check.args) || has_args(&check.script_args),
-                CheckKind::Script,
-                "script",
-            ),
-            (!check.h2ping.is_empty(), CheckKind::H2ping, "h2ping"),
-            (
-                !check.os_service.is_empty(),
-                CheckKind::OsService,
-                "os_service",
-            ),
-        ];
-        named
-            .into_iter()
-            .find_map(|(is, kind, name)| is.then_some((kind, name)))
+        if !check.grpc.is_empty() {
+            Some((CheckKind::Grpc, "grpc"))
+        } else if !check.http.is_empty() {
+            Some((CheckKind::Http, "http"))
+        } else if check.ttl > GoDuration::ZERO {
+            Some((CheckKind::Ttl, "ttl"))
+        } else if !check.tcp.is_empty() {
+            Some((CheckKind::Tcp, "tcp"))
+        } else if !check.udp.is_empty() {
+            Some((CheckKind::Udp, "udp"))
+        } else if is_alias {
+            Some((CheckKind::Alias, "alias"))
+        } else if !check.docker_container_id.is_empty() {
+            Some((CheckKind::Docker, "docker"))
+        } else if has_args(&check.args) || has_args(&check.script_args) {
+            Some((CheckKind::Script, "script"))
+        } else if !check.h2ping.is_empty() {
+            Some((CheckKind::H2ping, "h2ping"))
+        } else if !check.os_service.is_empty() {
+            Some((CheckKind::OsService, "os_service"))
+        } else {
+            None
+        }
     }
 }
 
-/// The plan of a definition. Errors lack the prefix `Invalid check: `.
+/// Validates a definition and builds its plan. Errors lack the prefix `Invalid check: `.
 ///
 /// # Errors
-/// The same as Consul's, with one exception: a check with an interval and no target, whose service
-/// has a port, is a TCP check of the service's address.
+/// Refuses the definitions that Consul refuses, with one exception: a check with an interval and no
+/// target, whose service has a port, becomes a TCP check of the service's address.
 pub(crate) fn plan(
     check: &CheckDefinition,
     scope: CheckScope<'_>,
     allowed: CheckLimits,
 ) -> Result<CheckPlan, RequestError> {
     let kind = CheckKind::of(check);
-    let target = scope
-        .target
-        .filter(|_| kind.is_none() && check.interval > GoDuration::ZERO);
+    let probes_its_service = kind.is_none() && check.interval > GoDuration::ZERO;
+    let target = if probes_its_service {
+        scope.target
+    } else {
+        None
+    };
     refuse_contradictions(check, kind.is_some() || target.is_some())?;
     let (kind, run) = match (kind, target) {
         (None, Some(target)) => {
@@ -164,6 +164,7 @@ pub(crate) fn plan(
         (Some((kind, name)), _) => (name, run(check, kind, allowed)?),
         (None, None) => return Err(invalid(messages::CHECK_NEEDS_TTL)),
     };
+
     let text = |span: GoDuration| match span {
         GoDuration::ZERO if scope.within_service => String::new(),
         other => other.to_string(),
@@ -189,39 +190,42 @@ pub(crate) fn plan(
     })
 }
 
-/// The values of a definition that its plan has replaced.
-pub(crate) fn adjustments(
-    id: &CheckId,
-    given: &CheckDefinition,
-    plan: &CheckPlan,
-) -> impl Iterator<Item = Note> {
+/// Returns a log note for each value of a definition that its plan had to raise or lower.
+pub(crate) fn adjustments(id: &CheckId, given: &CheckDefinition, plan: &CheckPlan) -> Vec<Note> {
+    let mut notes = Vec::new();
+
     let configured = given.interval.to_std();
-    let interval = match plan.run {
-        Run::Probe(ProbePlan { every, .. }) if configured < every => Some(Note::IntervalRaised {
+    if let Run::Probe(ProbePlan { every, .. }) = plan.run
+        && configured < every
+    {
+        notes.push(Note::IntervalRaised {
             check: id.clone(),
             configured,
             every,
-        }),
-        _ => None,
-    };
+        });
+    }
+
     let configured_bytes = given.output_max_size;
     let used_bytes = plan.output_bytes_max;
-    let output =
-        (usize::try_from(configured_bytes).is_ok_and(|bytes| bytes > used_bytes)).then(|| {
-            Note::OutputLimitLowered {
-                check: id.clone(),
-                configured_bytes,
-                used_bytes,
-            }
+    if usize::try_from(configured_bytes).is_ok_and(|bytes| bytes > used_bytes) {
+        notes.push(Note::OutputLimitLowered {
+            check: id.clone(),
+            configured_bytes,
+            used_bytes,
         });
+    }
+
     let configured = given.deregister_critical_service_after.to_std();
-    let removal =
-        (plan.remove_after.filter(|used| configured < *used)).map(|used| Note::RemovalDelayed {
+    if let Some(used) = plan.remove_after
+        && configured < used
+    {
+        notes.push(Note::RemovalDelayed {
             check: id.clone(),
             configured,
             used,
         });
-    [interval, output, removal].into_iter().flatten()
+    }
+    notes
 }
 
 fn refuse_contradictions(check: &CheckDefinition, has_kind: bool) -> Result<(), RequestError> {
@@ -231,13 +235,13 @@ fn refuse_contradictions(check: &CheckDefinition, has_kind: bool) -> Result<(), 
         ttl: GoDuration::ZERO,
         ..check.clone()
     };
-    let is_timed = !matches!(
+    let needs_interval = !matches!(
         CheckKind::of(&without_ttl),
         None | Some((CheckKind::Alias, _))
     );
     let text = if has_interval && has_ttl {
         messages::CHECK_INTERVAL_AND_TTL
-    } else if is_timed && !has_interval {
+    } else if needs_interval && !has_interval {
         messages::CHECK_NEEDS_INTERVAL
     } else if !has_kind {
         messages::CHECK_NEEDS_TTL
@@ -256,8 +260,9 @@ fn run(
     kind: CheckKind,
     allowed: CheckLimits,
 ) -> Result<Run, RequestError> {
-    if let (CheckKind::Docker | CheckKind::Script, Some(why)) = (kind, allowed.scripts_refused) {
-        return Err(RequestError::Refused(why.to_owned()));
+    let is_program = matches!(kind, CheckKind::Docker | CheckKind::Script);
+    if is_program && let Some(message) = allowed.scripts_refused {
+        return Err(RequestError::Refused(message.to_owned()));
     }
     let spec = match kind {
         CheckKind::Ttl => return Ok(Run::Ttl(check.ttl.to_std())),
@@ -361,7 +366,7 @@ fn positive(span: GoDuration) -> Option<Duration> {
     (span > GoDuration::ZERO).then(|| span.to_std())
 }
 
-/// A threshold. Negative values count as 0, values above `u32::MAX` as `u32::MAX`.
+/// Converts a threshold to `u32`. Negative values become 0, and larger ones saturate.
 fn count(threshold: i64) -> u32 {
     u32::try_from(threshold.max(0)).unwrap_or(u32::MAX)
 }

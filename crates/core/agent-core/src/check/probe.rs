@@ -11,13 +11,13 @@ use tribune_state::ids::CheckId;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeRequest {
     pub check: CheckId,
-    /// The check's registration. A result for an earlier one is dropped.
+    /// Identifies the check's current registration, so that a result for an earlier one is dropped.
     pub generation: u64,
     /// What the probe does.
     pub spec: Arc<ProbeSpec>,
-    /// How long it may take.
+    /// How long the probe may take.
     pub timeout: Duration,
-    /// The most bytes of the response to keep.
+    /// The maximum number of bytes to keep of the response.
     pub output_bytes_max: usize,
 }
 
@@ -50,12 +50,12 @@ pub enum ProbeSpec {
 }
 
 impl ProbeSpec {
-    /// True if it starts a program. Only a few programs run at a time.
+    /// True if the probe starts a program. Only a few programs may run at a time.
     pub(crate) fn is_program(&self) -> bool {
         matches!(self, ProbeSpec::Script(_) | ProbeSpec::Docker(_))
     }
 
-    /// The port that it connects to, if it connects to one.
+    /// The port that the probe connects to, if it connects to one.
     pub(crate) fn port(&self) -> Option<u16> {
         let (authority, default) = match self {
             ProbeSpec::Http(probe) => {
@@ -72,9 +72,9 @@ impl ProbeSpec {
             ProbeSpec::Udp(address) => (address.as_str(), None),
             ProbeSpec::Script(_) | ProbeSpec::Docker(_) => return None,
         };
-        // The colons of an IPv6 address are in brackets.
-        let after = authority.rsplit(']').next()?;
-        after
+        // Skip an IPv6 address, whose colons are inside brackets.
+        let after_brackets = authority.rsplit(']').next()?;
+        after_brackets
             .rsplit_once(':')
             .map_or(default, |(_, port)| port.parse().ok())
     }
@@ -87,12 +87,10 @@ pub struct HttpProbe {
     pub url: String,
     /// The method; never empty.
     pub method: String,
-    /// Headers by name; `Host` names the host.
+    /// The request headers by name. A `Host` header overrides the host from the URL.
     pub headers: BTreeMap<String, Vec<String>>,
     pub body: String,
-    /// True to follow redirects.
     pub follow_redirects: bool,
-    /// The TLS settings.
     pub tls: TlsProbe,
 }
 
@@ -125,7 +123,7 @@ pub struct DockerProbe {
     pub args: Vec<String>,
 }
 
-/// The TLS settings.
+/// The TLS settings of one check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsProbe {
     /// The server name to send and verify; empty for the host's name.

@@ -20,7 +20,8 @@ use crate::input::{FollowResult, FollowedNode, SeenIndexes};
 use crate::schedule::timer_queue::Timer;
 use crate::state::State;
 
-/// The shortest time between two reads of one node. Any change of its checks ends the wait.
+/// The shortest time between two reads of one node. Without it, a node whose checks change often
+/// would be read again after every change.
 const READ_STEP: Duration = Duration::from_secs(1);
 /// The wait after a failed read: as long as Consul uses a cached answer.
 const RETRY: Duration = Duration::from_secs(15);
@@ -50,7 +51,7 @@ pub(crate) fn on_due(state: &mut State, id: &CheckId) {
     state.effects.push(Effect::Follow(Box::new(follow)));
 }
 
-/// The node has been read.
+/// Updates an alias check with the result of reading its node, and schedules the next read.
 pub(crate) fn on_followed(state: &mut State, followed: FollowResult) {
     let id = followed.check;
     let now = state.now;
@@ -73,11 +74,11 @@ pub(crate) fn on_followed(state: &mut State, followed: FollowResult) {
             let (status, output) = judge(&found, &node, &service);
             (status, output, now.max(began + READ_STEP))
         }
-        Err(why) => {
+        Err(error) => {
             check.history.seen = SeenIndexes::default();
             (
                 CheckStatus::Critical,
-                messages::alias_not_read(node.as_str(), &why),
+                messages::alias_not_read(node.as_str(), &error),
                 now + RETRY,
             )
         }
@@ -91,10 +92,10 @@ fn judge(found: &FollowedNode, node: &NodeName, service: &ServiceId) -> (CheckSt
         let text = messages::alias_service_unknown(service.as_str(), node.as_str());
         return (CheckStatus::Critical, text);
     }
-    let concerns = |of: &ServiceId| of.is_empty() || of == service;
+    let is_relevant = |owner: &ServiceId| owner.is_empty() || owner == service;
     let checks = found
         .checks
         .iter()
-        .filter(|check| concerns(&check.service_id));
+        .filter(|check| is_relevant(&check.service_id));
     worst(checks.map(AsRef::as_ref))
 }

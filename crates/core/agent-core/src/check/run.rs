@@ -17,7 +17,7 @@ use tribune_state::ids::{CheckId, ServiceId};
 use crate::check::history::{LastRun, RunState, is_failure};
 use crate::check::plan::{ProbePlan, Run};
 use crate::check::probe::ProbeRequest;
-use crate::check::{Stage, expose};
+use crate::check::{Check, Stage, expose};
 use crate::effect::{Effect, Note};
 use crate::input::ProbeResult;
 use crate::register;
@@ -35,9 +35,9 @@ const FIRST_RUN_WAIT_MAX: Duration = Duration::from_secs(8);
 /// The earliest start of the first run, if the interval is longer than this. Programs register
 /// themselves before they listen, and the run after a premature one may be hours away.
 const FIRST_RUN_WAIT_MIN: Duration = Duration::from_secs(5);
-/// The text that a probe may add to the output, above the limit of the check.
+/// How many bytes a probe's own wording may add to the output, on top of the check's output limit.
 const PROBE_TEXT_BYTES: usize = 4096;
-/// If a timer is later than this, the machine was suspended.
+/// If a timer fires more than this much too late, the agent assumes that the machine was suspended.
 const SUSPENDED_AFTER: Duration = Duration::from_secs(1);
 
 /// Starts a check that was just registered, or that has a new target.
@@ -56,7 +56,8 @@ pub(crate) fn begin(state: &mut State, id: &CheckId) {
             return;
         }
         Run::Probe(probe) => {
-            // Random, so that a thousand checks of one file do not run at the same moment.
+            // The first run starts at a random time, so that a thousand checks from one file do not
+            // all run at the same moment.
             let every = probe.every;
             check.stage = Stage::New;
             let spread = FIRST_RUN_WAIT_MAX - FIRST_RUN_WAIT_MIN;
@@ -84,15 +85,18 @@ pub(crate) fn begin(state: &mut State, id: &CheckId) {
 /// Runs the failing TCP checks of a service at once.
 pub(crate) fn hurry(state: &mut State, service: &ServiceId) {
     for id in state.checks.of_service(service) {
-        if state.checks.get(&id).is_some_and(|check| {
-            check.judged == CheckStatus::Critical && !check.persisted.definition.tcp.is_empty()
-        }) {
+        if state.checks.get(&id).is_some_and(is_failing_tcp_check) {
             state.schedule.timers.set(Timer::Run(id), state.now);
         }
     }
 }
 
-/// Runs the probes of the proxies whose notes change at once, so that the catalog learns of it.
+fn is_failing_tcp_check(check: &Check) -> bool {
+    check.judged == CheckStatus::Critical && !check.persisted.definition.tcp.is_empty()
+}
+
+/// Immediately runs the probes of each proxy whose note differs in `notes`. A note is part of a
+/// probe's output, so this gets the new note into the catalog quickly.
 pub(crate) fn renew_notes(state: &mut State, notes: &BTreeMap<ServiceId, String>) {
     let known = &state.proxies.notes;
     let changed = known
@@ -110,18 +114,16 @@ pub(crate) fn renew_notes(state: &mut State, notes: &BTreeMap<ServiceId, String>
     }
 }
 
-/// A client has registered this check again: restart the timers of its removal and its TTL.
+/// Restarts the removal timer and the TTL timer of a check that has just been registered.
 pub(crate) fn renew(state: &mut State, id: &CheckId) {
     let Some(check) = state.checks.get(id) else {
         return;
     };
     let remove = Timer::Remove(id.clone());
-    match check
-        .remove_after()
-        .filter(|_| check.judged == CheckStatus::Critical)
-    {
-        Some(after) => state.schedule.timers.set(remove, state.now + after),
-        None => state.schedule.timers.remove(&remove),
+    let is_critical = check.judged == CheckStatus::Critical;
+    match check.remove_after() {
+        Some(after) if is_critical => state.schedule.timers.set(remove, state.now + after),
+        _ => state.schedule.timers.remove(&remove),
     }
     if let Run::Ttl(ttl) = check.plan.run {
         state
@@ -134,7 +136,8 @@ pub(crate) fn renew(state: &mut State, id: &CheckId) {
     }
 }
 
-/// A check was due at `due`: request its probe, unless one is under way or too many others are.
+/// Requests the probe of a check that became due at `due`. Does nothing if its last probe is still
+/// under way, and queues the check if too many other probes are running.
 pub(crate) fn on_due(state: &mut State, id: &CheckId, due: Duration) {
     let Some(check) = state.checks.get_mut(id) else {
         return;
@@ -164,10 +167,13 @@ fn start(state: &mut State, id: &CheckId) {
     let Some(check) = state.checks.get_mut(id) else {
         return;
     };
-    let (RunState::Queued { due }, Run::Probe(probe)) = (check.history.run_state, &check.plan.run)
-    else {
+    let RunState::Queued { due } = check.history.run_state else {
         return;
     };
+    let Run::Probe(probe) = &check.plan.run else {
+        return;
+    };
+
     let was_slow = check
         .history
         .last
@@ -178,13 +184,14 @@ fn start(state: &mut State, id: &CheckId) {
         is_slow: was_slow,
     };
     state.schedule.timers.remove(&Timer::Run(id.clone()));
-    if !state
+    let may_start = state
         .schedule
         .limiter
-        .enter((id.clone(), check.generation), lane)
-    {
+        .enter((id.clone(), check.generation), lane);
+    if !may_start {
         return;
     }
+
     check.history.run_state = RunState::Running {
         due,
         began: state.now,
@@ -199,14 +206,15 @@ fn start(state: &mut State, id: &CheckId) {
     state.effects.push(Effect::Probe(Box::new(request)));
 }
 
-/// A probe has ended.
+/// Handles the result of a probe: updates the check's status, schedules its next run, and removes
+/// its service if the check has been critical for too long.
 pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     let id = result.check;
-    if !state
+    let was_running = state
         .schedule
         .limiter
-        .leave(&(id.clone(), result.generation))
-    {
+        .leave(&(id.clone(), result.generation));
+    if !was_running {
         return;
     }
     let now = state.now;
@@ -219,6 +227,7 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     if check.generation != result.generation {
         return;
     }
+
     check.history.run_state = RunState::Idle;
     let late = began.saturating_sub(due) + result.waited;
     let began = began + result.waited;
@@ -229,6 +238,7 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
         took: result.took,
         found,
     });
+
     let Run::Probe(ProbePlan { every, .. }) = check.plan.run else {
         return;
     };
@@ -245,36 +255,41 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
         Stage::New | Stage::Steady => (Stage::Steady, next_due(due, now, every)),
     };
     check.stage = stage;
+
     let thresholds = check.plan.thresholds;
-    let last = check.is_last_chance;
+    let is_last_chance = check.is_last_chance;
     let judged = thresholds.judge(&mut check.streak, &result.status);
     let status = judged.unwrap_or_else(|| check.judged.clone());
+
     let limit = check.plan.output_bytes_max + PROBE_TEXT_BYTES;
     let mut output = cut(result.output, limit);
     let note = state.proxies.notes.get(&check.row.service_id);
-    let has_other_note = note.map_or(check.history.had_note, |note| {
-        !check.row.output.ends_with(note)
-    });
+    let has_note_changed = match note {
+        Some(note) => !check.row.output.ends_with(note),
+        None => check.history.had_note,
+    };
     check.history.had_note = note.is_some();
     if let Some(note) = note {
         output = format!("{output}\n{note}");
     }
+
     let is_critical = status == CheckStatus::Critical;
     state.schedule.timers.set(Timer::Run(id.clone()), next);
     on_judged(state, &id, &result.status, status, output);
-    // Other changes of the output wait before they go to the catalog.
-    if has_other_note {
+    // A changed note about a proxy goes to the catalog at once, unlike other changes of the output.
+    if has_note_changed {
         state.check_changed(&id);
     }
-    if last && has_failed && is_critical {
+    if is_last_chance && has_failed && is_critical {
         remove_service(state, &id);
     } else if has_failed && is_critical && stage == Stage::Steady {
         arm_removal(state, &id);
     }
 }
 
-/// The next due time: one interval after the last due time, so that it does not drift. After a run
-/// that took longer than that, a later multiple, at least half an interval away.
+/// The time at which a check is due next: one interval after the last due time, so that the
+/// schedule does not drift. If that time has passed, this is the first later multiple of the
+/// interval that is at least half an interval away.
 fn next_due(due: Duration, now: Duration, every: Duration) -> Duration {
     if due + every > now {
         return due + every;
@@ -285,16 +300,14 @@ fn next_due(due: Duration, now: Duration, every: Duration) -> Duration {
     u32::try_from(intervals).map_or(now + every, |intervals| due + every * intervals)
 }
 
-/// A status that is not from a probe: from a TTL check's client, from an expired TTL, or from the
-/// checks that an alias check follows. It counts as a run.
+/// Handles a status that does not come from a probe, but from a TTL check's client, an expired TTL,
+/// or the checks that an alias follows. The report counts as a run of the check.
 pub(crate) fn on_report(state: &mut State, id: &CheckId, status: CheckStatus, output: String) {
     if let Some(check) = state.checks.get_mut(id) {
-        let late = Duration::ZERO;
-        let took = Duration::ZERO;
         check.history.last = Some(LastRun {
             began: state.now,
-            late,
-            took,
+            late: Duration::ZERO,
+            took: Duration::ZERO,
             found: status.clone(),
         });
     }
@@ -305,8 +318,8 @@ pub(crate) fn on_report(state: &mut State, id: &CheckId, status: CheckStatus, ou
     }
 }
 
-/// A check has been critical for `deregister_critical_service_after`. If it has a probe, it runs
-/// once more, and only a failure removes the service.
+/// Handles a check that has been critical for `deregister_critical_service_after`. A check with a
+/// probe runs once more, and its service is removed only if that run fails too.
 pub(crate) fn on_removal_due(state: &mut State, id: &CheckId) {
     let Some(check) = state.checks.get_mut(id) else {
         return;
@@ -323,14 +336,17 @@ pub(crate) fn on_removal_due(state: &mut State, id: &CheckId) {
     }
 }
 
-/// The machine was suspended. This time does not count for TTLs and removals.
+/// Postpones TTL and removal timers by the time for which the machine was suspended.
 pub(crate) fn on_suspended(state: &mut State, span: Duration) {
-    let later = pausing(&state.schedule.timers).map(|(timer, at)| (timer.clone(), *at + span));
-    for (timer, at) in later.collect::<Vec<_>>() {
+    let postponed: Vec<_> = pausing(&state.schedule.timers)
+        .map(|(timer, at)| (timer.clone(), *at + span))
+        .collect();
+    for (timer, at) in postponed {
         state.schedule.timers.set(timer, at);
     }
     for check in state.checks.values_mut() {
-        // The time for the start may be over while the last probe of it is still under way.
+        // Extend the starting phase too, unless its time is already over. A check stays in that
+        // phase until its last probe has returned.
         if let Stage::Starting { until } = &mut check.stage
             && *until > state.now
         {
@@ -398,7 +414,7 @@ pub(crate) fn follow(state: &mut State, id: &CheckId, status: CheckStatus, outpu
     on_report(state, id, status, output);
 }
 
-/// Gives a check without a result the status that another agent has found for it.
+/// Sets a check that has no result yet to the status that the replaced Consul agent last found.
 pub(crate) fn inherit(state: &mut State, id: &CheckId, status: CheckStatus, output: String) {
     let Some(check) = state.checks.get_mut(id) else {
         return;
@@ -407,8 +423,8 @@ pub(crate) fn inherit(state: &mut State, id: &CheckId, status: CheckStatus, outp
     publish_status(state, id, output);
 }
 
-/// Counts the result `found`, which leads to `status` by the thresholds, and publishes the status.
-/// A check that changes too often is held from now on.
+/// Counts the raw result `found`, and publishes `status`, which the thresholds have derived from
+/// it. Flap damping starts to hold the check if its status changes too often.
 fn on_judged(
     state: &mut State,
     id: &CheckId,
@@ -425,7 +441,7 @@ fn on_judged(
     if before != check.judged && !is_first {
         check.history.transitions = check.history.transitions.saturating_add(1);
         if let Some(settings) = &state.settings.flap {
-            let is_new = check.flap.changed(now, settings);
+            let is_newly_held = check.flap.changed(now, settings);
             let points = check.flap.points(now, settings);
             if check.flap.is_held {
                 let reuse_at = now + check.flap.reuse_in(now, settings);
@@ -434,7 +450,7 @@ fn on_judged(
                     .timers
                     .set(Timer::Reuse(id.clone()), reuse_at);
             }
-            if is_new {
+            if is_newly_held {
                 state.effects.push(Effect::Note(Note::Held {
                     check: id.clone(),
                     points,
@@ -445,7 +461,8 @@ fn on_judged(
     publish_status(state, id, output);
 }
 
-/// Publishes the status by the results. While the check is held, a worse published status stays.
+/// Publishes the status that the check's results have led to. While flap damping holds the check,
+/// the published status can only get worse.
 fn publish_status(state: &mut State, id: &CheckId, output: String) {
     let Some(check) = state.checks.get_mut(id) else {
         return;
@@ -456,11 +473,10 @@ fn publish_status(state: &mut State, id: &CheckId, output: String) {
     }
     let keeps_worse = check.flap.is_held && severity(&check.row.status) > severity(&check.judged);
     let status = if keeps_worse {
-        &check.row.status
+        check.row.status.clone()
     } else {
-        &check.judged
-    }
-    .clone();
+        check.judged.clone()
+    };
     set_status(state, id, status, output);
 }
 
@@ -475,8 +491,10 @@ fn severity(status: &CheckStatus) -> u8 {
 /// Releases a held check that has been stable for long enough, and publishes its real status.
 pub(crate) fn on_reuse(state: &mut State, id: &CheckId) {
     let now = state.now;
-    let flap = state.settings.flap;
-    let (Some(check), Some(settings)) = (state.checks.get_mut(id), &flap) else {
+    let Some(check) = state.checks.get_mut(id) else {
+        return;
+    };
+    let Some(settings) = &state.settings.flap else {
         return;
     };
     let wait = check.flap.reuse_in(now, settings);
@@ -505,19 +523,23 @@ fn set_status(state: &mut State, id: &CheckId, status: CheckStatus, output: Stri
     } else {
         output
     };
-    let is_other_status = check.row.status != status;
-    if !is_other_status && check.row.output == output {
+    let has_status_changed = check.row.status != status;
+    if !has_status_changed && check.row.output == output {
         return;
     }
-    let has_run = check.history.results == 1 && !matches!(check.plan.run, Run::Alias(_));
+
+    let is_first_result = check.history.results == 1 && !matches!(check.plan.run, Run::Alias(_));
     let row = Arc::make_mut(&mut check.row);
     row.status = status;
     row.output = output;
-    if is_other_status {
+    if has_status_changed {
         state.journal.put_state(id);
     }
-    // A new check is critical before it has run. Only its first result has a reason.
-    if is_other_status || (has_run && row.status != CheckStatus::Passing) {
+
+    // A new check is critical before it has run, so a first failure does not change its status.
+    // That failure is still reported, because it is the first to give a reason.
+    let is_first_non_passing = is_first_result && row.status != CheckStatus::Passing;
+    if has_status_changed || is_first_non_passing {
         state.effects.push(Effect::Note(Note::CheckChanged {
             check: id.clone(),
             service: row.service_id.clone(),
@@ -549,7 +571,7 @@ fn remove_service(state: &mut State, id: &CheckId) {
     }
 }
 
-/// The first bytes of a string, up to the end of a character.
+/// Truncates a string to at most `bytes_max` bytes, without splitting a character.
 pub(crate) fn cut(mut text: String, bytes_max: usize) -> String {
     if text.len() > bytes_max {
         text.truncate(text.floor_char_boundary(bytes_max));

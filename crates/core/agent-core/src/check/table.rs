@@ -1,5 +1,5 @@
 //! The checks of an agent. Services, alias checks and proxies all look for the checks of a service,
-//! so the table has indexes. Checks come and go only here, which keeps these in step.
+//! so the table has indexes. Checks are added and removed only here, which keeps the indexes right.
 
 use std::ops::Bound::Included;
 
@@ -14,7 +14,7 @@ use super::plan::Run;
 pub(crate) struct CheckTable {
     /// Boxed, because a check is large and the map moves its values.
     by_id: SortedMap<CheckId, Box<Check>>,
-    /// The checks of the node have the empty id.
+    /// Indexes the checks by their service. Checks of the node are under the empty service id.
     by_service: SortedSet<(ServiceId, CheckId)>,
     pub aliases: Aliases,
     pub exposes: Exposes,
@@ -51,7 +51,8 @@ impl CheckTable {
         checks_of(&self.by_service, service)
     }
 
-    /// The number of a new registration. Results of probes name it.
+    /// Returns a new generation, which lets probe results be matched to one registration of a
+    /// check.
     pub fn next_generation(&mut self) -> u64 {
         self.generations += 1;
         self.generations
@@ -69,7 +70,7 @@ impl CheckTable {
         self.by_id.insert(id, check.into());
     }
 
-    /// Removes a check; false if there is none.
+    /// Removes a check. Returns false if there is no such check.
     pub fn remove(&mut self, id: &CheckId) -> bool {
         let Some(check) = self.by_id.remove(id) else {
             return false;
@@ -85,7 +86,7 @@ impl CheckTable {
     }
 }
 
-/// The checks of a service in an index.
+/// Returns the checks that an index lists under a service.
 pub(crate) fn checks_of(
     index: &SortedSet<(ServiceId, CheckId)>,
     service: &ServiceId,
@@ -93,6 +94,6 @@ pub(crate) fn checks_of(
     let first = (service.clone(), CheckId::default());
     let of_service = index
         .iter_from(Included(&first))
-        .take_while(|(of, _)| of == service);
+        .take_while(|(owner, _)| owner == service);
     of_service.map(|(_, id)| id.clone()).collect()
 }

@@ -13,15 +13,16 @@ use crate::check::history::is_failure;
 /// warning, critical.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Thresholds {
-    /// Successes until passing or warning.
+    /// The number of consecutive successes before the check becomes passing or warning.
     pub success_before_passing: u32,
-    /// Failures until warning; 0 means the same as until critical.
+    /// The number of consecutive failures before the check becomes warning. Zero means the same
+    /// number as `failures_before_critical`.
     pub failures_before_warning: u32,
-    /// Failures until critical.
+    /// The number of consecutive failures before the check becomes critical.
     pub failures_before_critical: u32,
 }
 
-/// The results in a row so far.
+/// Counts a check's consecutive successes and failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Streak {
     successes: u32,
@@ -37,12 +38,15 @@ impl Thresholds {
         }
     }
 
-    /// The status after a result; none if it does not change.
+    /// Counts a result and returns the new status, or `None` if no threshold is reached yet.
     pub fn judge(&self, streak: &mut Streak, found: &CheckStatus) -> Option<CheckStatus> {
         if !is_failure(found) {
             streak.failures = 0;
             streak.successes = streak.successes.saturating_add(1);
-            return (streak.successes >= self.success_before_passing).then(|| found.clone());
+            if streak.successes < self.success_before_passing {
+                return None;
+            }
+            return Some(found.clone());
         }
         streak.successes = 0;
         streak.failures = streak.failures.saturating_add(1);

@@ -15,7 +15,7 @@ use crate::input::TtlUpdate;
 use crate::schedule::timer_queue::Timer;
 use crate::state::State;
 
-/// A client reports the status of a TTL check.
+/// Applies a client's report to a TTL check, and restarts its timer.
 pub(crate) fn on_update(state: &mut State, update: TtlUpdate) -> Result<(), RequestError> {
     if let CheckStatus::Other(status) = &update.status {
         return Err(RequestError::Invalid(messages::invalid_check_status(
@@ -50,13 +50,13 @@ pub(crate) fn on_update(state: &mut State, update: TtlUpdate) -> Result<(), Requ
     Ok(())
 }
 
-/// No client has reported the status of a TTL check in time.
+/// Makes a TTL check critical, because no client has reported its status in time.
 pub(crate) fn on_expired(state: &mut State, id: &CheckId) {
     let Some(check) = state.checks.get(id) else {
         return;
     };
     let output = match check.row.status {
-        // It expired before, and no client has updated it since: the output has the text already.
+        // The TTL has expired before with no update since, so the output already says that.
         CheckStatus::Critical if check.row.output.starts_with(messages::TTL_EXPIRED) => {
             check.row.output.clone()
         }

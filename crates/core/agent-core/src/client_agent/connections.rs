@@ -1,7 +1,7 @@
 //! Chooses the server that a client agent uses, and when it tries another one.
 //!
 //! One server gets all requests. It is chosen at random, so that the agents of a cluster spread
-//! over all servers, and again from time to time, so that a server that comes back gets its part.
+//! over all servers, and again from time to time, so that a server that comes back gets its share.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,23 +14,24 @@ use tribune_sorted::SortedMap;
 use super::ConnectionId;
 use crate::schedule::random;
 
-/// A server must accept a connection in this time. Each further round of all servers doubles it, up
-/// to the longest: the network may be slow.
+/// How long a server has to accept a connection. The network may be slow, so each round in which
+/// all servers fail doubles this time, up to `DIAL_LONGEST`.
 const DIAL_FIRST: Duration = Duration::from_secs(1);
 /// A server that needs longer to accept a connection is never used.
 pub const DIAL_LONGEST: Duration = Duration::from_secs(4);
-/// The same for another continent: TLS and the proofs take five round trips.
+/// The shortest time to connect that a server of another datacenter gets. It may be on another
+/// continent, and the TLS and authentication handshakes take five round trips.
 const DIAL_REMOTE: Duration = Duration::from_secs(3);
 /// The wait after all servers have failed. Each further round doubles it.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
-/// The longest wait after a round.
+/// The longest wait after a round in which all servers have failed.
 const RETRY_LONGEST: Duration = Duration::from_secs(1);
 /// An agent stays with a server for at least this time, and up to twice as long, at random.
 const STAY_MIN: Duration = Duration::from_secs(120);
 /// A server without a leader for this time may be cut off from the others: the agent tries another
 /// one. An election is shorter. Each further server without a leader gets twice as long.
 const LEADERLESS_FIRST: Duration = Duration::from_secs(2);
-/// The longest such time.
+/// The longest time that an agent stays with a server that has no leader.
 const LEADERLESS_LONGEST: Duration = Duration::from_secs(60);
 
 /// The connections of a client agent.
@@ -39,18 +40,22 @@ pub(super) struct Connections {
     servers: BTreeSet<SocketAddr>,
     /// The servers that failed since the last connection was opened.
     failed: BTreeSet<SocketAddr>,
-    last: u64,
+    last_connection_id: u64,
     /// The connection that gets the requests.
     current: Option<(ConnectionId, SocketAddr)>,
+    /// The connection that is being opened.
     dialled: Option<(ConnectionId, SocketAddr)>,
-    /// When the dialled server is given up, and the time that the next one has.
+    /// When the agent gives up on the connection that is being opened.
     dialled_until: Duration,
+    /// How long the next server has to accept a connection.
     dial_time: Duration,
-    /// Earlier ones that still have requests.
+    /// Earlier connections that stay open because requests are still outstanding on them.
     replaced: SortedMap<ConnectionId, SocketAddr>,
+    /// When the next server is dialled.
     dial_at: Duration,
+    /// The wait after the next round in which all servers fail.
     retry: Duration,
-    /// True if another server may do what the current one does not.
+    /// True if the current server seems unhealthy, so that another one is tried as well.
     is_doubted: bool,
     /// Since when the current server has had no leader.
     leaderless_since: Option<Duration>,
@@ -60,7 +65,7 @@ pub(super) struct Connections {
     pub is_remote: bool,
 }
 
-/// The purpose of a connection that has ended.
+/// The role that a connection had when it closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClosedConnection {
     Current,
@@ -72,7 +77,7 @@ impl Connections {
         Connections {
             servers: BTreeSet::new(),
             failed: BTreeSet::new(),
-            last: 0,
+            last_connection_id: 0,
             current: None,
             dialled: None,
             dialled_until: Duration::ZERO,
@@ -117,25 +122,29 @@ impl Connections {
             .collect()
     }
 
-    /// True if every server has failed. Until a server is known, one may still be found.
+    /// True if every server has failed. False while no server is known, because discovery may still
+    /// find one.
     pub fn is_unreachable(&self) -> bool {
         let is_known = !self.servers.is_empty();
         is_known && self.current.is_none() && self.servers.is_subset(&self.failed)
     }
 
-    /// True if another server may do what the current one does not.
+    /// True if the current server seems unhealthy or has no leader, so another one may do better.
     pub fn is_doubted(&self) -> bool {
         self.is_doubted || self.leaderless_since.is_some()
     }
 
-    /// Tries another server. The current one keeps its requests.
+    /// Marks the current server as suspect and tries another one. The current server keeps its
+    /// requests.
     pub fn doubt(&mut self, now: Duration) {
-        self.failed.extend(self.current.map(|(_, address)| address));
+        if let Some((_, address)) = self.current {
+            self.failed.insert(address);
+        }
         self.is_doubted = true;
         self.dial_at = now;
     }
 
-    /// The current server has said whether it has a leader.
+    /// Records whether the current server has a leader, and doubts it after too long without one.
     pub fn set_has_leader(&mut self, now: Duration, has_leader: bool) {
         if has_leader {
             self.leaderless_since = None;
@@ -152,22 +161,24 @@ impl Connections {
     pub fn next_deadline(&self) -> Option<Duration> {
         match self.dialled {
             Some(_) => Some(self.dialled_until),
-            None => (!self.servers.is_empty()).then_some(self.dial_at),
+            None if self.servers.is_empty() => None,
+            None => Some(self.dial_at),
         }
     }
 
-    /// The dialled server, if it has not accepted the connection in time.
+    /// The connection that is being opened, if its server has not accepted it in time.
     pub fn late(&self, now: Duration) -> Option<ConnectionId> {
-        let dialled = self.dialled.filter(|_| self.dialled_until <= now);
-        dialled.map(|(connection, _)| connection)
+        if now < self.dialled_until {
+            return None;
+        }
+        self.dialled.map(|(connection, _)| connection)
     }
 
     pub fn set_servers(&mut self, now: Duration, servers: BTreeSet<SocketAddr>) {
         let has_new = !servers.is_subset(&self.servers);
         self.servers = servers;
-        let is_gone = |(_, address): (_, SocketAddr)| !self.servers.contains(&address);
-        match self.current.map(is_gone) {
-            Some(true) => self.doubt(now),
+        match self.current_server() {
+            Some(current) if !self.servers.contains(&current) => self.doubt(now),
             None if has_new => self.dial_at = now,
             _ => {}
         }
@@ -179,26 +190,30 @@ impl Connections {
             return None;
         }
         let untried: Vec<SocketAddr> = self.servers.difference(&self.failed).copied().collect();
-        let all = || self.servers.iter().copied().collect();
-        let choices: Vec<SocketAddr> = if untried.is_empty() { all() } else { untried };
+        let choices: Vec<SocketAddr> = if untried.is_empty() {
+            self.servers.iter().copied().collect()
+        } else {
+            untried
+        };
         let address = self.choose(&choices)?;
         if self.current.is_some_and(|(_, current)| current == address) {
             self.dial_at = self.stay_until(now);
             return None;
         }
-        self.last += 1;
-        self.dialled = Some((ConnectionId(self.last), address));
-        let least = if self.is_remote {
+
+        self.last_connection_id += 1;
+        self.dialled = Some((ConnectionId(self.last_connection_id), address));
+        let dial_time_min = if self.is_remote {
             DIAL_REMOTE
         } else {
             Duration::ZERO
         };
-        self.dialled_until = now + self.dial_time.max(least);
+        self.dialled_until = now + self.dial_time.max(dial_time_min);
         self.dialled
     }
 
-    /// A connection is open: it replaces the current one, which is returned. None if this one is
-    /// not expected.
+    /// Makes a newly opened connection the current one. Returns `None` if the connection was not
+    /// expected, and otherwise the connection that it replaces, if any.
     pub fn connected(
         &mut self,
         now: Duration,
@@ -208,12 +223,15 @@ impl Connections {
             .dialled
             .take_if(|(dialled, _)| *dialled == connection)?;
         let earlier = self.current.replace(dialled);
-        self.replaced.extend(earlier);
+        if let Some((earlier, address)) = earlier {
+            self.replaced.insert(earlier, address);
+        }
         self.failed.clear();
         self.retry = RETRY_FIRST;
         self.dial_time = DIAL_FIRST;
         self.is_doubted = false;
-        if self.leaderless_since.take().is_some() {
+        if self.leaderless_since.is_some() {
+            self.leaderless_since = None;
             self.leaderless_max = (self.leaderless_max * 2).min(LEADERLESS_LONGEST);
         }
         self.dial_at = self.stay_until(now);
@@ -224,8 +242,11 @@ impl Connections {
         self.replaced.remove(&connection);
         let is_this = |entry: &mut (ConnectionId, SocketAddr)| entry.0 == connection;
         if let Some((_, address)) = self.current.take_if(is_this) {
-            // A server in between may have closed it, so a remote one gets another try.
-            self.failed.extend((!self.is_remote).then_some(address));
+            // A connection to another datacenter may have been closed by a server in between, so
+            // the remote server gets another try.
+            if !self.is_remote {
+                self.failed.insert(address);
+            }
             self.dial_at = now;
             self.is_doubted = false;
             return ClosedConnection::Current;
@@ -233,7 +254,8 @@ impl Connections {
         if let Some((_, address)) = self.dialled.take_if(is_this) {
             self.failed.insert(address);
             let has_untried = !self.servers.is_subset(&self.failed);
-            self.dial_at = if self.current.is_some() && !(self.is_doubted && has_untried) {
+            let should_try_another = self.is_doubted && has_untried;
+            self.dial_at = if self.current.is_some() && !should_try_another {
                 self.failed.clear();
                 self.stay_until(now)
             } else if self.is_unreachable() {

@@ -9,47 +9,49 @@ use bytes::Bytes;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConnectionId(pub u64);
 
-/// What may happen to a request.
+/// The kind of a request, which decides whether it may be resent or shared, and when it fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestKind {
     /// A write. The servers apply it once, however often it arrives.
     Write,
     /// A read, or a change of the leader's data that may be repeated.
     Read,
-    /// Only one server ever gets it, as a login: a provider accepts a code once.
+    /// A request that is never sent twice, such as a login, whose provider accepts a code only
+    /// once.
     Once,
-    /// A write that the agent repeats itself. Like a stale read, it ends at once while no server is
-    /// reachable.
+    /// A write that the agent retries on its own. Like a stale read, it fails at once while no
+    /// server is reachable.
     Sync,
     /// A stale read. The agent may remember an earlier answer.
     Stale,
     /// A query that waits for a change. Identical ones share one request.
     Wait,
-    /// It has many answers, and is lost with its server: only its caller knows where to go on.
+    /// A request with many answers. It fails when its connection is lost, because only its caller
+    /// knows where to resume.
     Stream,
 }
 
 impl RequestKind {
     /// True if the request has a deadline.
-    pub(super) fn ends(self) -> bool {
+    pub(super) fn has_deadline(self) -> bool {
         !matches!(self, RequestKind::Wait | RequestKind::Stream)
     }
 
-    /// True if the request waits for a server.
-    pub(super) fn waits(self) -> bool {
+    /// True if the request waits for a server to become reachable, instead of failing at once.
+    pub(super) fn waits_for_server(self) -> bool {
         !matches!(self, RequestKind::Sync | RequestKind::Stale)
     }
 }
 
-/// An instruction to the caller.
+/// An instruction to the driver.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ServerEffect<W> {
     /// Connect to a server, then call `connected` or `closed`.
     Connect(ConnectionId, SocketAddr),
-    /// End a connection. Do not report its end.
+    /// Close a connection. The driver must not report this with `closed`.
     Close(ConnectionId),
     Send(ConnectionId, SentRequest),
-    /// Ask the server for the status of the cluster, with this number.
+    /// Ask the server for the status of the cluster, using this request number.
     AskStatus(ConnectionId, u64),
     /// Tell the server that nobody waits for this request any more.
     Cancel(ConnectionId, u64),
@@ -60,13 +62,13 @@ pub enum ServerEffect<W> {
 /// A request for a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SentRequest {
-    /// Identifies it. A repeated one has the same number.
+    /// Identifies the request. A request that is sent again keeps its number.
     pub number: u64,
     /// The agent needs no answer to its writes up to this number.
     pub answered: u64,
-    /// The agent waits for the answer for this time.
+    /// How much longer the agent will wait for the answer.
     pub remaining: Duration,
-    /// The request itself.
+    /// The encoded request.
     pub body: Bytes,
 }
 
@@ -82,8 +84,9 @@ pub enum Failure {
 /// The callers of an answered request.
 #[derive(Debug)]
 pub struct AnsweredRequest<W> {
-    /// All callers that share it.
+    /// All callers that share the request.
     pub callers: Vec<W>,
-    /// True if another server may also have carried it out, so that an error says nothing.
+    /// True if the request was sent more than once. An error then does not prove that no server has
+    /// carried it out.
     pub is_uncertain: bool,
 }

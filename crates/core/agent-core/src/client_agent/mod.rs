@@ -1,11 +1,11 @@
-//! The requests of a client agent to the servers: when they are sent, when again, and which of
-//! them share one. `connections` chooses the server, and `watch` notices when it does not help.
+//! Tracks a client agent's requests to the servers: when to send them, when to resend them, and
+//! which callers share one. `connections` chooses the server, and `watch` notices when it fails.
 //!
-//! While a server is in doubt, another one gets a copy of its requests, and the first answer
-//! counts. The servers apply a write once, however many of them get it.
+//! When the current server seems unhealthy ("doubted"), another one gets a copy of its requests,
+//! and the first answer wins. The servers apply a write once, however many of them receive it.
 //!
-//! `W` wakes a caller. The caller drives everything with the time since the agent started, and
-//! carries out the effects in order.
+//! The type `W` is the handle with which the driver wakes a caller. The driver passes in the time
+//! since the agent started, and carries out the effects in order.
 //! Invariants: only a stream has more than one answer. Identical waiting queries are sent once.
 
 mod connections;
@@ -34,8 +34,8 @@ pub struct Ticket {
     caller: u64,
 }
 
-/// How often a request may lose its connection. One that ends its connection each time must not do
-/// that to all servers forever.
+/// How often a request may lose its connection before it fails. A request that breaks every
+/// connection must not go on doing that to all servers forever.
 const LOSSES_MAX: u32 = 4;
 /// How often a server without a leader is asked whether it has one.
 const LEADERLESS_ASK_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,15 +47,15 @@ pub const WAIT_MAX: Duration = Duration::from_secs(600);
 pub struct ServerRequests<W> {
     connections: Connections,
     requests: BTreeMap<u64, Request<W>>,
-    /// The waiting queries by their content.
+    /// The numbers of the waiting queries by their encoded body, so that callers can share them.
     waits: BTreeMap<Bytes, u64>,
-    /// The writes that have no answer.
+    /// The numbers of the writes that have not been answered yet.
     writes: BTreeSet<u64>,
     last_number: u64,
     bytes: usize,
     /// The requests by their deadlines.
     deadlines: BTreeSet<(Duration, u64)>,
-    /// How long a request waits for a server.
+    /// How long a request waits for a server to become reachable.
     server_wait: Duration,
     watch: ServerWatch,
     effects: Vec<ServerEffect<W>>,
@@ -66,19 +66,19 @@ struct Request<W> {
     kind: RequestKind,
     body: Bytes,
     callers: BTreeMap<u64, W>,
-    /// When it began, or when a part of its answer arrived.
+    /// When the request began, or when the latest part of its answer arrived.
     begun_at: Duration,
-    /// The connections that have it.
+    /// The connections on which the request is outstanding.
     sent_to: BTreeSet<ConnectionId>,
-    /// How often it was sent, without the times that it was declined.
+    /// How often the request was sent, not counting copies that a server declined.
     sends: u32,
-    /// How often it was lost with the last connection that had it.
+    /// How often the last connection on which the request was outstanding has closed.
     losses: u32,
     deadline: Option<Duration>,
 }
 
 impl<W> ServerRequests<W> {
-    /// `server_wait` is the time that a request waits for a server.
+    /// `server_wait` is how long a request waits for a server to become reachable.
     pub fn new(server_wait: Duration, seed: [u8; 32]) -> ServerRequests<W> {
         ServerRequests {
             connections: Connections::new(seed),
@@ -94,8 +94,8 @@ impl<W> ServerRequests<W> {
         }
     }
 
-    /// The same for another datacenter. While all its servers have failed, every request fails at
-    /// once: callers have somewhere else to go.
+    /// Adapts the requests to the servers of another datacenter. While all of those servers have
+    /// failed, requests do not wait for one, because their callers can fail over elsewhere.
     #[must_use]
     pub fn to_remote(mut self) -> ServerRequests<W> {
         self.connections.is_remote = true;
@@ -107,7 +107,7 @@ impl<W> ServerRequests<W> {
         std::mem::take(&mut self.effects)
     }
 
-    /// The size of all requests without an answer.
+    /// The total size of all unanswered requests.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -132,19 +132,22 @@ impl<W> ServerRequests<W> {
         self.connections.is_unreachable()
     }
 
-    /// The time of the next call of [`ServerRequests::tick`], unless something happens before.
+    /// When [`ServerRequests::tick`] must be called next, unless something else happens first.
     pub fn next_deadline(&self) -> Option<Duration> {
-        let first = self.deadlines.first().map(|(deadline, _)| *deadline);
-        let watch = self
-            .is_connected()
-            .then(|| self.watch.next_deadline(self.oldest()));
-        [first, watch, self.connections.next_deadline()]
+        let first_expiry = self.deadlines.first().map(|(deadline, _)| *deadline);
+        let watch = if self.is_connected() {
+            Some(self.watch.next_deadline(self.oldest()))
+        } else {
+            None
+        };
+        [first_expiry, watch, self.connections.next_deadline()]
             .into_iter()
             .flatten()
             .min()
     }
 
-    /// Sets the addresses of all servers. Connections to other clusters' servers end at once.
+    /// Sets the addresses of all servers. Connections to the `foreign` servers, which belong to
+    /// other clusters, are closed at once.
     pub fn set_servers(
         &mut self,
         now: Duration,
@@ -158,7 +161,8 @@ impl<W> ServerRequests<W> {
         self.tick(now);
     }
 
-    /// Adds a request of a caller.
+    /// Adds a caller's request and sends it. A waiting query joins an identical one if there is
+    /// any.
     pub fn begin(&mut self, now: Duration, kind: RequestKind, body: Bytes, caller: W) -> Ticket {
         self.last_number += 1;
         let caller_number = self.last_number;
@@ -176,30 +180,30 @@ impl<W> ServerRequests<W> {
                 caller: caller_number,
             };
         }
+
         let number = caller_number;
         match kind {
-            RequestKind::Wait => drop(self.waits.insert(body.clone(), number)),
-            RequestKind::Write | RequestKind::Sync => drop(self.writes.insert(number)),
+            RequestKind::Wait => {
+                self.waits.insert(body.clone(), number);
+            }
+            RequestKind::Write | RequestKind::Sync => {
+                self.writes.insert(number);
+            }
             RequestKind::Read | RequestKind::Once | RequestKind::Stale | RequestKind::Stream => {}
         }
         self.bytes += body.len();
-        let callers = BTreeMap::from([(caller_number, caller)]);
-        let begun_at = now;
-        let sent_to = BTreeSet::new();
-        let sends = 0;
-        let losses = 0;
-        let deadline = None;
         let request = Request {
             kind,
             body,
-            callers,
-            begun_at,
-            sent_to,
-            sends,
-            losses,
-            deadline,
+            callers: BTreeMap::from([(caller_number, caller)]),
+            begun_at: now,
+            sent_to: BTreeSet::new(),
+            sends: 0,
+            losses: 0,
+            deadline: None,
         };
         self.requests.insert(number, request);
+
         self.set_deadline(number, now + self.server_wait);
         self.send(now, number);
         if !self.waits_for_server(kind) && self.connections.is_unreachable() {
@@ -211,7 +215,7 @@ impl<W> ServerRequests<W> {
         }
     }
 
-    /// Removes a caller that has gone. Without others, its request is cancelled.
+    /// Removes a caller that no longer waits. The request is cancelled if it has no other caller.
     pub fn leave(&mut self, ticket: Ticket) {
         let Some(request) = self.requests.get_mut(&ticket.number) else {
             return;
@@ -224,78 +228,89 @@ impl<W> ServerRequests<W> {
         }
     }
 
-    /// A message has arrived. So the server is not silent, even if its status waits behind long
-    /// answers.
+    /// Notes that a message has arrived. The server then does not count as silent, even if its
+    /// status reply is stuck behind long answers.
     pub fn received(&mut self, now: Duration, connection: ConnectionId) {
         if self.connections.current() == Some(connection) {
             self.watch.heard(now);
         }
     }
 
-    /// A part of an answer has arrived: the rest has more time. False if nobody waits for it.
+    /// Extends a request's deadline, because a part of its answer has arrived. Returns false if
+    /// nobody waits for that answer on this connection.
     pub fn received_part(&mut self, now: Duration, connection: ConnectionId, number: u64) -> bool {
-        let request = self.requests.get_mut(&number);
-        let request = request.filter(|request| request.sent_to.contains(&connection));
-        let Some(request) = request else { return false };
+        let Some(request) = self.requests.get_mut(&number) else {
+            return false;
+        };
+        if !request.sent_to.contains(&connection) {
+            return false;
+        }
         request.begun_at = now;
         self.set_deadline(number, now + self.answer_wait());
         true
     }
 
-    /// None if nobody waits for the request.
+    /// The kind of a request, or `None` if nobody waits for it.
     pub fn kind(&self, number: u64) -> Option<RequestKind> {
         self.requests.get(&number).map(|request| request.kind)
     }
 
-    /// The caller of a stream that this connection has.
+    /// The caller of a request, if the request is a stream that runs on this connection.
     pub fn stream(&self, connection: ConnectionId, number: u64) -> Option<&W> {
         let request = self.requests.get(&number)?;
         let is_stream =
             request.kind == RequestKind::Stream && request.sent_to.contains(&connection);
-        request.callers.values().next().filter(|_| is_stream)
+        if !is_stream {
+            return None;
+        }
+        request.callers.values().next()
     }
 
-    /// A server has sent its status unasked. False if that does not count: a server that the agent
-    /// has left may be cut off from the leader.
+    /// Handles a status that a server has pushed. Returns false if the status must be ignored,
+    /// because a server that the agent has left may be cut off from the leader.
     ///
-    /// A routine report saves a question. News of another leader moves no timer, because all agents
-    /// of a server get it at once. They would then ask, and look for another server, in step.
+    /// A routine report postpones the next status request. News of another leader moves no timer,
+    /// because all agents of a server get it at once. They would then send their status requests,
+    /// and look for another server, all at the same moment.
     pub fn reported_status(
         &mut self,
         now: Duration,
         connection: ConnectionId,
         has_same_leader: bool,
     ) -> bool {
-        let counts = self.is_current(connection);
-        if counts && has_same_leader && !self.connections.is_doubted() {
+        let is_current = self.is_current(connection);
+        if is_current && has_same_leader && !self.connections.is_doubted() {
             self.watch.reported(now);
         }
-        counts
+        is_current
     }
 
-    /// The server has answered the question for its status.
+    /// Handles a server's reply to a status request.
     pub fn answered_status(&mut self, now: Duration, number: u64, has_leader: bool) {
-        if !self.watch.answered(number) {
+        let was_expected = self.watch.answered(number);
+        if !was_expected {
             return;
         }
         self.connections.set_has_leader(now, has_leader);
         if !has_leader {
             self.watch.ask_by(now + LEADERLESS_ASK_INTERVAL);
-            // Each server waits for a leader, and clients must not wait for the sum.
+            // Fail the requests that have already waited for `server_wait`. Each server waits for a
+            // leader on its own, and clients must not have to wait for the sum of those times.
             self.fail_due(now + self.answer_wait() - self.server_wait);
         }
         self.tick(now);
     }
 
-    /// A server has answered. Returns the callers; none if nobody waits for the answer.
+    /// Completes a request that a server has answered. Returns its callers, or `None` if nobody
+    /// waits for the answer.
     pub fn answered(
         &mut self,
         connection: ConnectionId,
         number: u64,
     ) -> Option<AnsweredRequest<W>> {
-        self.requests
-            .get(&number)
-            .filter(|request| request.sent_to.contains(&connection))?;
+        if !self.requests.get(&number)?.sent_to.contains(&connection) {
+            return None;
+        }
         let mut request = self.remove(number)?;
         request.sent_to.remove(&connection);
         self.cancel(number, request.sent_to);
@@ -307,18 +322,22 @@ impl<W> ServerRequests<W> {
         })
     }
 
-    /// A server has refused a request, or could not finish it. The same as
-    /// [`ServerRequests::answered`], unless another server works on it too.
+    /// Handles a request that a server has refused or could not finish. This acts like
+    /// [`ServerRequests::answered`], unless another server is still working on the request.
     pub fn refused(&mut self, connection: ConnectionId, number: u64) -> Option<AnsweredRequest<W>> {
         let request = self.requests.get_mut(&number)?;
-        if request.sent_to.len() > 1 && request.sent_to.remove(&connection) {
-            self.release(connection);
-            return None;
+        if request.sent_to.len() > 1 {
+            let was_outstanding = request.sent_to.remove(&connection);
+            if was_outstanding {
+                self.release(connection);
+                return None;
+            }
         }
         self.answered(connection, number)
     }
 
-    /// The same if that server has certainly not carried it out, and never will.
+    /// Like [`ServerRequests::refused`], for a server that has certainly not carried out the
+    /// request and never will. That server's copy then does not make the outcome uncertain.
     pub fn declined(
         &mut self,
         connection: ConnectionId,
@@ -331,21 +350,23 @@ impl<W> ServerRequests<W> {
         self.refused(connection, number)
     }
 
-    /// A waiting query has ended without a change: it goes on.
+    /// Sends a waiting query again, after it has timed out on the server without a change.
     pub fn unchanged(&mut self, now: Duration, connection: ConnectionId, number: u64) {
-        if let Some(request) = self.requests.get_mut(&number)
-            && request.sent_to.remove(&connection)
-        {
+        let Some(request) = self.requests.get_mut(&number) else {
+            return;
+        };
+        let was_outstanding = request.sent_to.remove(&connection);
+        if was_outstanding {
             self.send(now, number);
         }
     }
 
-    /// The status has changed: asks for it at the next [`ServerRequests::tick`].
+    /// Makes the next [`ServerRequests::tick`] ask for the cluster's status, which has changed.
     pub fn refresh_status(&mut self, now: Duration) {
         self.watch.ask_by(now);
     }
 
-    /// A connection is open. It gets all requests from now on.
+    /// Handles a newly opened connection, which gets all requests from now on.
     pub fn connected(&mut self, now: Duration, connection: ConnectionId) {
         let was_doubted = self.connections.is_doubted();
         let Some(earlier) = self.connections.connected(now, connection) else {
@@ -354,34 +375,44 @@ impl<W> ServerRequests<W> {
         };
         self.watch.restart(now);
         self.fail_streams(|_| true);
-        let mut moved = Vec::new();
+
+        let mut to_send = Vec::new();
         for (number, request) in &mut self.requests {
+            // A waiting query always moves, because it could occupy the earlier connection for
+            // long.
             if request.kind == RequestKind::Wait {
                 request.sent_to.clear();
             }
-            // What the earlier server works on may end there, unless it is in doubt. A waiting
-            // query would take too long.
-            if was_doubted && request.kind != RequestKind::Once || request.sent_to.is_empty() {
-                moved.push(*number);
+            // Other requests may finish on the earlier server. If that server is doubted, the new
+            // one gets a copy.
+            let needs_copy = was_doubted && request.kind != RequestKind::Once;
+            if needs_copy || request.sent_to.is_empty() {
+                to_send.push(*number);
             }
         }
-        moved.into_iter().for_each(|number| self.send(now, number));
-        earlier
-            .into_iter()
-            .for_each(|earlier| self.release(earlier));
+        for number in to_send {
+            self.send(now, number);
+        }
+
+        if let Some(earlier) = earlier {
+            self.release(earlier);
+        }
         self.tick(now);
     }
 
-    /// A connection has ended, or could not be opened.
+    /// Handles a connection that has closed or could not be opened, and resends its requests.
     pub fn closed(&mut self, now: Duration, connection: ConnectionId) {
-        if self.connections.closed(now, connection) == ClosedConnection::Current {
+        let closed = self.connections.closed(now, connection);
+        if closed == ClosedConnection::Current {
             self.watch.restart(now);
         }
         self.fail_streams(|other| other == connection);
+
         let mut lost = Vec::new();
         let answer_wait = self.answer_wait();
         for (number, request) in &mut self.requests {
-            if request.sent_to.remove(&connection) && request.sent_to.is_empty() {
+            let was_outstanding = request.sent_to.remove(&connection);
+            if was_outstanding && request.sent_to.is_empty() {
                 request.losses += 1;
                 let may_repeat = request.losses < LOSSES_MAX && request.kind != RequestKind::Once;
                 let wait = if may_repeat {
@@ -395,20 +426,24 @@ impl<W> ServerRequests<W> {
         for (number, deadline) in lost {
             self.set_deadline(number, deadline);
         }
+
         if self.connections.is_unreachable() {
-            let impatient = self
+            let failing: Vec<u64> = self
                 .requests
                 .iter()
-                .filter(|(_, it)| !self.waits_for_server(it.kind));
-            let impatient: Vec<u64> = impatient.map(|(number, _)| *number).collect();
-            impatient.into_iter().for_each(|number| self.fail(number));
+                .filter(|(_, request)| !self.waits_for_server(request.kind))
+                .map(|(number, _)| *number)
+                .collect();
+            for number in failing {
+                self.fail(number);
+            }
         }
         self.fail_due(now);
         self.send_all(now);
         self.tick(now);
     }
 
-    /// Does what is due.
+    /// Fails overdue requests, checks on the current server, and dials another one if that is due.
     pub fn tick(&mut self, now: Duration) {
         self.fail_due(now);
         let oldest = self.oldest();
@@ -434,7 +469,7 @@ impl<W> ServerRequests<W> {
     }
 
     fn waits_for_server(&self, kind: RequestKind) -> bool {
-        kind.waits() && !self.connections.is_remote
+        kind.waits_for_server() && !self.connections.is_remote
     }
 
     fn give_up(&mut self, now: Duration, connection: ConnectionId) {
@@ -442,18 +477,20 @@ impl<W> ServerRequests<W> {
         self.closed(now, connection);
     }
 
-    /// How long a request waits for its answer. The server may also wait for a leader.
+    /// How long a request waits for its answer. This is twice the wait for a server, because the
+    /// server may in turn wait for a leader.
     fn answer_wait(&self) -> Duration {
         self.server_wait * 2
     }
 
-    /// When the oldest request began that a server should have answered.
+    /// When the oldest unanswered request began, as derived from the earliest deadline. Waiting
+    /// queries and streams have no deadline and do not count.
     fn oldest(&self) -> Option<Duration> {
         let oldest = self.deadlines.first().map(|(deadline, _)| *deadline);
         oldest.map(|deadline| deadline.saturating_sub(self.answer_wait()))
     }
 
-    /// Fails the requests whose deadlines are not later than this.
+    /// Fails the requests whose deadline is at or before `until`.
     fn fail_due(&mut self, until: Duration) {
         while let Some((deadline, number)) = self.deadlines.first().copied()
             && deadline <= until
@@ -462,22 +499,23 @@ impl<W> ServerRequests<W> {
         }
     }
 
-    /// Ends the streams of these connections. The servers have ended them, or soon will.
+    /// Fails the streams on the connections that `is_lost` selects. The servers have ended those
+    /// streams, or soon will.
     fn fail_streams(&mut self, is_lost: impl Fn(ConnectionId) -> bool) {
-        let streams = self
-            .requests
-            .iter_mut()
-            .filter(|(_, it)| it.kind == RequestKind::Stream);
-        let lost = streams.filter_map(|(number, request)| {
-            request
-                .sent_to
-                .extract_if(.., |id| is_lost(*id))
-                .next()
-                .map(|_| *number)
-        });
-        Vec::from_iter(lost)
-            .into_iter()
-            .for_each(|number| self.fail(number));
+        let mut lost = Vec::new();
+        for (number, request) in &mut self.requests {
+            if request.kind != RequestKind::Stream {
+                continue;
+            }
+            let lost_connection = request.sent_to.iter().copied().find(|id| is_lost(*id));
+            if let Some(connection) = lost_connection {
+                request.sent_to.remove(&connection);
+                lost.push(*number);
+            }
+        }
+        for number in lost {
+            self.fail(number);
+        }
     }
 
     fn fail(&mut self, number: u64) {
@@ -503,26 +541,31 @@ impl<W> ServerRequests<W> {
         }
     }
 
-    /// Sets the time after which a request fails. A waiting query never does: its callers leave.
+    /// Sets the time at which a request fails. Waiting queries and streams get no deadline, because
+    /// their callers decide when to give up.
     fn set_deadline(&mut self, number: u64, deadline: Duration) {
-        let request = self.requests.get_mut(&number);
-        let Some(request) = request.filter(|request| request.kind.ends()) else {
+        let Some(request) = self.requests.get_mut(&number) else {
             return;
         };
+        if !request.kind.has_deadline() {
+            return;
+        }
         if let Some(earlier) = request.deadline.replace(deadline) {
             self.deadlines.remove(&(earlier, number));
         }
         self.deadlines.insert((deadline, number));
     }
 
-    /// Ends a connection that another one has replaced, once it has no request.
+    /// Closes a connection that another one has replaced, once no request is outstanding on it.
     fn release(&mut self, connection: ConnectionId) {
-        let is_used = || {
-            self.requests
-                .values()
-                .any(|request| request.sent_to.contains(&connection))
-        };
-        if self.connections.is_replaced(connection) && !is_used() {
+        if !self.connections.is_replaced(connection) {
+            return;
+        }
+        let is_used = self
+            .requests
+            .values()
+            .any(|request| request.sent_to.contains(&connection));
+        if !is_used {
             self.connections.forget(connection);
             self.effects.push(ServerEffect::Close(connection));
         }
@@ -534,7 +577,9 @@ impl<W> ServerRequests<W> {
             .iter()
             .filter(|(_, request)| request.sent_to.is_empty());
         let unsent: Vec<u64> = unsent.map(|(number, _)| *number).collect();
-        unsent.into_iter().for_each(|number| self.send(now, number));
+        for number in unsent {
+            self.send(now, number);
+        }
     }
 
     fn send(&mut self, now: Duration, number: u64) {
@@ -552,9 +597,8 @@ impl<W> ServerRequests<W> {
         request.sent_to.insert(connection);
         request.sends = request.sends.saturating_add(1);
         let deadline = request.begun_at + answer_wait;
-        let remaining = deadline.saturating_sub(now);
-        let remaining = if request.kind.ends() {
-            remaining
+        let remaining = if request.kind.has_deadline() {
+            deadline.saturating_sub(now)
         } else {
             WAIT_MAX
         };

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use proptest::prelude::*;
 
-use super::watch::{GONE_AFTER, SILENT_AFTER, SLOW_AFTER, UNDONE_FIRST};
+use super::watch::{GONE_AFTER, SILENT_AFTER, SLOW_AFTER, UNFINISHED_FIRST};
 use super::*;
 
 const SERVER_WAIT: Duration = Duration::from_secs(7);
@@ -348,7 +348,7 @@ fn a_server_that_answers_but_finishes_nothing_is_helped_by_others() {
     let write = requests
         .begin(seconds(1), RequestKind::Write, "write".into(), 1)
         .number;
-    let undone_at = seconds(1) + UNDONE_FIRST;
+    let undone_at = seconds(1) + UNFINISHED_FIRST;
     let mut effects = run_until(&mut requests, undone_at);
     let Some(ServerEffect::Connect(second, _)) = effects.pop() else {
         panic!("{effects:?}")
@@ -366,13 +366,13 @@ fn help_comes_as_soon_each_time_if_it_helped_before() {
     connect(&mut requests, seconds(1));
     let mut now = seconds(1);
     for caller in 1..=6 {
-        now += UNDONE_FIRST;
+        now += UNFINISHED_FIRST;
         let began_at = now;
         let write = requests
             .begin(now, RequestKind::Write, "write".into(), caller)
             .number;
         let other = until_dialled(&mut requests, &mut now, true);
-        assert_eq!(now, began_at + UNDONE_FIRST, "write {caller}");
+        assert_eq!(now, began_at + UNFINISHED_FIRST, "write {caller}");
         requests.connected(now, other);
         assert!(requests.answered(other, write).is_some());
     }

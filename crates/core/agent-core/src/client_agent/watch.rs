@@ -1,55 +1,57 @@
-//! Watches the server that a client agent uses: when it is asked for its status, and when another
-//! one is tried too.
+//! Watches the server that a client agent uses: decides when to ask it for its status, and when to
+//! try another server as well.
 //!
-//! A server that hangs, or whose machine has lost its power, closes no connection: only its silence
-//! tells. One that answers may still be unable to finish a request, for example without the leader.
+//! A server that hangs, or whose machine has lost power, closes no connection, so only its silence
+//! reveals the failure. A server that answers may still be unable to finish a request, for example
+//! because it cannot reach the leader.
 
 use std::time::Duration;
 
-/// The time between two questions for the status.
+/// The time between two routine status requests.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
-/// A server that has not answered a request for this time is asked at once. It may be waiting for a
-/// leader, or be gone.
+/// If a request has had no answer for this long, the server is asked for its status at once. The
+/// server may be waiting for a leader, or may be gone.
 pub(super) const SLOW_AFTER: Duration = Duration::from_millis(500);
-/// A server that is silent for this time after the question may be gone: another one is tried.
+/// A server that is silent for this long after a status request may be gone, so another is tried.
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(1);
-/// A server that is silent for this time is given up, even if no other one is there.
+/// A server that is silent for this long is given up, even if no other server is available.
 pub(super) const GONE_AFTER: Duration = Duration::from_secs(3);
-/// A server that answers, but has not finished a request for this time, may be unable to: another
-/// one is tried. If that does not help either, all may be busy, and the time doubles.
-pub(super) const UNDONE_FIRST: Duration = Duration::from_millis(2_500);
-const UNDONE_LONGEST: Duration = Duration::from_secs(60);
+/// If a responsive server has not finished a request for this long, another server is tried. If
+/// that does not help either, all servers may be busy, and the wait before the next try doubles.
+pub(super) const UNFINISHED_FIRST: Duration = Duration::from_millis(2_500);
+const UNFINISHED_LONGEST: Duration = Duration::from_secs(60);
 
-/// How the current server seems to be.
+/// The apparent health of the current server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ServerState {
-    /// It answers.
+    /// There is no new reason to suspect the server.
     Works,
-    /// It may be gone, or unable to finish a request: another one is tried too.
+    /// The server may be gone, or unable to finish a request, so another one is tried as well.
     Doubtful,
-    /// It has been silent for too long: it is given up.
+    /// The server has been silent for too long, and its connection is closed.
     Gone,
 }
 
-/// The watch over the current server.
+/// Tracks whether the current server responds and makes progress.
 #[derive(Debug)]
 pub(super) struct ServerWatch {
-    /// When the server is asked next.
+    /// When the next routine status request is due.
     ask_at: Duration,
     asked_at: Duration,
-    question: Option<Question>,
-    /// The next time at which an unfinished request counts, and the wait after that.
-    undone_at: Duration,
-    undone_wait: Duration,
+    pending: Option<StatusRequest>,
+    /// The earliest time at which an unfinished request may again cast doubt on the server.
+    unfinished_at: Duration,
+    /// The pause after the next such doubt, if changing servers has not helped.
+    unfinished_wait: Duration,
 }
 
-/// A question for the status that has no answer.
+/// A status request that the server has not answered yet.
 #[derive(Debug)]
-struct Question {
+struct StatusRequest {
     number: u64,
-    /// When the server was last heard, or asked.
+    /// When the request was sent, or when the server last sent anything since then.
     heard_at: Duration,
-    /// True once another server is tried.
+    /// True once the server's silence has made the agent try another server.
     is_doubted: bool,
 }
 
@@ -58,53 +60,53 @@ impl Default for ServerWatch {
         ServerWatch {
             ask_at: Duration::ZERO,
             asked_at: Duration::ZERO,
-            question: None,
-            undone_at: Duration::ZERO,
-            undone_wait: UNDONE_FIRST,
+            pending: None,
+            unfinished_at: Duration::ZERO,
+            unfinished_wait: UNFINISHED_FIRST,
         }
     }
 }
 
 impl ServerWatch {
-    /// There is another server now, or none.
+    /// Starts over, because the current connection was replaced or closed.
     pub fn restart(&mut self, now: Duration) {
-        self.question = None;
+        self.pending = None;
         self.ask_at = now;
     }
 
-    /// Ask the server for its status by this time.
+    /// Makes sure that the server is asked for its status no later than `at`.
     pub fn ask_by(&mut self, at: Duration) {
         self.ask_at = self.ask_at.min(at);
     }
 
     /// The server has sent its status by itself, which postpones the next status request.
     pub fn reported(&mut self, now: Duration) {
-        if self.question.is_none() && self.ask_at > now {
+        if self.pending.is_none() && self.ask_at > now {
             self.ask_at = now + STATUS_INTERVAL;
         }
     }
 
-    /// The server has sent something.
+    /// Notes that the server has sent a message of any kind, so it is not silent.
     pub fn heard(&mut self, now: Duration) {
-        if let Some(question) = &mut self.question {
-            question.heard_at = now;
+        if let Some(pending) = &mut self.pending {
+            pending.heard_at = now;
         }
     }
 
-    /// The server has answered a question for its status; false if it was not this one.
+    /// Handles a status reply. Returns false if it does not belong to the pending status request.
     pub fn answered(&mut self, number: u64) -> bool {
-        self.question
-            .take_if(|question| question.number == number)
+        self.pending
+            .take_if(|pending| pending.number == number)
             .is_some()
     }
 
-    /// The number of a question to send now, if one is due. `oldest` is when the oldest unfinished
-    /// request began.
+    /// Starts a status request with this number if one is due, and then returns the number.
+    /// `oldest` is when the oldest unfinished request began.
     pub fn ask(&mut self, now: Duration, oldest: Option<Duration>, number: u64) -> Option<u64> {
-        if self.question.is_some() || self.ask_due(oldest) > now {
+        if self.pending.is_some() || self.ask_due(oldest) > now {
             return None;
         }
-        self.question = Some(Question {
+        self.pending = Some(StatusRequest {
             number,
             heard_at: now,
             is_doubted: false,
@@ -114,49 +116,51 @@ impl ServerWatch {
         Some(number)
     }
 
-    /// When the server is to be asked. Each slow request leads to one question.
+    /// When the next status request is due. Each slow request triggers one extra status request.
     fn ask_due(&self, oldest: Option<Duration>) -> Duration {
         let slow_at = oldest.map(|began_at| began_at + SLOW_AFTER);
         let slow_at = slow_at.filter(|slow_at| *slow_at > self.asked_at);
         slow_at.map_or(self.ask_at, |slow_at| slow_at.min(self.ask_at))
     }
 
-    fn undone_due(&self, oldest: Option<Duration>) -> Option<Duration> {
-        oldest.map(|began_at| (began_at + UNDONE_FIRST).max(self.undone_at))
+    fn unfinished_due(&self, oldest: Option<Duration>) -> Option<Duration> {
+        oldest.map(|began_at| (began_at + UNFINISHED_FIRST).max(self.unfinished_at))
     }
 
     pub fn judge(&mut self, now: Duration, oldest: Option<Duration>) -> ServerState {
-        if let Some(question) = &mut self.question {
-            if question.heard_at + GONE_AFTER <= now {
+        if let Some(pending) = &mut self.pending {
+            if pending.heard_at + GONE_AFTER <= now {
                 return ServerState::Gone;
             }
-            if question.heard_at + SILENT_AFTER <= now && !question.is_doubted {
-                question.is_doubted = true;
+            if pending.heard_at + SILENT_AFTER <= now && !pending.is_doubted {
+                pending.is_doubted = true;
                 return ServerState::Doubtful;
             }
         }
-        if self.undone_due(oldest).is_some_and(|due| due <= now) {
-            // If no request is left from the last wait, the other server helped.
-            let has_helped = oldest.is_some_and(|began_at| began_at >= self.undone_at);
+        if self.unfinished_due(oldest).is_some_and(|due| due <= now) {
+            // If all requests from before the end of the last pause have finished, changing servers
+            // has helped, and the backoff starts over.
+            let has_helped = oldest.is_some_and(|began_at| began_at >= self.unfinished_at);
             let wait = if has_helped {
-                UNDONE_FIRST
+                UNFINISHED_FIRST
             } else {
-                self.undone_wait
+                self.unfinished_wait
             };
-            self.undone_at = now + wait;
-            self.undone_wait = (wait * 2).min(UNDONE_LONGEST);
+            self.unfinished_at = now + wait;
+            self.unfinished_wait = (wait * 2).min(UNFINISHED_LONGEST);
             return ServerState::Doubtful;
         }
         ServerState::Works
     }
 
-    /// When the next of these is due.
+    /// The next time at which `ask` or `judge` has something to do.
     pub fn next_deadline(&self, oldest: Option<Duration>) -> Duration {
-        let next = match &self.question {
+        let next = match &self.pending {
             None => self.ask_due(oldest),
-            Some(question) if question.is_doubted => question.heard_at + GONE_AFTER,
-            Some(question) => question.heard_at + SILENT_AFTER,
+            Some(pending) if pending.is_doubted => pending.heard_at + GONE_AFTER,
+            Some(pending) => pending.heard_at + SILENT_AFTER,
         };
-        self.undone_due(oldest).map_or(next, |due| due.min(next))
+        self.unfinished_due(oldest)
+            .map_or(next, |due| due.min(next))
     }
 }

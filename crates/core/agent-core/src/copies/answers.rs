@@ -8,22 +8,22 @@ use crate::views::Confirmation;
 /// The maximum size of the answers with their queries, in bytes.
 const ANSWERS_BYTES_MAX: usize = 16 << 20;
 
-/// The memory of an answer besides its bytes. It bounds the number of short ones.
+/// The overhead that is counted for each answer, which limits the number of short answers.
 const ANSWER_FIXED_BYTES: usize = 1 << 10;
 
-/// The answers by their encoded queries, which have the token.
+/// The remembered answers, keyed by their encoded query, which includes the caller's token.
 #[derive(Debug, Default)]
 pub struct Answers(Cache<Bytes, RememberedAnswer, ANSWERS_BYTES_MAX>);
 
-/// An answer, and when it came.
+/// An encoded answer, and when a server last confirmed it.
 #[derive(Clone, Debug)]
 pub struct RememberedAnswer {
-    /// The answer as it was sent.
+    /// The encoded answer.
     pub rows: Bytes,
     pub confirmed: Confirmation,
-    /// The permissions of its caller at that time.
+    /// The permissions that the caller had when the answer was stored.
     pub rights: tribune_state::Rights,
-    /// The version of the view that gave it.
+    /// The version of the view that produced the answer, or `None` if a server sent it.
     pub version: Option<u64>,
 }
 

@@ -1,7 +1,7 @@
 //! What a client agent has in memory for DNS: its views, and the answers to other queries.
 //!
-//! Such a query is followed if it comes again: a waiting query brings each change, until nobody has
-//! used the answer for some time.
+//! A query that no view can answer is "followed" once it is repeated: a blocking query keeps its
+//! answer up to date, until nobody has used the answer for some time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,16 +18,18 @@ use crate::views::{Found, TokenId};
 const FOLLOWED_MAX: usize = 1024;
 /// An answer that nobody has used for this time is not followed any more.
 const IDLE_MAX: Duration = Duration::from_secs(300);
-/// A query that was used in this time keeps its place when others come.
+/// A followed query that was used this recently is not evicted to make room for another one.
 const BUSY_TIME: Duration = Duration::from_secs(10);
-/// How long a query waits for a change before its use is checked.
+/// How long a followed query blocks before the agent checks whether it is still used.
 const WAIT_TIME: Duration = Duration::from_secs(60);
 /// The wait after a failed read.
 pub const RETRY_TIME: Duration = Duration::from_secs(1);
 
+/// A copy in memory that can answer a DNS query.
 pub enum MemoryCopy {
     View(Found),
-    /// With the time at which it came. Other permissions give another answer at the same index.
+    /// The answer of a followed query, and when it arrived. The time identifies the answer, since
+    /// changed permissions can give a different answer at the same index.
     Followed(Arc<Body>, Duration),
 }
 
@@ -35,9 +37,9 @@ pub enum MemoryCopy {
 pub struct DnsMemory<Task>(SortedMap<(Query, Caller), FollowedQuery<Task>>);
 
 struct FollowedQuery<Task> {
-    /// The rows, their index, and when they came.
+    /// The rows of the last answer, their index, and when they arrived.
     answer: Option<(Arc<Body>, Index, Duration)>,
-    /// The permissions of the caller at that time.
+    /// The permissions that the caller had when the answer was stored.
     rights: Option<Rights>,
     used_at: Duration,
     _task: Task,
@@ -50,7 +52,7 @@ impl<Task> Default for DnsMemory<Task> {
 }
 
 impl<Task> DnsMemory<Task> {
-    /// The copy that answers a query; none if a server should be asked.
+    /// The copy that answers a query, or `None` if a server should be asked.
     pub fn find(
         &mut self,
         copies: &mut Copies,
@@ -60,8 +62,11 @@ impl<Task> DnsMemory<Task> {
     ) -> Option<MemoryCopy> {
         if let Some(topic) = view_topic(copies, query) {
             let found = copies.view(moment, &topic, token)?;
-            return (found.age.is_none() || !moment.is_connected)
-                .then_some(MemoryCopy::View(found));
+            let is_stale = found.age.is_some();
+            if is_stale && moment.is_connected {
+                return None;
+            }
+            return Some(MemoryCopy::View(found));
         }
         let followed = self.0.get_mut(&(query.clone(), caller.clone()))?;
         followed.used_at = moment.now;
@@ -71,7 +76,8 @@ impl<Task> DnsMemory<Task> {
             .map(|(body, _, at)| MemoryCopy::Followed(body, at))
     }
 
-    /// A query has found no copy. `follow` starts its task, with the longest wait for a change.
+    /// Handles a query that found no copy. If it was asked before, this starts a view or follows
+    /// the query. `follow` starts the driver's task, and is given the longest time to block.
     pub fn note_miss(
         &mut self,
         copies: &mut Copies,
@@ -79,29 +85,36 @@ impl<Task> DnsMemory<Task> {
         key: (Query, Caller),
         follow: impl FnOnce(Duration) -> Task,
     ) {
-        // A question may be the only one of its kind, such as for a name that does not exist.
-        if copies.answers.find(&encode_query(&key.0, &key.1)).is_none() {
+        // A query without a remembered answer may never come again, such as one for a name that
+        // does not exist. So only repeated queries are kept current.
+        let (query, caller) = &key;
+        if copies.answers.find(&encode_query(query, caller)).is_none() {
             return;
         }
-        if let Some(topic) = view_topic(copies, &key.0) {
-            copies.views.want(now, topic, &key.1);
-        } else if !self.0.contains_key(&key) && self.make_room(now) {
-            let wait = copies.rights.ttl().map_or(WAIT_TIME, |ttl| ttl / 2);
-            let _task = follow(wait.clamp(RETRY_TIME, WAIT_TIME));
-            self.0.insert(
-                key,
-                FollowedQuery {
-                    answer: None,
-                    rights: None,
-                    used_at: now,
-                    _task,
-                },
-            );
+        if let Some(topic) = view_topic(copies, query) {
+            copies.views.want(now, topic, caller);
+            return;
         }
+        if self.0.contains_key(&key) {
+            return;
+        }
+        let has_room = self.make_room(now);
+        if !has_room {
+            return;
+        }
+
+        let wait = copies.rights.ttl().map_or(WAIT_TIME, |ttl| ttl / 2);
+        let followed = FollowedQuery {
+            answer: None,
+            rights: None,
+            used_at: now,
+            _task: follow(wait.clamp(RETRY_TIME, WAIT_TIME)),
+        };
+        self.0.insert(key, followed);
     }
 
-    /// A task has finished a read, and then resolved the caller's permissions. Returns the index to
-    /// wait on next; none if nobody needs the query any more.
+    /// Stores the result of a task's read, with the caller's permissions as resolved after it.
+    /// Returns the index to block on next, or `None` if nobody needs the query any more.
     pub fn update(
         &mut self,
         copies: &Copies,
@@ -128,19 +141,25 @@ impl<Task> DnsMemory<Task> {
         )
     }
 
-    /// Makes room for another query. False if all are in use.
+    /// Evicts the least recently used query if the limit is reached. Returns false if there is no
+    /// room because all queries are in use.
     fn make_room(&mut self, now: Duration) -> bool {
         if self.0.len() < FOLLOWED_MAX {
             return true;
         }
         let oldest = self.0.iter().min_by_key(|(_, entry)| entry.used_at);
-        let oldest = oldest.filter(|(_, entry)| entry.used_at + BUSY_TIME < now);
-        let oldest = oldest.map(|(key, _)| key.clone());
-        oldest.is_some_and(|key| self.0.remove(&key).is_some())
+        let Some((key, entry)) = oldest else {
+            return false;
+        };
+        if now <= entry.used_at + BUSY_TIME {
+            return false;
+        }
+        let key = key.clone();
+        self.0.remove(&key).is_some()
     }
 }
 
-/// The topic of a query, if a view is the way to keep its answer.
+/// The topic of a query, if a view can keep the query's answer current.
 fn view_topic(copies: &Copies, query: &Query) -> Option<FeedTopic> {
     FeedTopic::of(query).filter(|topic| !copies.views.is_paused(topic))
 }

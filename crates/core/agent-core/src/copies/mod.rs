@@ -1,4 +1,5 @@
-//! What a client agent knows without asking a server, and who may read it at what age.
+//! The copies of cluster data that a client agent can serve without asking a server, and the rules
+//! for who may read them and how old they may be.
 //!
 //! [`ClientRead`] chooses between a view, a server, a keeper and the last answer. [`DnsMemory`]
 //! does so for DNS, which cannot wait. The driver carries out their steps, and builds the answers.
@@ -29,6 +30,7 @@ pub use self::read::{ClientRead, KeeperAccess, ReadInput, ReadMode, ReadStep, Re
 pub use self::rights::{DownPolicy, RightsCache, RightsStep};
 use crate::views::{Confirmation, Found, TokenId, Views};
 
+/// Everything that a client agent has cached from the servers.
 #[derive(Debug, Default)]
 pub struct Copies {
     pub views: Views,
@@ -39,22 +41,24 @@ pub struct Copies {
 }
 
 impl Copies {
-    /// A server has refused a read, whose encoded query is `key`.
-    pub fn deny(&mut self, key: &Bytes, caller: &Caller, why: &Denial) {
+    /// Forgets the remembered answer to a read that a server has denied. `key` is the encoded
+    /// query. If the token is unknown, the caller also loses its cached permissions and its views.
+    pub fn deny(&mut self, key: &Bytes, caller: &Caller, denial: &Denial) {
         self.answers.forget(key);
-        if why.is_unknown_token() {
+        if denial.is_unknown_token() {
             self.revoke(None, caller);
         }
     }
 
-    /// A server has refused a topic to a caller; without a topic, all of them.
+    /// Withdraws a caller's access to a topic that a server has refused, or to all topics if
+    /// `topic` is `None`.
     pub fn revoke(&mut self, topic: Option<&FeedTopic>, caller: &Caller) {
         self.rights.forget(caller);
         self.views.revoke(topic, caller);
     }
 
-    /// True if a batch says that permissions have changed. The driver must then fetch them again,
-    /// because they filter the lists from keepers.
+    /// Forgets a caller's permissions if a batch says that they have changed, and then returns
+    /// true. The driver must fetch them again, because they filter the lists from keepers.
     pub fn forget_changed_rights(&mut self, caller: &Caller, batch: &Batch) -> bool {
         let have_changed = matches!(batch.snapshot, Some((ResetCause::Rights, _)));
         if have_changed {
@@ -63,11 +67,12 @@ impl Copies {
         have_changed
     }
 
-    /// True if the answer of a view must replace the remembered one, which outlasts the view.
+    /// True if the remembered answer to a query did not come from this version of its view. It must
+    /// then be replaced, because a remembered answer can outlive the view.
     pub fn is_outdated(&mut self, key: &Bytes, found: &Found) -> bool {
         self.answers
             .find(key)
-            .is_some_and(|it| it.version != Some(found.version))
+            .is_some_and(|answer| answer.version != Some(found.version))
     }
 
     /// Replaces a remembered answer with the encoded answer of a view.
@@ -79,7 +84,8 @@ impl Copies {
         found: &Found,
         rows: Option<Bytes>,
     ) {
-        let Some((rows, rights)) = rows.zip(self.rights.last(moment, caller)) else {
+        let rights = self.rights.last(moment, caller);
+        let (Some(rows), Some(rights)) = (rows, rights) else {
             return self.answers.forget(&key);
         };
         let confirmed = Confirmation {
@@ -107,17 +113,24 @@ impl Copies {
     ) -> impl FnOnce() -> Vec<KnownService> + use<> {
         // An agent that allows by default cannot tell what the servers would hide. Its callers get
         // only their own views, which a server has filtered.
-        let rights = self
-            .rights
-            .last(moment, caller)
-            .filter(|_| self.rights.denies_by_default());
-        let reader = rights.is_none().then(|| caller.digest());
+        let last_rights = self.rights.last(moment, caller);
+        let rights = if self.rights.denies_by_default() {
+            last_rights
+        } else {
+            None
+        };
+        let reader = if rights.is_none() {
+            Some(caller.digest())
+        } else {
+            None
+        };
         let mut views = self
             .views
             .services(moment.now, moment.wall_ms, reader.as_ref());
         let rights = rights.unwrap_or(Rights::All);
         let silence = moment.heard.age(moment.now);
         views.retain(|(_, age)| self.may_answer(age.unwrap_or(silence)));
+
         move || {
             let mut found: Vec<_> = views
                 .into_iter()
@@ -130,32 +143,23 @@ impl Copies {
                     known_service(rows, &RowFilter::new(&rights), age_ms)
                 })
                 .collect();
-            found.order_by_cached_key(
-                |KnownService {
-                     name,
-                     instances: it,
-                     age_ms,
-                     ..
-                 }| {
-                    (
-                        name.clone(),
-                        Reverse(it.passing + it.warning + it.critical),
-                        *age_ms,
-                    )
-                },
-            );
+            found.order_by_cached_key(|service| {
+                let counts = &service.instances;
+                let instances = counts.passing + counts.warning + counts.critical;
+                (service.name.clone(), Reverse(instances), service.age_ms)
+            });
             found.dedup_by(|later, first| later.name == first.name);
             found
         }
     }
 
-    /// The view of a topic, if a token may read it at its age.
+    /// The view of a topic, if the token may read it and it is not too old.
     fn view(&mut self, moment: &Moment, topic: &FeedTopic, token: &TokenId) -> Option<Found> {
         let found = self.views.find(moment.now, moment.wall_ms, topic, token)?;
-        found
-            .age
-            .is_none_or(|age| self.may_answer(age))
-            .then_some(found)
+        if found.age.is_some_and(|age| !self.may_answer(age)) {
+            return None;
+        }
+        Some(found)
     }
 
     fn may_answer(&self, age: Duration) -> bool {

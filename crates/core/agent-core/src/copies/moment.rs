@@ -1,4 +1,5 @@
-//! What a decision about a copy depends on besides the copies: the time, and the servers.
+//! The circumstances that decide whether a copy may be used: the time, and contact with the
+//! servers.
 
 use std::time::Duration;
 
@@ -10,12 +11,13 @@ pub(super) const STALE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// A copy that no server has confirmed for this long, although one was reachable, is not used.
 const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
+/// The current time, and the state of the agent's contact with the servers.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
     /// The time since the agent started.
     pub now: Duration,
     pub wall_ms: u64,
-    /// The last message from a server.
+    /// When the last message from a server arrived, and how old that server's data was.
     pub heard: Confirmation,
     /// The newest log entry that a program may have seen. A view must include it to be current.
     pub shown_at: u64,
@@ -31,7 +33,8 @@ impl Moment {
         since.saturating_add(UNCONFIRMED_TIME_MAX) < self.heard.at
     }
 
-    /// How long a stale read waits. An agent finds the running servers soon after it starts.
+    /// How long a stale read waits for a server. An agent finds running servers soon after it
+    /// starts, so an agent that knows none waits only during its first moments.
     pub(super) fn stale_wait(&self) -> Duration {
         if self.knows_server {
             STALE_WAIT_MAX

@@ -14,7 +14,8 @@ use tribune_state::{Body, Caller, Index, Query, Rights, ServiceName};
 use super::{Copies, Moment, RememberedAnswer};
 use crate::views::{Found, SealedRows, TokenId};
 
-/// A server that was silent for longer may be gone. So the stated age is right within this time.
+/// A server that has been silent for longer than this may be gone, so a view must be confirmed
+/// before it answers. The age that an answer states is therefore accurate to within this time.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +23,7 @@ pub struct ReadMode {
     /// True for a stale or cached read.
     pub accepts_copy: bool,
     pub is_blocking: bool,
-    /// True if the agent reads for itself.
+    /// True if the agent makes the read for its own purposes, and not for a client.
     pub is_internal: bool,
 }
 
@@ -34,7 +35,7 @@ pub struct KeeperAccess {
     pub is_checked: bool,
 }
 
-/// The outcome of the last step.
+/// The outcome of the driver's last step for a read.
 #[derive(Debug)]
 pub enum ReadInput {
     Start,
@@ -48,24 +49,25 @@ pub enum ReadInput {
         is_pending: bool,
         keepers: Option<KeeperAccess>,
     },
-    /// The newest list from the keepers; none without one that can answer the query.
+    /// The newest list from the keepers, or `None` if they have none that can answer the query.
     KeeperList(Option<SealedRows>),
-    /// The permissions of the caller; none if they are unknown.
+    /// The permissions of the caller, or `None` if they are unknown.
     Rights(Option<Rights>),
 }
 
 /// What the driver does next.
 #[derive(Debug)]
 pub enum ReadStep {
-    /// Answer from this view, with this age; none if it is current.
+    /// Answer from this view and report this age, which is `None` if the view is current.
     FromView(Found, Option<Duration>),
-    /// Answer with what these permissions show of a keeper's list, with this age.
+    /// Answer with the rows of a keeper's list that these permissions allow, and report this age.
     FromKeeper(SealedRows, Rights, Duration),
-    /// Repeat this encoded answer, with this age.
+    /// Repeat this encoded answer, and report this age.
     FromLastAnswer(Bytes, Duration),
     /// Read the feed within this time, and pass the batch to the views.
     ConfirmView(FeedQuery, Duration),
-    /// Send the read unless it is pending, and wait at most this long. An answer ends the read.
+    /// Send the read to a server unless it is already pending, and wait at most this long. If the
+    /// server answers, the read is complete.
     AskServer(Option<Duration>),
     AskKeepers(ServiceName),
     /// Get the permissions of the caller, as [`super::RightsCache::resolve`] says.
@@ -99,34 +101,33 @@ pub struct ClientRead<'a> {
     /// The encoded query, which includes the token.
     key: &'a Bytes,
     mode: ReadMode,
-    /// None if no view can answer the query.
+    /// The topic and token of the view for this query, or `None` if no view can answer it.
     view: Option<(FeedTopic, TokenId)>,
-    /// Where the view was when the query began to wait.
+    /// The view's position in the feed when the query began to wait.
     waits_from: Option<Position>,
     is_server_pending: bool,
     /// The permissions that filter the list from the keepers.
     rights: Option<Rights>,
-    /// The last answer, while the permissions of the caller are resolved.
+    /// The last answer to this query, held here while the caller's permissions are resolved.
     remembered: Option<RememberedAnswer>,
 }
 
 impl<'a> ClientRead<'a> {
     pub fn new(query: &Query, caller: &'a Caller, key: &'a Bytes, mode: ReadMode) -> Self {
         let view = FeedTopic::of(query).map(|topic| (topic, caller.digest()));
-        let (waits_from, is_server_pending, rights, remembered) = Default::default();
         Self {
             caller,
             key,
             mode,
             view,
-            waits_from,
-            is_server_pending,
-            rights,
-            remembered,
+            waits_from: None,
+            is_server_pending: false,
+            rights: None,
+            remembered: None,
         }
     }
 
-    /// Decides how a blocking query waits for an index above this one.
+    /// Decides where a blocking query waits for an index higher than `index`.
     pub fn wait(&mut self, copies: &mut Copies, moment: &Moment, index: Index) -> WaitStep {
         let Some((topic, token)) = &self.view else {
             return WaitStep::OnServer;
@@ -147,10 +148,11 @@ impl<'a> ClientRead<'a> {
         let is_replaced =
             start.scope != content.position.scope || start.index > content.position.index;
         let has_changed = content.index.index > index;
-        if is_replaced || has_changed && self.mode.accepts_copy {
+        let view_can_answer = has_changed && self.mode.accepts_copy;
+        if is_replaced || view_can_answer {
             WaitStep::Done
         } else if has_changed || !is_followed {
-            // After a change the server answers at once, and equal reads share that request.
+            // After a change, the server answers at once, and identical reads share one request.
             WaitStep::OnServer
         } else {
             WaitStep::OnView(topic.clone())
@@ -158,11 +160,16 @@ impl<'a> ClientRead<'a> {
     }
 
     pub fn step(&mut self, copies: &mut Copies, moment: &Moment, input: ReadInput) -> ReadStep {
-        // A server whose machine is gone says nothing for a while.
-        let ask_server = ReadStep::AskServer(self.mode.accepts_copy.then(|| moment.stale_wait()));
+        if !self.mode.accepts_copy {
+            return match input {
+                ReadInput::Start => ReadStep::AskServer(None),
+                _ => ReadStep::Refuse(Refusal::NeedsServer),
+            };
+        }
+
+        // The wait is limited, because a server whose machine has failed stays silent for a while.
+        let ask_server = ReadStep::AskServer(Some(moment.stale_wait()));
         match input {
-            ReadInput::Start if !self.mode.accepts_copy => ask_server,
-            _ if !self.mode.accepts_copy => ReadStep::Refuse(Refusal::NeedsServer),
             ReadInput::Start | ReadInput::ViewConfirmed | ReadInput::ViewUnconfirmed => {
                 self.use_view(copies, moment, &input).unwrap_or(ask_server)
             }
@@ -172,7 +179,8 @@ impl<'a> ClientRead<'a> {
                 keepers,
             } => {
                 self.is_server_pending = is_pending;
-                let ask_keepers = keepers.and_then(|it| self.ask_keepers(copies, moment, it));
+                let ask_keepers =
+                    keepers.and_then(|access| self.ask_keepers(copies, moment, access));
                 ask_keepers.unwrap_or_else(|| self.use_newest(copies, moment, None))
             }
             ReadInput::KeeperList(list) => self.use_newest(copies, moment, list),
@@ -186,47 +194,56 @@ impl<'a> ClientRead<'a> {
         }
     }
 
-    /// A server has answered. Starts a view if the read is likely to come again.
+    /// Notes that a server has answered the read, and starts a view if the read is likely to recur.
     pub fn note_answer(&self, copies: &mut Copies, moment: &Moment, body: &Body) {
-        let Some((topic, _)) = self.view.as_ref().filter(|_| !self.mode.is_internal) else {
+        if self.mode.is_internal {
+            return;
+        }
+        let Some((topic, _)) = &self.view else {
             return;
         };
-        // One read may be the only one of its kind: of a key, or of a name that does not exist.
-        let is_usual = match body {
+        // A read of keys, or of a service that does not exist, may never come again. Such a read
+        // gets a view only if it blocks or is repeated.
+        let is_commonly_repeated = match body {
             Body::Catalog(CatalogBody::Instances(rows)) => !rows.is_empty(),
             Body::Catalog(CatalogBody::InstanceStatuses(rows)) => !rows.is_empty(),
             _ => !topic.has_keys(),
         };
         let is_repeated = copies.answers.find(self.key).is_some();
-        if self.mode.is_blocking || self.mode.accepts_copy && (is_repeated || is_usual) {
+        let is_likely_to_recur = is_repeated || is_commonly_repeated;
+        let copy_would_help = self.mode.accepts_copy && is_likely_to_recur;
+        if self.mode.is_blocking || copy_would_help {
             copies.views.want(moment.now, topic.clone(), self.caller);
         }
     }
 
-    fn use_view(&self, copies: &mut Copies, at: &Moment, input: &ReadInput) -> Option<ReadStep> {
+    fn use_view(
+        &self,
+        copies: &mut Copies,
+        moment: &Moment,
+        input: &ReadInput,
+    ) -> Option<ReadStep> {
         let (topic, token) = self.view.as_ref()?;
-        let found = copies.view(at, topic, token)?;
-        let is_behind = found.age.is_some() || found.content.at.0 < at.shown_at;
+        let found = copies.view(moment, topic, token)?;
+        let is_behind = found.age.is_some() || found.content.at.0 < moment.shown_at;
         let age = match input {
-            ReadInput::Start if is_behind || at.heard.at + SILENCE_MAX < at.now => {
-                let topics = vec![topic.clone()];
-                let after = Some(found.content.position);
+            ReadInput::Start if is_behind || moment.heard.at + SILENCE_MAX < moment.now => {
                 let query = FeedQuery {
-                    topics,
-                    after,
+                    topics: vec![topic.clone()],
+                    after: Some(found.content.position),
                     is_for_view: true,
                 };
-                return Some(ReadStep::ConfirmView(query, at.stale_wait()));
+                return Some(ReadStep::ConfirmView(query, moment.stale_wait()));
             }
             ReadInput::Start => return Some(ReadStep::FromView(found, None)),
             ReadInput::ViewConfirmed => None,
-            _ => Some(found.age.unwrap_or(at.heard.age(at.now))),
+            _ => Some(found.age.unwrap_or(moment.heard.age(moment.now))),
         };
         if age.is_some_and(|age| !copies.may_answer(age)) {
             return None;
         }
         if !found.is_followed {
-            copies.views.want(at.now, topic.clone(), self.caller);
+            copies.views.want(moment.now, topic.clone(), self.caller);
         }
         Some(ReadStep::FromView(found, age))
     }
@@ -244,9 +261,13 @@ impl<'a> ClientRead<'a> {
         // An agent without access control does not know what the servers would hide.
         let can_filter = !access.is_checked || *rights != Rights::All;
         let may_ask = can_filter && moment.wall_ms < access.until_ms;
-        may_ask.then(|| ReadStep::AskKeepers(service.clone()))
+        if !may_ask {
+            return None;
+        }
+        Some(ReadStep::AskKeepers(service.clone()))
     }
 
+    /// Chooses the newer of a keeper's list and the last answer to this query.
     fn use_newest(
         &mut self,
         copies: &mut Copies,
@@ -259,24 +280,28 @@ impl<'a> ClientRead<'a> {
             .remembered
             .as_ref()
             .map(|last| last.confirmed.age(moment.now));
-        if let Some((list, rights)) = list.zip(self.rights.take()) {
+        let rights = self.rights.take();
+        if let (Some(list), Some(rights)) = (list, rights) {
             let age = Duration::from_millis(moment.wall_ms.saturating_sub(list.seal.at_ms));
-            let counts =
+            let is_usable =
                 copies.may_answer(age) && !moment.has_expired(moment.now.saturating_sub(age));
-            if counts && last_age.is_none_or(|last_age| age < last_age) {
+            if is_usable && last_age.is_none_or(|last_age| age < last_age) {
                 return ReadStep::FromKeeper(list, rights, age);
             }
         }
-        last_age.map_or(self.refuse(Refusal::NoUsableCopy), |_| {
+        if self.remembered.is_some() {
             ReadStep::ResolveRights
-        })
+        } else {
+            self.refuse(Refusal::NoUsableCopy)
+        }
     }
 
-    fn refuse(&self, why: Refusal) -> ReadStep {
+    /// Fails the read, unless a server may still answer it.
+    fn refuse(&self, refusal: Refusal) -> ReadStep {
         if self.is_server_pending {
             ReadStep::AskServer(None)
         } else {
-            ReadStep::Refuse(why)
+            ReadStep::Refuse(refusal)
         }
     }
 }

@@ -11,18 +11,18 @@ use tribune_state::{Caller, Rights};
 use super::moment::{Moment, STALE_WAIT_MAX};
 
 const KEPT_BYTES_MAX: usize = 16 << 20;
-/// While one request renews old permissions, others use them for this time.
+/// While one request renews outdated permissions, other requests may keep using them for this long.
 const RENEWAL_TIME: Duration = Duration::from_secs(2);
 
-/// What holds for a token while no server answers, once its time to live is over.
+/// Decides a token's permissions when its cache entry has expired and no server answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DownPolicy {
     Allow,
     Deny,
-    /// Its last permissions.
+    /// Keep using the token's last known permissions.
     #[default]
     ExtendCache,
-    /// The same, and no request waits for new ones.
+    /// Keep using the last known permissions, and renew them in the background so no request waits.
     AsyncCache,
 }
 
@@ -30,9 +30,9 @@ pub enum DownPolicy {
 #[derive(Debug)]
 pub enum RightsStep {
     Use(Rights),
-    /// Use these, and ask a server in the background.
+    /// Use these outdated permissions, and renew them from a server in the background.
     UseAndRenew(Rights),
-    /// If none answers in time, pass `outdated` to [`RightsCache::without_server`].
+    /// Ask a server. If none answers in time, pass `outdated` to [`RightsCache::without_server`].
     AskServer {
         wait_max: Option<Duration>,
         outdated: Option<Rights>,
@@ -45,7 +45,7 @@ pub struct RightsCache {
     pub resolver: Arc<Resolver>,
     ttl: Duration,
     down_policy: DownPolicy,
-    /// With the time at which they become outdated.
+    /// Each caller's permissions, with the time at which they become outdated.
     kept: Cache<Caller, (Rights, Duration), KEPT_BYTES_MAX>,
 }
 
@@ -59,7 +59,7 @@ impl RightsCache {
         }
     }
 
-    /// How long permissions count; none without access control.
+    /// How long cached permissions stay fresh, or `None` if access control is disabled.
     pub(super) fn ttl(&self) -> Option<Duration> {
         self.resolver.settings.is_enabled.then_some(self.ttl)
     }
@@ -68,7 +68,7 @@ impl RightsCache {
         self.resolver.settings.is_enabled && self.resolver.settings.denies_by_default
     }
 
-    /// True if permissions that a server has confirmed so long ago still count.
+    /// True if permissions that a server confirmed `age` ago may still be used.
     pub(super) fn outlast(&self, age: Duration) -> bool {
         self.down_policy != DownPolicy::Deny || self.ttl().is_none_or(|ttl| age <= ttl)
     }
@@ -78,7 +78,8 @@ impl RightsCache {
         has_same_rights || self.down_policy == DownPolicy::Allow
     }
 
-    /// Decides for a request that accepts cached permissions, with access control on.
+    /// Decides how to get a caller's permissions. Use this only if access control is enabled and
+    /// the request accepts cached permissions.
     pub fn resolve(&mut self, moment: &Moment, caller: &Caller) -> RightsStep {
         let Some((rights, until)) = self.find(moment, caller) else {
             return RightsStep::AskServer {
@@ -86,10 +87,10 @@ impl RightsCache {
                 outdated: None,
             };
         };
-        if rights
+        let is_token_expired = rights
             .expires_ms()
-            .is_some_and(|at_ms| at_ms <= moment.wall_ms)
-        {
+            .is_some_and(|at_ms| at_ms <= moment.wall_ms);
+        if is_token_expired {
             RightsStep::Refuse(Denial::UnknownToken)
         } else if moment.now < until {
             RightsStep::Use(rights)
@@ -97,7 +98,11 @@ impl RightsCache {
             self.keep(caller, &rights, moment.now + RENEWAL_TIME);
             RightsStep::UseAndRenew(rights)
         } else {
-            let wait_max = (self.down_policy == DownPolicy::ExtendCache).then_some(STALE_WAIT_MAX);
+            let wait_max = if self.down_policy == DownPolicy::ExtendCache {
+                Some(STALE_WAIT_MAX)
+            } else {
+                None
+            };
             RightsStep::AskServer {
                 wait_max,
                 outdated: Some(rights),
@@ -105,7 +110,8 @@ impl RightsCache {
         }
     }
 
-    /// Applies the down policy. None if the request must fail.
+    /// Applies the down policy after no server has answered. Returns `None` if the request must
+    /// fail.
     pub fn without_server(
         &mut self,
         asked_at: Duration,
@@ -125,29 +131,38 @@ impl RightsCache {
         Some(self.resolver.compile(caller, rules))
     }
 
-    /// A server has sent the permissions of a caller.
+    /// Caches the permissions that a server has just sent for a caller.
     pub fn confirm(&mut self, asked_at: Duration, caller: &Caller, rights: &Rights) {
         self.keep(caller, rights, asked_at.saturating_add(self.ttl));
     }
 
-    /// The last permissions of a caller, if they still count. No policy stands in for them.
+    /// A caller's last known permissions, if they may still be used. Unlike `without_server`, this
+    /// never substitutes permissions from the down policy.
     pub fn last(&mut self, moment: &Moment, caller: &Caller) -> Option<Rights> {
         if self.ttl().is_none() {
             return Some(Rights::All);
         }
         let (rights, until) = self.find(moment, caller)?;
-        let is_valid = rights
+        let is_token_expired = rights
             .expires_ms()
-            .is_none_or(|at_ms| moment.wall_ms < at_ms);
-        (is_valid && (moment.now < until || self.down_policy != DownPolicy::Deny)).then_some(rights)
+            .is_some_and(|at_ms| at_ms <= moment.wall_ms);
+        if is_token_expired {
+            return None;
+        }
+        let is_outdated = until <= moment.now;
+        if is_outdated && self.down_policy == DownPolicy::Deny {
+            return None;
+        }
+        Some(rights)
     }
 
-    /// A server does not know the token of this caller.
+    /// Drops a caller's cached permissions, because they have changed or its token is unknown.
     pub fn forget(&mut self, caller: &Caller) {
         self.kept.remove(caller);
     }
 
-    /// Takes over the rules that an earlier process has saved, as outdated ones.
+    /// Caches the rules that an earlier process saved for a caller, marked as outdated. Does
+    /// nothing if permissions for the caller are already cached.
     pub fn recall(&mut self, caller: &Caller, rules: TokenRules) {
         if self.kept.find(caller, |_| Some(())).is_none() {
             self.keep(

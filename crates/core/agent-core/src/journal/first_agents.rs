@@ -1,4 +1,5 @@
-//! The lines that the first agents wrote, frozen. They spell the status of a check in another way.
+//! Reads journals from the earliest versions of Tribune, which encoded a check's status
+//! differently. These types must never change.
 
 use serde::Deserialize;
 use tribune_state::catalog::CheckStatus;
@@ -22,16 +23,16 @@ enum Status {
     Other(String),
 }
 
-/// The only line that differs.
+/// The only kind of line whose old encoding differs from the current one.
 #[derive(Deserialize)]
 enum OldLine {
     State(State),
 }
 
-/// Reads a line of a file of the first agents.
+/// Reads one line of a journal in the old format.
 ///
 /// # Errors
-/// If it is not one.
+/// If the text is not a valid line.
 pub(super) fn parse_line(text: &[u8]) -> serde_json::Result<Line> {
     let Ok(OldLine::State(old)) = serde_json::from_slice(text) else {
         return super::parse_line(text);

@@ -25,23 +25,23 @@ pub struct Import {
 
 #[derive(Debug)]
 pub struct ImportedService {
-    /// With its id and token, and without checks.
+    /// The service's definition, including its id and token but not its checks.
     pub definition: ServiceDefinition,
     /// The service whose registration has defined this one as its sidecar.
     pub sidecar_of: Option<ServiceId>,
-    /// True if it was registered since the last import.
+    /// True if the service was registered with Consul's agent since the last import.
     pub is_new: bool,
 }
 
 #[derive(Debug)]
 pub struct ImportedCheck {
-    /// With its id and name.
+    /// The check's definition, with its id and name filled in.
     pub definition: CheckDefinition,
-    /// Empty for a check of the node.
+    /// The check's service, or the empty id for a check of the node.
     pub service: ServiceId,
     pub token: Caller,
     pub is_maintenance: bool,
-    /// True if it was registered since the last import.
+    /// True if the check was registered with Consul's agent since the last import.
     pub is_new: bool,
 }
 
@@ -51,7 +51,7 @@ pub struct TtlReport {
     pub check: CheckId,
     pub status: CheckStatus,
     pub output: String,
-    /// In milliseconds since the Unix epoch.
+    /// When the TTL expires, in milliseconds since the Unix epoch.
     pub expires_wall_ms: u64,
 }
 
@@ -60,7 +60,8 @@ pub struct TtlReport {
 pub struct Merged {
     /// The new file of registrations.
     pub file: Vec<u8>,
-    /// Consul's agent still has these, but they were deregistered after an earlier import.
+    /// The services that Consul's agent still has, but that were deregistered from Tribune after an
+    /// earlier import.
     pub deregistered_services: Vec<ServiceId>,
     pub deregistered_checks: Vec<CheckId>,
 }
@@ -72,7 +73,8 @@ impl Import {
     /// If the file is damaged.
     pub fn merge(self, file: &[u8]) -> Result<Merged, RestoreError> {
         let mut saved = read(file)?;
-        // Probes have run elsewhere since then, but a report has its own expiry.
+        // Saved probe results are outdated, because Consul's agent has run the checks since. States
+        // of TTL checks are kept, because they carry their own expiry.
         saved
             .states
             .retain(|_, state| state.until_wall_ms.is_some());
@@ -82,6 +84,7 @@ impl Import {
         saved.checks.retain(|id, check| {
             !self.removed_checks.contains(id) && !self.removed_services.contains(&check.service)
         });
+
         let mut added = SortedSet::new();
         let mut deregistered_services = Vec::new();
         for ImportedService {
@@ -98,15 +101,18 @@ impl Import {
             };
             if is_new {
                 let replaced = saved.services.insert(id.clone(), service);
-                added.extend(replaced.is_none().then_some(id));
+                if replaced.is_none() {
+                    added.insert(id);
+                }
             } else if !saved.services.contains_key(&id) {
                 deregistered_services.push(id);
             }
         }
+
         let mut deregistered_checks = Vec::new();
         for check in self.checks {
             let id = CheckId::from(check.definition.check_id.as_str());
-            // A service that returns must not do so without its checks.
+            // A service that is imported again also gets its old checks back.
             if check.is_new || added.contains(&check.service) {
                 saved.states.remove(&id);
                 let check = persisted_check(check, &saved);
@@ -115,6 +121,7 @@ impl Import {
                 deregistered_checks.push(id);
             }
         }
+
         for TtlReport {
             check,
             status,
@@ -123,11 +130,11 @@ impl Import {
         } in self.reports
         {
             let until_wall_ms = Some(expires_wall_ms);
-            if saved
+            let is_newest = saved
                 .states
                 .get(&check)
-                .is_none_or(|own| own.until_wall_ms <= until_wall_ms)
-            {
+                .is_none_or(|state| state.until_wall_ms <= until_wall_ms);
+            if is_newest {
                 let state = PersistedState {
                     check: check.clone(),
                     status,
@@ -157,7 +164,8 @@ fn persisted_check(check: ImportedCheck, saved: &SavedRegistrations) -> Persiste
     let within_service = definition
         .check_id
         .starts_with(&format!("service:{service}"));
-    // Then it follows its service to another token.
+    // A check with the same token as its service stores none, so that it follows when the service
+    // is registered again with another token.
     let shares_token = saved
         .services
         .get(&service)

@@ -1,6 +1,6 @@
 //! The journal lets registrations and check states survive a restart. Saving all of them after each
 //! change would be slow, so each change appends a JSON line, and a start replays the lines. Once
-//! the file has grown, the current state replaces it. `file.rs` writes the bytes.
+//! the file has grown, the current state replaces it. `registration_file.rs` writes the bytes.
 //!
 //! Invariant: each prefix of the file that ends with a whole line is an earlier state of the agent.
 
@@ -24,10 +24,10 @@ use crate::schedule::timer_queue::Timer;
 use crate::service::PersistedService;
 use crate::state::State;
 
-/// One line.
+/// One JSON line of the file of registrations.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Line {
-    /// The first one: the format.
+    /// The first line of the file, which gives the version of its format.
     Registrations(u32),
     /// The number of bytes before this line. All of them were on disk when it was written.
     Saved(usize),
@@ -62,27 +62,29 @@ pub(crate) struct PersistedState {
 pub(crate) struct Journal {
     /// False if the agent has no data directory.
     pub is_on: bool,
+    /// The encoded lines that wait for the next save.
     lines: Vec<u8>,
+    /// The checks whose state has changed since the last save.
     states: SortedSet<CheckId>,
     /// States from the disk whose checks are not registered yet.
     pub restored: SortedMap<CheckId, PersistedState>,
-    /// The number of lines so far. The states of one save count as one.
+    /// The number of lines added so far. All check states in one save count as one line.
     pub put: u64,
     /// The number of lines on disk.
     pub saved: u64,
-    /// The number of lines on disk after the save that is under way.
+    /// The value that `saved` will have once the save under way succeeds.
     under_way: Option<u64>,
     file_bytes: usize,
     /// The length of the file when it was last written as a whole.
     whole_bytes: usize,
-    /// The bytes of services and checks that are new since then, and since the last removal. They
-    /// do not count as growth, because a rewrite would keep them.
+    /// The size of the services and checks added since the last rewrite or the last removal. These
+    /// bytes do not count as growth, because a rewrite would keep them.
     added_bytes: usize,
-    /// False until the file is written as a whole, at the start and after a failure.
+    /// False if the next save must rewrite the whole file, as at the start and after a failure.
     can_append: bool,
 }
 
-/// The contents of a file.
+/// The decoded contents of a file of registrations.
 #[derive(Debug, Default)]
 pub(crate) struct SavedRegistrations {
     pub services: SortedMap<ServiceId, PersistedService>,
@@ -103,14 +105,14 @@ pub enum RestoreError {
          then have to register their services and checks again"
     )]
     Line {
-        /// Its number from one.
+        /// The number of the line, counted from one.
         line: usize,
         why: String,
     },
     /// The disk fails.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// A newer version wrote it.
+    /// A newer version of Tribune wrote the file, in this format.
     #[error(
         "file {REGISTRATIONS_FILE:?} has format {0}, which this version does not know: run the \
          later version that wrote it"
@@ -123,7 +125,8 @@ pub enum RestoreError {
 
 /// The format of the file.
 const FORMAT: u32 = 1;
-/// The number that the first agents wrote. Their file differs only in the states of checks.
+/// The format number that the earliest versions of Tribune wrote. Their files differ only in how
+/// check states are encoded.
 const FORMAT_OF_FIRST_AGENTS: u32 = 2;
 /// How long changed states wait, so that one write saves many. Registrations do not wait.
 const STATES_WAIT: Duration = Duration::from_secs(1);
@@ -142,7 +145,8 @@ impl Journal {
         self.append(line);
     }
 
-    /// Adds the line of a service or check. `is_new` is false if it replaces one.
+    /// Adds the line of a service or check. `is_new` is false if it replaces an earlier
+    /// registration.
     pub fn put_registration(&mut self, line: &RegistrationLine<'_>, is_new: bool) {
         let bytes_before = self.lines.len();
         self.append(line);
@@ -158,7 +162,7 @@ impl Journal {
         }
     }
 
-    /// Saves the check's state soon, as it is then.
+    /// Marks a check's state for the next save, which writes the state that the check has by then.
     pub fn put_state(&mut self, check: &CheckId) {
         if self.is_on {
             self.states.insert(check.clone());
@@ -170,23 +174,24 @@ impl Journal {
 /// save. Other damage is an error.
 pub(crate) fn read(bytes: &[u8]) -> Result<SavedRegistrations, RestoreError> {
     let mut persisted = SavedRegistrations::default();
-    let whole = bytes
+    let complete_bytes = bytes
         .iter()
         .rposition(|byte| *byte == b'\n')
         .map_or(0, |at| at + 1);
-    let body = bytes.get(..whole).unwrap_or_default();
-    let mut at: usize = 0;
+    let body = bytes.get(..complete_bytes).unwrap_or_default();
+
+    let mut offset: usize = 0;
     let mut parse: fn(&[u8]) -> _ = parse_line;
     for (number, text) in body.split_inclusive(|byte| *byte == b'\n').enumerate() {
-        let begins_at = at;
-        at += text.len();
+        let begins_at = offset;
+        offset += text.len();
         let text = text.strip_suffix(b"\n").unwrap_or(text);
         if text.is_empty() {
             continue;
         }
         let line = match parse(text) {
             Ok(line) => line,
-            Err(_) if !is_saved_after(body, at) => {
+            Err(_) if !is_saved_after(body, offset) => {
                 persisted.torn_bytes = bytes.len() - begins_at;
                 return Ok(persisted);
             }
@@ -200,7 +205,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<SavedRegistrations, RestoreError> {
         if number == 0 && !matches!(line, Line::Registrations(_)) {
             return Err(RestoreError::Line {
                 line: 1,
-                why: "not the format's".to_owned(),
+                why: "it does not state the format of the file".to_owned(),
             });
         }
         match line {
@@ -236,7 +241,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<SavedRegistrations, RestoreError> {
             }
         }
     }
-    persisted.torn_bytes = bytes.len() - whole;
+    persisted.torn_bytes = bytes.len() - complete_bytes;
     Ok(persisted)
 }
 
@@ -247,18 +252,21 @@ fn parse_line(text: &[u8]) -> serde_json::Result<Line> {
 /// True if a later line confirms that everything before it was on disk.
 fn is_saved_after(body: &[u8], from: usize) -> bool {
     let rest = body.get(from..).unwrap_or_default();
-    let mut at = from;
-    rest.split_inclusive(|byte| *byte == b'\n').any(|text| {
-        let begins_at = at;
-        at += text.len();
-        matches!(serde_json::from_slice(text), Ok(Line::Saved(before)) if before == begins_at)
-    })
+    let mut offset = from;
+    for text in rest.split_inclusive(|byte| *byte == b'\n') {
+        if matches!(serde_json::from_slice(text), Ok(Line::Saved(before)) if before == offset) {
+            return true;
+        }
+        offset += text.len();
+    }
+    false
 }
 
-/// Saves new lines at once. Changed states alone wait for `STATES_WAIT`.
+/// Saves new lines at once. If only check states have changed, the save waits for `STATES_WAIT`.
 pub(crate) fn flush(state: &mut State) {
     let journal = &mut state.journal;
-    if journal.under_way.is_some() || (journal.lines.is_empty() && journal.states.is_empty()) {
+    let has_changes = !journal.lines.is_empty() || !journal.states.is_empty();
+    if journal.under_way.is_some() || !has_changes {
         return;
     }
     if journal.lines.is_empty() {
@@ -289,6 +297,7 @@ pub(crate) fn save(state: &mut State) {
         return;
     }
     state.schedule.timers.remove(&Timer::Persist);
+
     let mut bytes = Vec::new();
     write_line(&Line::Saved(state.journal.file_bytes), &mut bytes);
     bytes.append(&mut state.journal.lines);
@@ -296,15 +305,23 @@ pub(crate) fn save(state: &mut State) {
     for line in states.iter().filter_map(|id| state_line(state, id)) {
         write_line(&line, &mut bytes);
     }
-    state.journal.put += u64::from(!states.is_empty());
+    if !states.is_empty() {
+        state.journal.put += 1;
+    }
+
     let journal = &state.journal;
     let live_bytes = journal.whole_bytes + journal.added_bytes;
     let is_grown = journal.file_bytes + bytes.len() > live_bytes * GROWTH_FACTOR + GROWTH_BYTES;
-    let whole = (is_grown || !journal.can_append).then(|| whole(state));
+    let rewritten = if is_grown || !journal.can_append {
+        Some(encode_whole_file(state))
+    } else {
+        None
+    };
+
     let journal = &mut state.journal;
     journal.can_append = true;
     journal.under_way = Some(journal.put);
-    let save = match whole {
+    let save = match rewritten {
         Some(whole) => {
             journal.file_bytes = whole.len();
             journal.whole_bytes = whole.len();
@@ -319,7 +336,7 @@ pub(crate) fn save(state: &mut State) {
     state.effects.push(Effect::Persist(save));
 }
 
-/// A save has ended.
+/// Handles the end of the save that was under way, and schedules a retry if it has failed.
 pub(crate) fn on_persisted(state: &mut State, is_saved: bool) {
     let journal = &mut state.journal;
     let Some(put) = journal.under_way.take() else {
@@ -329,22 +346,25 @@ pub(crate) fn on_persisted(state: &mut State, is_saved: bool) {
         journal.saved = put;
         return;
     }
-    // The file may have a part of the save: rewrite it.
+    // The file may contain a part of the failed save, so the retry rewrites the whole file.
     journal.can_append = false;
     state.schedule.timers.set(Timer::Persist, state.now + RETRY);
 }
 
-/// The whole file, unless everything is certainly on disk.
+/// A save that replaces the whole file, or `None` if everything is certainly on disk already.
 pub(crate) fn unsaved(state: &State) -> Option<Save> {
     let journal = &state.journal;
     let is_saved = journal.lines.is_empty()
         && journal.states.is_empty()
         && journal.under_way.is_none()
         && journal.saved == journal.put;
-    (journal.is_on && !is_saved).then(|| Save::Replace(whole(state)))
+    if !journal.is_on || is_saved {
+        return None;
+    }
+    Some(Save::Replace(encode_whole_file(state)))
 }
 
-fn whole(state: &State) -> Vec<u8> {
+fn encode_whole_file(state: &State) -> Vec<u8> {
     let mut bytes = Vec::new();
     write_line(&Line::Registrations(FORMAT), &mut bytes);
     if !matches!(state.inheritance, Inheritance::Complete) {
@@ -375,18 +395,17 @@ fn state_line(state: &State, id: &CheckId) -> Option<Line> {
             let since_start = u64::try_from(at.as_millis()).unwrap_or(u64::MAX);
             state.settings.wall_ms_at_zero.saturating_add(since_start)
         });
-    // A note about a proxy is true only now, and this line may be read much later.
-    let without_note = check
-        .row
-        .output
-        .rsplit_once('\n')
-        .filter(|_| check.history.had_note);
+
+    // Do not save the last line of the output if it is a note about a proxy. The note is true only
+    // now, and this state may be restored much later.
+    let output = match check.row.output.rsplit_once('\n') {
+        Some((without_note, _)) if check.history.had_note => without_note,
+        _ => check.row.output.as_str(),
+    };
     Some(Line::State(PersistedState {
         check: id.clone(),
         status: check.row.status.clone(),
-        output: without_note
-            .map_or(&*check.row.output, |(output, _)| output)
-            .to_owned(),
+        output: output.to_owned(),
         until_wall_ms: until,
     }))
 }

@@ -1,5 +1,5 @@
-//! When the agent does its work. Timers say what is due, random delays keep thousands of checks
-//! from being due at once, and a limit keeps those that are from using up all sockets.
+//! Decides when the agent does its work. Timers say what is due, random delays keep thousands of
+//! checks from being due at once, and a limit keeps running probes from using up all sockets.
 
 pub mod probe_limiter;
 pub mod timer_queue;
@@ -22,11 +22,9 @@ pub(crate) struct Schedule {
 
 impl Schedule {
     pub fn new(seed: [u8; 32], probes_max: ProbesMax) -> Schedule {
-        let timers = TimerQueue::default();
-        let limiter = ProbeLimiter::new(probes_max);
         Schedule {
-            timers,
-            limiter,
+            timers: TimerQueue::default(),
+            limiter: ProbeLimiter::new(probes_max),
             rng: ChaCha8Rng::from_seed(seed),
         }
     }
@@ -49,7 +47,7 @@ pub(crate) fn random(rng: &mut ChaCha8Rng, span: Duration) -> Duration {
     span.mul_f64(f64::from(rng.next_u32()) / (f64::from(u32::MAX) + 1.0))
 }
 
-/// The timers of a check.
+/// The constructors of all timers that belong to one check.
 const TIMERS_OF_CHECK: [fn(CheckId) -> Timer; 6] = [
     Timer::Run,
     Timer::Ttl,

@@ -9,14 +9,16 @@ use std::time::Duration;
 use tribune_sorted::SortedMap;
 use tribune_state::ids::CheckId;
 
-/// The most probes that run at a time.
+/// The limits on how many probes run at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbesMax {
-    /// Probes whose last run was quick: more than a thousand a second if each takes a second.
+    /// The limit for network probes whose last run was quick. The default allows more than a
+    /// thousand probes a second even if each takes a second.
     pub quick: usize,
-    /// Probes whose last run took `SLOW` or longer; the same number again for slow programs.
+    /// The limit for network probes whose last run took `SLOW` or longer. Slow programs have a
+    /// separate limit of the same size.
     pub slow: usize,
-    /// Programs whose last run was quick: more would only slow each other down.
+    /// The limit for programs whose last run was quick. More would only slow each other down.
     pub programs: usize,
 }
 
@@ -29,12 +31,12 @@ impl ProbesMax {
     };
 
     fn of(&self, lane: Lane) -> usize {
-        let limit = match lane {
-            Lane { is_slow: true, .. } => self.slow,
-            Lane {
-                is_program: true, ..
-            } => self.programs,
-            Lane { .. } => self.quick,
+        let limit = if lane.is_slow {
+            self.slow
+        } else if lane.is_program {
+            self.programs
+        } else {
+            self.quick
         };
         limit.max(1)
     }
@@ -43,14 +45,14 @@ impl ProbesMax {
 /// A run that takes this long or longer is slow.
 pub const SLOW: Duration = Duration::from_secs(1);
 
-/// The probes that share a limit. Quick ones start first.
+/// A class of probes that share a limit. The derived order makes quick probes start first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Lane {
     pub is_slow: bool,
     pub is_program: bool,
 }
 
-/// A check with the number of its registration.
+/// A check's id, and the generation that identifies one registration of it.
 pub(crate) type Registration = (CheckId, u64);
 
 /// The running probes, and those that wait.
@@ -58,8 +60,13 @@ pub(crate) type Registration = (CheckId, u64);
 pub(crate) struct ProbeLimiter {
     limits: ProbesMax,
     running: SortedMap<Registration, Lane>,
-    /// For each lane the number of running probes, and the waiting ones.
-    lanes: SortedMap<Lane, (usize, VecDeque<Registration>)>,
+    lanes: SortedMap<Lane, LaneState>,
+}
+
+#[derive(Debug, Default)]
+struct LaneState {
+    running: usize,
+    waiting: VecDeque<Registration>,
 }
 
 impl ProbeLimiter {
@@ -71,9 +78,9 @@ impl ProbeLimiter {
         }
     }
 
-    /// True if the probe may start now, which counts it as running. Otherwise it waits.
+    /// Counts the probe as running and returns true if its lane has room. Otherwise queues it.
     pub fn enter(&mut self, registration: Registration, lane: Lane) -> bool {
-        let (running, waiting) = self.lanes.entry(lane).or_default();
+        let LaneState { running, waiting } = self.lanes.entry(lane).or_default();
         if *running >= self.limits.of(lane) {
             waiting.push_back(registration);
             return false;
@@ -83,13 +90,13 @@ impl ProbeLimiter {
         true
     }
 
-    /// A probe has ended; false if it was not running.
+    /// Frees the slot of a probe that has finished. Returns false if the probe was not running.
     pub fn leave(&mut self, registration: &Registration) -> bool {
         let Some(lane) = self.running.remove(registration) else {
             return false;
         };
-        if let Some((running, _)) = self.lanes.get_mut(&lane) {
-            *running -= 1;
+        if let Some(state) = self.lanes.get_mut(&lane) {
+            state.running -= 1;
         }
         true
     }
@@ -97,12 +104,13 @@ impl ProbeLimiter {
     /// The next waiting probe that may start. It does not count as running yet: its check may be
     /// gone.
     pub fn next(&mut self) -> Option<Registration> {
-        let has_room = |lane: &Lane, running: usize| running < self.limits.of(*lane);
-        let mut lanes = self
-            .lanes
-            .iter_mut()
-            .filter(|(lane, queue)| has_room(lane, queue.0));
-        lanes.find_map(|(_, (_, waiting))| waiting.pop_front())
+        for (lane, state) in &mut self.lanes {
+            let has_room = state.running < self.limits.of(*lane);
+            if has_room && !state.waiting.is_empty() {
+                return state.waiting.pop_front();
+            }
+        }
+        None
     }
 }
 

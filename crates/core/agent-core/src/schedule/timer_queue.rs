@@ -35,7 +35,8 @@ pub(crate) enum Timer {
 
 pub(crate) type TimerQueue = Deadlines<Timer>;
 
-/// The TTLs and removals: they must not advance while the machine is suspended.
+/// The TTL and removal timers, which must not advance while the machine is suspended. This relies
+/// on the two variants being adjacent in `Timer`.
 pub(crate) fn pausing(timers: &TimerQueue) -> impl Iterator<Item = (&Timer, &Duration)> {
     let from_first = timers.keys_from(Timer::Ttl(CheckId::default()));
     from_first.take_while(|(timer, _)| matches!(timer, Timer::Ttl(_) | Timer::Remove(_)))

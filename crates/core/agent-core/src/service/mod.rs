@@ -36,9 +36,9 @@ pub(crate) struct Service {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct PersistedService {
     pub definition: ServiceDefinition,
-    /// The service of this sidecar; none if this is not a sidecar.
+    /// The service whose definition declared this one as its sidecar, if any.
     pub sidecar_of: Option<ServiceId>,
-    /// True if a configuration file declares it. It is removed with its declaration.
+    /// True if a configuration file declares the service. It is removed with its declaration.
     #[serde(default)]
     pub is_declared: bool,
     /// The tags from the catalog, if the definition allows them to override its own.
@@ -64,7 +64,7 @@ impl Service {
     }
 
     /// True if the catalog's tags win over the definition's tags.
-    pub fn leaves_tags(&self) -> bool {
+    pub fn prefers_catalog_tags(&self) -> bool {
         self.persisted.definition.enable_tag_override && !self.has_new_tags
     }
 
@@ -76,15 +76,10 @@ impl Service {
 
     /// Keeps the catalog's tags of an earlier registration, unless the definition's tags changed.
     pub fn inherit_tags(&mut self, old: &Service) {
-        let tags = |service: &Service| {
-            service
-                .persisted
-                .definition
-                .tags
-                .clone()
-                .unwrap_or_default()
-        };
-        if !self.persisted.definition.enable_tag_override || tags(self) != tags(old) {
+        let definition = &self.persisted.definition;
+        let new_tags = definition.tags.as_deref().unwrap_or_default();
+        let old_tags = old.persisted.definition.tags.as_deref().unwrap_or_default();
+        if !definition.enable_tag_override || new_tags != old_tags {
             return;
         }
         if let Some(tags) = &old.persisted.catalog_tags {
@@ -93,8 +88,8 @@ impl Service {
         self.has_new_tags = old.has_new_tags;
     }
 
-    /// True if the catalog's row equals ours. Addresses that servers add are ignored, and so are
-    /// the tags if the catalog's win.
+    /// True if the catalog's row equals the local row. Addresses that servers add are ignored, and
+    /// so are the tags if the catalog may override them.
     pub fn is_synced(&self, in_catalog: &ServiceRow) -> bool {
         if own_addresses(&self.row).ne(own_addresses(in_catalog)) {
             return false;
@@ -107,7 +102,7 @@ impl Service {
         desired
             .tagged_addresses
             .clone_from(&in_catalog.tagged_addresses);
-        if self.leaves_tags() {
+        if self.prefers_catalog_tags() {
             desired.tags.clone_from(&in_catalog.tags);
         }
         desired == *in_catalog
@@ -121,7 +116,7 @@ impl Service {
         }
     }
 
-    /// The host and port for clients; none if the service has no port.
+    /// The `host:port` that the service advertises, or `None` if it has no port.
     pub fn target(&self, settings: &Settings) -> Option<String> {
         let port = u16::try_from(self.row.port)
             .ok()
@@ -130,7 +125,7 @@ impl Service {
     }
 }
 
-/// The prefix of the tags of addresses that servers add, such as virtual ones.
+/// The tags of addresses that servers add, such as virtual IP addresses, start with this prefix.
 const SERVER_ADDRESS_PREFIX: &str = "consul-";
 
 /// The tagged addresses of a row, without those that servers add.
@@ -139,7 +134,7 @@ fn own_addresses(row: &ServiceRow) -> impl Iterator<Item = (&str, &Address)> {
     all.filter(|(tag, _)| !tag.starts_with(SERVER_ADDRESS_PREFIX))
 }
 
-/// The fields of a definition that the catalog has too.
+/// Copies those fields of a definition that also exist in the catalog.
 fn catalog_fields(definition: &ServiceDefinition) -> NodeService {
     let ServiceDefinition {
         kind,
@@ -186,12 +181,14 @@ fn catalog_fields(definition: &ServiceDefinition) -> NodeService {
 /// The catalog's form of a definition, with the defaults filled in.
 fn to_catalog(definition: &ServiceDefinition) -> NodeService {
     let mut sent = catalog_fields(definition);
-    let named = definition.ports.as_deref().unwrap_or_default();
-    sent.port = named
+    let named_ports = definition.ports.as_deref().unwrap_or_default();
+    sent.port = named_ports
         .iter()
         .find(|port| port.default)
         .map_or(definition.port, |port| port.port);
-    // The service's own address also gets the tags `lan` and `wan` that clients use.
+
+    // If the service's address is an IP address, it is also the default for the tagged LAN and WAN
+    // addresses.
     let tags = match definition.address.parse::<IpAddr>() {
         Ok(IpAddr::V4(_)) => ["lan_ipv4", "wan_ipv4"].as_slice(),
         Ok(IpAddr::V6(_)) => ["lan_ipv6", "wan_ipv6"].as_slice(),
@@ -206,6 +203,7 @@ fn to_catalog(definition: &ServiceDefinition) -> NodeService {
         all.entry((*tag).to_owned()).or_insert(service_address);
     }
     sent.tagged_addresses = sent.tagged_addresses.filter(|all| !all.is_empty());
+
     let mode = sent.proxy.mesh_gateway.mode.clone();
     for upstream in sent.proxy.upstreams.iter_mut().flatten() {
         if upstream.destination_type.is_empty() {

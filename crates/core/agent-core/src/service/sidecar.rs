@@ -25,7 +25,7 @@ pub(crate) fn id_of(service: &ServiceId) -> ServiceId {
     format!("{service}{SIDECAR_SUFFIX}").into()
 }
 
-/// The service, and its sidecar if it has one, each with its checks.
+/// Expands a definition into the service and its sidecar, if it has one, each with its checks.
 pub(crate) fn expand(
     state: &State,
     mut definition: ServiceDefinition,
@@ -41,11 +41,11 @@ pub(crate) fn expand(
     let sidecar = desired
         .map(|desired| fill_in(state, &definition, *desired, ports))
         .transpose()?;
-    let of = ServiceId::from(definition.id.as_str());
+    let service_id = ServiceId::from(definition.id.as_str());
     let mut all = vec![split(definition, None)];
     if let Some(sidecar) = sidecar {
         validate::service(&sidecar)?;
-        all.push(split(sidecar, Some(of)));
+        all.push(split(sidecar, Some(service_id)));
     }
     Ok(all)
 }
@@ -58,64 +58,68 @@ fn split(
     let first = definition.check.take();
     let others = definition.checks.take().unwrap_or_default();
     let checks = first.into_iter().chain(others).collect();
-    (
-        PersistedService {
-            definition,
-            sidecar_of,
-            ..PersistedService::default()
-        },
-        checks,
-    )
+    let persisted = PersistedService {
+        definition,
+        sidecar_of,
+        ..PersistedService::default()
+    };
+    (persisted, checks)
 }
 
+/// Completes a sidecar's definition with defaults that follow from its service.
 fn fill_in(
     state: &State,
-    of: &ServiceDefinition,
+    service: &ServiceDefinition,
     mut sidecar: ServiceDefinition,
     ports: &mut SidecarPorts,
 ) -> Result<ServiceDefinition, RequestError> {
-    sidecar.id = format!("{}{SIDECAR_SUFFIX}", of.id);
+    sidecar.id = format!("{}{SIDECAR_SUFFIX}", service.id);
     if sidecar.name.is_empty() {
-        sidecar.name = format!("{}{SIDECAR_SUFFIX}", of.name);
+        sidecar.name = format!("{}{SIDECAR_SUFFIX}", service.name);
     }
     if sidecar.kind.is_empty() {
         sidecar.kind = KIND_CONNECT_PROXY.to_owned();
     }
     if sidecar.token.is_empty() {
-        sidecar.token.clone_from(&of.token);
+        sidecar.token.clone_from(&service.token);
     }
-    sidecar.tags = sidecar.tags.or_else(|| of.tags.clone());
-    sidecar.meta = sidecar.meta.or_else(|| of.meta.clone());
-    sidecar.locality = sidecar.locality.or_else(|| of.locality.clone());
+    sidecar.tags = sidecar.tags.or_else(|| service.tags.clone());
+    sidecar.meta = sidecar.meta.or_else(|| service.meta.clone());
+    sidecar.locality = sidecar.locality.or_else(|| service.locality.clone());
     if sidecar.address.is_empty() {
-        sidecar.address.clone_from(&of.address);
+        sidecar.address.clone_from(&service.address);
     }
+
     let mut proxy = sidecar.proxy.take().unwrap_or_default();
     if proxy.destination_service_name.is_empty() {
-        proxy.destination_service_name.clone_from(&of.name);
+        proxy.destination_service_name.clone_from(&service.name);
     }
     if proxy.destination_service_id.is_empty() {
-        proxy.destination_service_id.clone_from(&of.id);
+        proxy.destination_service_id.clone_from(&service.id);
     }
     if proxy.local_service_address.is_empty() && proxy.local_service_socket_path.is_empty() {
         proxy.local_service_address = LOOPBACK.to_owned();
     }
     if proxy.local_service_port < 1 && proxy.local_service_socket_path.is_empty() {
-        proxy.local_service_port = of.port;
+        proxy.local_service_port = service.port;
     }
     sidecar.proxy = Some(proxy);
+
     if sidecar.port < 1 && sidecar.socket_path.is_empty() {
         let refusal = || RequestError::Refused(messages::SIDECAR_PORTS_USED.to_owned());
         sidecar.port = ports.choose(state, &sidecar.id).ok_or_else(refusal)?;
     }
     let has_checks = sidecar.check.is_some() || sidecar.checks.is_some();
     if !has_checks && sidecar.port > 0 {
-        sidecar.checks = Some(default_checks(of, &sidecar));
+        sidecar.checks = Some(default_checks(service, &sidecar));
     }
     Ok(sidecar)
 }
 
-fn default_checks(of: &ServiceDefinition, sidecar: &ServiceDefinition) -> Vec<CheckDefinition> {
+fn default_checks(
+    service: &ServiceDefinition,
+    sidecar: &ServiceDefinition,
+) -> Vec<CheckDefinition> {
     let host = if sidecar.address.is_empty() {
         LOOPBACK
     } else {
@@ -129,8 +133,8 @@ fn default_checks(of: &ServiceDefinition, sidecar: &ServiceDefinition) -> Vec<Ch
             ..CheckDefinition::default()
         },
         CheckDefinition {
-            name: messages::sidecar_check_alias(&of.id),
-            alias_service: of.id.clone(),
+            name: messages::sidecar_check_alias(&service.id),
+            alias_service: service.id.clone(),
             ..CheckDefinition::default()
         },
     ]

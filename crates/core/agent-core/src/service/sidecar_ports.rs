@@ -1,10 +1,12 @@
-//! Chooses the ports of sidecars. A reload chooses many, and visits each service and port once.
+//! Chooses the ports of sidecars. A reload may choose thousands, so the search keeps its progress
+//! and visits each service and port only once.
 
 use tribune_sorted::{SortedMap, SortedSet};
 
 use crate::state::State;
 
-/// The choices for one registration or one reload. The state must not change meanwhile.
+/// The port assignments of one registration or reload. The agent's state must not change while this
+/// value is in use.
 #[derive(Default)]
 pub(crate) struct SidecarPorts {
     /// The ports of the definitions that are about to be registered.
@@ -41,7 +43,8 @@ impl SidecarPorts {
         let first_free =
             unsearched.find(|port| is_allowed(port) && !user_counts.contains_key(port));
         self.search_start = first_free.unwrap_or(i64::MAX);
-        // A deregistered proxy with this id may still listen on a port, and may have it again.
+        // A deregistered proxy with this id may still listen on a port. The sidecar may have that
+        // port again if nothing else uses it.
         let former = state
             .proxies
             .ports

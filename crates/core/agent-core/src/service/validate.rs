@@ -1,5 +1,5 @@
-//! Validates a service's definition, in the order and with the texts of Consul agents. The rules
-//! for every service in the catalog are in `tribune_api::catalog::rules`.
+//! Validates a service's definition, in the same order and with the same messages as Consul. The
+//! rules for every service in the catalog are in `tribune_api::catalog::rules`.
 //! Source: transcripts agent/service.txt, agent/registration.txt.
 
 use tribune_api::agent::ServiceDefinition;
@@ -11,7 +11,8 @@ use crate::error::RequestError;
 /// Refuses an invalid service. Its checks are validated elsewhere.
 ///
 /// # Errors
-/// The first mistake, or a list of the mistakes of one group.
+/// The first mistake in the name, address, weights or metadata, or else a list of all other
+/// mistakes.
 pub(crate) fn service(definition: &ServiceDefinition) -> Result<(), RequestError> {
     let invalid = |text: &str| Err(RequestError::Invalid(text.to_owned()));
     if definition.name.is_empty() {
@@ -29,7 +30,7 @@ pub(crate) fn service(definition: &ServiceDefinition) -> Result<(), RequestError
         )));
     }
     let mut mistakes = rules::mistakes(&super::catalog_fields(definition));
-    wrong_sidecar(definition, &mut mistakes);
+    add_sidecar_mistakes(definition, &mut mistakes);
     if mistakes.is_empty() {
         return Ok(());
     }
@@ -38,7 +39,7 @@ pub(crate) fn service(definition: &ServiceDefinition) -> Result<(), RequestError
     )))
 }
 
-fn wrong_sidecar(service: &ServiceDefinition, mistakes: &mut Vec<String>) {
+fn add_sidecar_mistakes(service: &ServiceDefinition, mistakes: &mut Vec<String>) {
     let sidecar = service
         .connect
         .as_ref()

@@ -1,29 +1,31 @@
-//! Tells keys that somebody deleted from keys that the cluster has lost. A node remembers where its
-//! keys came from, and gives one up only on the word of that cluster, or of a restored backup.
+//! Distinguishes keys that somebody deleted from keys that the cluster has lost. A node remembers
+//! which cluster its keys came from, and removes a key only if that cluster or a restored backup
+//! confirms the deletion.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use tribune_api::push::KeysOrigin;
 
-/// The keys of a prefix on a node.
+/// The keys under one prefix that a node has applied, and where they came from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HeldKeys {
-    /// After the prefix.
+    /// The names of the keys, without the prefix.
     pub names: BTreeSet<String>,
     pub index: u64,
-    /// True if a key is from the last restore, and was not created after it.
+    /// True if at least one key comes from the cluster's last restore, and was not created after
+    /// it.
     #[serde(skip)]
     pub has_restored_key: bool,
-    /// None with agents or servers of an earlier version.
+    /// The cluster that the keys came from. `None` if an agent or server is too old to report it.
     pub origin: Option<KeysOrigin>,
 }
 
-/// Why a node keeps what it has, although this key is missing.
+/// Why a node keeps its current files, although the named key is missing from the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LostKey {
-    /// This passes by itself.
+    /// No server has confirmed the deletion yet. This resolves itself once a server answers.
     #[error("{0:?} is missing, and no server confirms yet that it was deleted")]
     Unconfirmed(String),
     #[error(
@@ -34,40 +36,44 @@ pub enum LostKey {
 }
 
 impl HeldKeys {
-    /// What to remember once the node has applied the new keys.
+    /// Checks that `new` may replace these keys, and returns what to remember once it is applied.
     ///
     /// # Errors
-    /// If it must not apply them.
+    /// If a key is missing from `new`, and its deletion is not confirmed.
     pub fn replaced_by(&self, mut new: HeldKeys) -> Result<HeldKeys, LostKey> {
-        // An earlier version has noted only the names.
+        // An earlier version of Tribune recorded only the names. Without an origin to compare, the
+        // keys count as lost only if all of them are missing.
         let has_only_names = self.index == 0 && self.origin.is_none() && new.origin.is_some();
-        if let Some(missing) = self
-            .names
-            .first()
-            .filter(|_| has_only_names && new.names.is_empty())
+        if has_only_names
+            && new.names.is_empty()
+            && let Some(missing) = self.names.first()
         {
             return Err(LostKey::Lost(missing.clone()));
         }
+
         if let Some(missing) = self.names.difference(&new.names).next()
             && let Some((before, now)) = self.origin.as_ref().zip(new.origin.as_ref())
         {
             if now.cluster.is_empty() {
                 return Err(LostKey::Unconfirmed(missing.clone()));
             }
-            let is_deleted = match now.cluster == before.cluster {
-                true if now.start_index == before.start_index => new.index >= self.index,
-                true => new.index >= self.index && new.has_restored_key,
-                false => new.has_restored_key,
+            let is_deleted = if now.cluster != before.cluster {
+                new.has_restored_key
+            } else if now.start_index == before.start_index {
+                new.index >= self.index
+            } else {
+                new.index >= self.index && new.has_restored_key
             };
             if !is_deleted {
                 return Err(LostKey::Lost(missing.clone()));
             }
         }
-        if new
+
+        let has_known_origin = new
             .origin
             .as_ref()
-            .is_none_or(|origin| origin.cluster.is_empty())
-        {
+            .is_some_and(|origin| !origin.cluster.is_empty());
+        if !has_known_origin {
             new.origin.clone_from(&self.origin);
         }
         Ok(new)
@@ -78,7 +84,7 @@ impl HeldKeys {
 mod tests {
     use super::*;
 
-    /// Each letter is a name.
+    /// Builds held keys in which each letter of the given string is the name of one key.
     fn keys(names: &str, index: u64, cluster: &str, start_index: u64) -> HeldKeys {
         let origin = KeysOrigin {
             cluster: cluster.to_owned(),

@@ -1,8 +1,9 @@
-//! The order in which a node applies keys to files: write beside them, check, rename, reload. It
-//! touches no file and runs no program; its driver does each step and says how it went.
+//! Decides the steps by which a node turns keys into files: stage, check, rename, reload. This
+//! module touches no file and runs no program. Its driver performs each step and reports the
+//! result.
 //!
-//! Invariants: the status names a version only after its rename, and after a failure before the
-//! rename the old files stay.
+//! Invariants: the status reports a version as applied only after its rename, and a failure before
+//! the rename leaves the old files in place.
 
 mod held;
 
@@ -12,10 +13,11 @@ use tribune_api::push::{KeysVersion, SyncStatus};
 
 pub use self::held::{HeldKeys, LostKey};
 
-/// A failed update is tried again after the first time, which doubles up to the second.
+/// The wait before a failed update is retried. Each further failure doubles it, up to the maximum.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
-/// A report has so much of an error: the end of a program's output says what is wrong.
+/// The maximum length of an error in a status report. A longer error loses its middle, because the
+/// end of a program's output usually says what is wrong.
 pub const ERROR_BYTES_MAX: usize = 1024;
 
 /// What the driver is to do.
@@ -23,21 +25,21 @@ pub const ERROR_BYTES_MAX: usize = 1024;
 pub enum Step {
     /// Write the new files next to the old ones, and make them durable.
     Stage,
-    /// Run the check command on them.
+    /// Run the check command on the staged files.
     Check,
-    /// Put them in place.
+    /// Rename the staged files over the old ones.
     Rename,
-    /// Tell the program.
+    /// Tell the program that uses the files to reload them.
     Reload,
 }
 
-/// The state of one folder or file.
+/// Tracks the updates of one synced directory or file.
 #[derive(Clone, Debug)]
 pub struct Updater {
     status: SyncStatus,
-    /// The version under way, with the hash of its files.
+    /// The version that is being applied, and the hash of its files.
     update: (KeysVersion, String),
-    /// True from a rename until the program has been told.
+    /// True from a rename until the reload that follows it has succeeded.
     owes_reload: bool,
     failures: u32,
 }
@@ -66,7 +68,7 @@ impl Updater {
         self.owes_reload
     }
 
-    /// The time after which to begin again without a change; none unless the last update failed.
+    /// How long to wait before retrying a failed update, or `None` if the last update did not fail.
     pub fn retry_after(&self) -> Option<Duration> {
         let doublings = self.failures.checked_sub(1)?.min(u8::BITS);
         Some((RETRY_AFTER * (1 << doublings)).min(RETRY_AFTER_MAX))
@@ -78,17 +80,17 @@ impl Updater {
         Step::Stage
     }
 
-    /// Returns the next step; none at the end. `result` of [`Step::Stage`] is false if the files
-    /// are right already.
+    /// Takes the result of the step `done` and returns the next step, or `None` if the update is
+    /// over. For [`Step::Stage`], `Ok(false)` means that the files are already up to date.
     pub fn next(&mut self, done: Step, result: Result<bool, String>) -> Option<Step> {
         if done == Step::Rename {
-            // Even a failed one may have replaced some files.
+            // Even a failed rename may have replaced some files.
             self.status.applied = None;
             self.owes_reload = true;
             self.status.hash.clear();
         }
         match (done, result) {
-            (_, Err(why)) => self.fail(Some(self.update.0.clone()), &why),
+            (_, Err(error)) => self.fail(Some(self.update.0.clone()), &error),
             (Step::Stage, Ok(true)) => return Some(Step::Check),
             (Step::Check, _) => return Some(Step::Rename),
             (Step::Stage | Step::Rename, _) if self.owes_reload => return Some(Step::Reload),
@@ -106,14 +108,14 @@ impl Updater {
     }
 
     /// Records an error about a version; see [`SyncStatus::failed`].
-    pub fn fail(&mut self, version: Option<KeysVersion>, why: &str) {
+    pub fn fail(&mut self, version: Option<KeysVersion>, error: &str) {
         self.failures = self.failures.saturating_add(1);
         self.status.failed = version;
-        self.status.error = shortened(why);
+        self.status.error = shortened(error);
     }
 }
 
-/// The beginning and the end of a long error.
+/// Shortens an error that is longer than `ERROR_BYTES_MAX` to its start and its end.
 pub fn shortened(error: &str) -> String {
     let error = error.trim();
     if error.len() <= ERROR_BYTES_MAX {

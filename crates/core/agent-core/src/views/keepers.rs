@@ -22,7 +22,8 @@ pub fn holders<'a>(service: &ServiceName, keepers: impl Iterator<Item = &'a str>
         .collect()
 }
 
-/// The same in every release: FNV-1a, then the last steps of SplitMix64 to mix similar names.
+/// Hashes a service and a keeper with FNV-1a, and then mixes similar names apart with the last
+/// steps of SplitMix64. The result must be the same in every release, so that all agents agree.
 fn score(service: &ServiceName, keeper: &str) -> u64 {
     let bytes = service.as_str().bytes().chain([0xff]).chain(keeper.bytes());
     let fold = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);

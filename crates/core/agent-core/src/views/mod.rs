@@ -1,11 +1,11 @@
 //! The views of a client agent: its copies of the services, nodes and keys that programs ask for.
 //!
 //! A view belongs to a scope, that is to a cluster and a set of permissions. One stream of the feed
-//! keeps it current. Each token has a stream too, without topics, on which the server says its
-//! scope. A token reads the views of that scope for which a server has accepted it.
+//! keeps it current. Each token also has a stream without topics, on which the server reports the
+//! token's scope. A token reads those views of its scope whose topic a server has let it read.
 //!
-//! The driver runs the streams that the effects name, and reports what they bring.
-//! Invariant: a token never reads rows that came after a server last confirmed its scope.
+//! The driver runs the streams that the effects request, and reports the batches that arrive.
+//! Invariant: a token never reads rows that arrived after a server last confirmed its scope.
 
 pub mod keepers;
 mod saved;
@@ -27,15 +27,15 @@ use self::token::Token;
 use self::view::{BatchSender, Stream, TopicView};
 pub use self::view::{Confirmation, Content, SealedRows};
 
-/// The memory for all views.
+/// The memory limit for all views together.
 pub const VIEWS_BYTES_MAX: usize = 64 << 20;
-/// The memory for one. Servers answer the reads of a larger topic.
+/// The memory limit for a single view. Reads of a larger topic go to the servers.
 pub const VIEW_BYTES_MAX: usize = 16 << 20;
-/// The most tokens that have views.
+/// The maximum number of tokens that can have views.
 pub const TOKENS_MAX: usize = 1024;
-/// A view that nobody has read for this time is forgotten, once there is a server.
+/// A view that nobody has read for this long is dropped, but only while a server is reachable.
 pub const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
-/// A view that was read in this time keeps its place when others come.
+/// A view that was read this recently is not evicted to make room for another one.
 const BUSY_TIME: Duration = Duration::from_secs(10);
 /// A topic that was refused or too large gets no view for this time.
 const PAUSE_TIME: Duration = Duration::from_secs(60);
@@ -52,10 +52,10 @@ pub enum StreamId {
 /// An instruction to the driver.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ViewEffect {
-    /// Follow what [`Views::subscription`] says, again after each loss.
+    /// Run the stream that [`Views::subscription`] describes, and restart it whenever it is lost.
     Start(StreamId),
     Stop(StreamId),
-    /// Wake those who wait for this topic.
+    /// Wake the blocking queries that wait for this topic.
     Changed(FeedTopic),
 }
 
@@ -63,11 +63,12 @@ pub enum ViewEffect {
 #[derive(Clone, Debug)]
 pub struct Found {
     pub content: Content,
-    /// Differs for each content of each view.
+    /// A number that changes with the view's content, and that no other view shares.
     pub version: u64,
-    /// None while a server sends each change.
+    /// How long ago a server confirmed the view, or `None` while a server streams every change.
     pub age: Option<Duration>,
-    /// True if changes will come once there is a server.
+    /// True if the streams of the view and the token are started and not delayed, so that changes
+    /// arrive whenever a server is reachable.
     pub is_followed: bool,
 }
 
@@ -103,29 +104,38 @@ impl Views {
         self.paused.contains_key(topic)
     }
 
-    /// Two numbers: one changes with who may read which view, the other with any row.
+    /// Returns two counters. The first changes when a token gains or loses access to a view, and
+    /// the second changes when any row does.
     pub fn revisions(&self) -> (u64, u64) {
         (self.grants, self.last_version)
     }
 
-    /// A server has let a caller read a topic: keeps a view of it, if there is room.
+    /// Starts to keep a view of a topic that a server has let this caller read, if there is room.
     pub fn want(&mut self, now: Duration, topic: FeedTopic, caller: &Caller) {
         let id = caller.digest();
-        let is_known = self
-            .tokens
-            .get(&id)
-            .map(|token| token.topics.contains_key(&topic));
-        let is_full = is_known.is_none() && self.tokens.len() >= TOKENS_MAX;
-        if is_full
-            || self.paused.contains_key(&topic)
-            || is_known != Some(true) && !self.make_room(now)
-        {
+        let known_token = self.tokens.get(&id);
+        if known_token.is_none() && self.tokens.len() >= TOKENS_MAX {
             return;
         }
+        if self.paused.contains_key(&topic) {
+            return;
+        }
+        let has_topic = known_token.is_some_and(|token| token.topics.contains_key(&topic));
+        if !has_topic {
+            let has_room = self.make_room(now);
+            if !has_room {
+                return;
+            }
+        }
+
         let token = self.tokens.entry(id).or_default();
         token.caller.get_or_insert_with(|| caller.clone());
-        self.grants += u64::from(token.topics.insert(topic.clone(), now).is_none());
-        if !std::mem::replace(&mut token.stream.is_started, true) {
+        let last_use = token.topics.insert(topic.clone(), now);
+        if last_use.is_none() {
+            self.grants += 1;
+        }
+        if !token.stream.is_started {
+            token.stream.is_started = true;
             self.effects.push(ViewEffect::Start(StreamId::Token(id)));
         }
         if let Some(scope) = token.scope() {
@@ -146,51 +156,57 @@ impl Views {
         *token.topics.get_mut(topic)? = now;
         view.used_at = now;
 
+        if !token.is_valid_for(view, wall_ms) {
+            return None;
+        }
         Some(Found {
-            content: view
-                .content
-                .clone()
-                .filter(|_| token.is_valid_for(view, wall_ms))?,
+            content: view.content.clone()?,
             version: view.version,
             age: view.stream.age(now).max(token.stream.age(now)),
-            is_followed: [token.stream, view.stream]
-                .iter()
-                .all(|it| it.is_started && !it.is_delayed),
+            is_followed: token.stream.is_followed() && view.stream.is_followed(),
         })
     }
 
-    /// The views of single services, with their ages: those that a token may read, or all.
+    /// Lists the rows and ages of the views of single services. With a `reader`, only the views
+    /// that this token may read are listed.
     pub fn services(
         &self,
         now: Duration,
         wall_ms: u64,
         reader: Option<&TokenId>,
     ) -> Vec<(TopicRows, Option<Duration>)> {
-        let shown = |((topic, scope), view): (&(FeedTopic, Scope), &TopicView)| {
-            let FeedTopic::Service(_) = topic else {
-                return None;
-            };
+        let mut services = Vec::new();
+        for ((topic, scope), view) in self.views.iter() {
+            if !matches!(topic, FeedTopic::Service(_)) {
+                continue;
+            }
             let mut age = view.stream.age(now);
             if let Some(id) = reader {
-                let token = self
-                    .tokens
-                    .get(id)
-                    .filter(|it| it.reads(topic, *scope) && it.is_valid_for(view, wall_ms))?;
+                let Some(token) = self.tokens.get(id) else {
+                    continue;
+                };
+                if !token.reads(topic, *scope) || !token.is_valid_for(view, wall_ms) {
+                    continue;
+                }
                 age = age.max(token.stream.age(now));
             }
-            Some((view.content.as_ref()?.rows.clone(), age))
-        };
-        self.views.iter().filter_map(shown).collect()
+            if let Some(content) = &view.content {
+                services.push((content.rows.clone(), age));
+            }
+        }
+        services
     }
 
-    /// What a keeper with this name gives an agent that asks for a service.
+    /// The newest signed list of a service's instances, which the keeper `own_name` gives to an
+    /// agent that asks for it.
     pub fn hand_out<'a>(
         &self,
         service: &ServiceName,
         own_name: &str,
         keepers: impl Iterator<Item = &'a str>,
     ) -> Option<&SealedRows> {
-        // Otherwise nothing keeps it current, and the others have a newer one.
+        // If this keeper no longer holds the service, nothing keeps its list current, and the
+        // actual holders have a newer one.
         if !keepers::holders(service, keepers).contains(&own_name) {
             return None;
         }
@@ -201,10 +217,11 @@ impl Views {
         let views = views.take_while(|((other, _), _)| *other == topic);
         views
             .filter_map(|(_, view)| view.sealed.as_ref())
-            .max_by_key(|it| it.recency())
+            .max_by_key(|sealed| sealed.recency())
     }
 
-    /// The query of a stream, and its token; none if the stream has ended.
+    /// The query and token with which to start a stream, or `None` if the stream is no longer
+    /// wanted.
     pub fn subscription(&mut self, id: &StreamId) -> Option<(FeedQuery, Caller)> {
         let (topics, after, caller) = match id {
             StreamId::Token(id) => {
@@ -225,18 +242,16 @@ impl Views {
                 (vec![topic.clone()], view.position(), caller)
             }
         };
-        Some((
-            FeedQuery {
-                topics,
-                after,
-                is_for_view: true,
-            },
-            caller,
-        ))
+        let query = FeedQuery {
+            topics,
+            after,
+            is_for_view: true,
+        };
+        Some((query, caller))
     }
 
-    /// A stream has brought its next batch, of the state after the entry `at`. False if it must
-    /// begin again, since its token has another scope now.
+    /// Applies the next batch of a stream, which reflects the state after the log entry `at`.
+    /// Returns false if the stream must be restarted, because its token now has another scope.
     pub fn receive(
         &mut self,
         now: Duration,
@@ -253,13 +268,14 @@ impl Views {
             }
             StreamId::View(topic, _) => self.apply(now, topic, batch, at, BatchSender::Stream),
         };
-        stream
-            .into_iter()
-            .for_each(|it| (it.is_live, it.is_delayed) = (true, false));
+        if let Some(stream) = stream {
+            stream.is_live = true;
+            stream.is_delayed = false;
+        }
         true
     }
 
-    /// A single read of the feed, with this query, has brought a batch.
+    /// Applies the batch from a single read of the feed, which confirms a view and its token.
     pub fn confirm(
         &mut self,
         confirmed: Confirmation,
@@ -270,25 +286,28 @@ impl Views {
         let (Some(topic), Some(from)) = (query.topics.first(), query.after) else {
             return;
         };
-        self.set_scope(confirmed.at, caller, batch)
-            .into_iter()
-            .for_each(|it| it.confirmed = confirmed);
+        if let Some(token_stream) = self.set_scope(confirmed.at, caller, batch) {
+            token_stream.confirmed = confirmed;
+        }
+
         let view = batch
             .end
             .scope
             .and_then(|scope| self.views.get(&(topic.clone(), scope)));
-        // The view may be a new one.
-        if view
-            .and_then(TopicView::position)
-            .is_some_and(|position| position.index >= from.index)
-        {
+        // The view may have been replaced since the read began. If it is now behind the start of
+        // the batch, applying the batch would leave a gap.
+        let position = view.and_then(TopicView::position);
+        if position.is_none_or(|position| position.index < from.index) {
+            return;
+        }
+        if let Some(view_stream) =
             self.apply(confirmed.at, topic, batch, at, BatchSender::SingleRead)
-                .into_iter()
-                .for_each(|it| it.confirmed = confirmed);
+        {
+            view_stream.confirmed = confirmed;
         }
     }
 
-    /// The stream of a view has brought the signature of a server.
+    /// Stores a server's signed seal, which has arrived on the stream of a view.
     pub fn seal(&mut self, id: &StreamId, seal: Seal, signature: Bytes) {
         if let StreamId::View(topic, scope) = id
             && let Some(view) = self.views.get_mut(&(topic.clone(), *scope))
@@ -297,7 +316,7 @@ impl Views {
         }
     }
 
-    /// A stream has ended. Its server was last heard at that time.
+    /// Marks a stream as lost. `confirmed` says when its server was last heard.
     pub fn lose(&mut self, id: &StreamId, confirmed: Confirmation) {
         if let Some(stream) = self.stream(id).filter(|stream| stream.is_live) {
             stream.is_live = false;
@@ -305,14 +324,15 @@ impl Views {
         }
     }
 
-    /// A caller may not read a topic any more, or does not need it; without a topic, any.
+    /// Removes a caller's access to a topic that it may no longer read or does not need. If `topic`
+    /// is `None`, this applies to all of the caller's topics.
     pub fn revoke(&mut self, topic: Option<&FeedTopic>, caller: &Caller) {
         let Some(token) = self.tokens.get_mut(&caller.digest()) else {
             return;
         };
         let lost = token
             .topics
-            .remove_if(|other, _| topic.is_none_or(|it| it == other));
+            .remove_if(|other, _| topic.is_none_or(|revoked| revoked == other));
         let lost: Vec<_> = lost.map(|(topic, _)| topic).collect();
         let scope = token.scope();
         for topic in lost {
@@ -321,19 +341,20 @@ impl Views {
         self.remove_unused_tokens();
     }
 
-    /// The server cannot send a stream: its topics get no view for a while.
+    /// Handles a stream that the server cannot send: its topics get no view for a while.
     pub fn refuse(&mut self, now: Duration, id: &StreamId) {
-        self.topics_of(id)
-            .iter()
-            .for_each(|topic| self.pause(now, topic));
+        for topic in self.topics_of(id) {
+            self.pause(now, &topic);
+        }
         self.remove_unused_tokens();
     }
 
-    /// The server has no room for a stream now. Its views stay, but nobody should wait on them.
+    /// Handles a stream for which the server has no capacity now. Its views stay, but blocking
+    /// queries are woken, because they should no longer wait on those views.
     pub fn delay(&mut self, id: &StreamId) {
-        self.stream(id)
-            .into_iter()
-            .for_each(|stream| stream.is_delayed = true);
+        if let Some(stream) = self.stream(id) {
+            stream.is_delayed = true;
+        }
         self.effects
             .extend(self.topics_of(id).into_iter().map(ViewEffect::Changed));
     }
@@ -351,12 +372,10 @@ impl Views {
     fn topics_of(&self, id: &StreamId) -> Vec<FeedTopic> {
         match id {
             StreamId::View(topic, _) => vec![topic.clone()],
-            StreamId::Token(id) => self
-                .tokens
-                .get(id)
-                .into_iter()
-                .flat_map(|it| it.topics.keys().cloned())
-                .collect(),
+            StreamId::Token(id) => match self.tokens.get(id) {
+                Some(token) => token.topics.keys().cloned().collect(),
+                None => Vec::new(),
+            },
         }
     }
 
@@ -365,7 +384,8 @@ impl Views {
         self.remove_topic(topic);
     }
 
-    /// To be called now and then while there is a server. Forgets what nobody asks for.
+    /// Drops the views and tokens that nobody has used for `IDLE_MAX`, and ends expired pauses.
+    /// Call this periodically while a server is reachable.
     pub fn sweep(&mut self, now: Duration) {
         self.paused.retain(|_, until| now < *until);
         let mut idle = Vec::new();
@@ -376,8 +396,9 @@ impl Views {
                 .remove_if(|_, used_at| *used_at + IDLE_MAX < now);
             idle.extend(topics.map(|(topic, _)| (topic, scope)));
         }
-        idle.into_iter()
-            .for_each(|(topic, scope)| self.leave(topic, scope));
+        for (topic, scope) in idle {
+            self.leave(topic, scope);
+        }
         self.remove_unused_tokens();
     }
 
@@ -385,7 +406,7 @@ impl Views {
         saved::save(self, now, wall_ms, live_age)
     }
 
-    /// The views of an earlier process, unless they are older than `age_max`.
+    /// Restores the views that an earlier process saved, except those older than `age_max`.
     pub fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Views {
         saved::restore(saved, wall_ms, age_max)
     }
@@ -397,13 +418,15 @@ impl Views {
             view
         });
         view.used_at = now;
-        if !std::mem::replace(&mut view.stream.is_started, true) {
+        if !view.stream.is_started {
+            view.stream.is_started = true;
             self.effects
                 .push(ViewEffect::Start(StreamId::View(topic, scope)));
         }
     }
 
-    /// Notes the scope of a batch as that of its token, and moves the token to the views of it.
+    /// Records a batch's scope as the scope of the caller's token. If the scope has changed, the
+    /// token moves to the views of the new one. Returns the token's stream.
     fn set_scope(&mut self, now: Duration, caller: &Caller, batch: &Batch) -> Option<&mut Stream> {
         let id = caller.digest();
         let scope = batch.end.scope?;
@@ -418,7 +441,8 @@ impl Views {
             token.expires_ms = batch.expires_ms;
         }
         if token.scope() != before {
-            for topic in token.topics.keys().cloned().collect::<Vec<_>>() {
+            let topics: Vec<_> = token.topics.keys().cloned().collect();
+            for topic in topics {
                 self.leave(topic.clone(), before);
                 self.start(now, topic, scope);
             }
@@ -436,23 +460,35 @@ impl Views {
     ) -> Option<&mut Stream> {
         let key = (topic.clone(), batch.end.scope?);
         let view = self.views.get_mut(&key)?;
-        let before = view.bytes();
+        let bytes_before = view.bytes();
         let is_first = view.content.is_none();
-        if view.apply(batch, at, sender) {
+        let has_changed = view.apply(batch, at, sender);
+        if has_changed {
             self.last_version += 1;
-            self.grants += u64::from(is_first);
+            if is_first {
+                self.grants += 1;
+            }
             view.version = self.last_version;
             view.changed_at = Some(now);
             self.effects.push(ViewEffect::Changed(topic.clone()));
         }
-        self.bytes = self.bytes + view.bytes() - before;
-        if view.bytes() > VIEW_BYTES_MAX || self.bytes > VIEWS_BYTES_MAX && !self.make_room(now) {
+        self.bytes = self.bytes + view.bytes() - bytes_before;
+
+        let fits = if view.bytes() > VIEW_BYTES_MAX {
+            false
+        } else if self.bytes > VIEWS_BYTES_MAX {
+            self.make_room(now)
+        } else {
+            true
+        };
+        if !fits {
             self.pause(now, topic);
         }
         self.views.get_mut(&key).map(|view| &mut view.stream)
     }
 
-    /// Removes the views that were not read for the longest time. False if all are in use.
+    /// Evicts the least recently read views until another one fits. Returns false if that is not
+    /// possible because the remaining views are in use.
     fn make_room(&mut self, now: Duration) -> bool {
         while self.bytes > VIEWS_BYTES_MAX - TopicView::default().bytes() {
             let oldest = self.views.iter().min_by_key(|(_, view)| view.used_at);
@@ -475,18 +511,19 @@ impl Views {
     }
 
     fn remove_topic(&mut self, topic: &FeedTopic) {
-        let scope = |token: &mut Token| token.topics.remove(topic).map(|_| token.scope());
-        for scope in self
-            .tokens
-            .values_mut()
-            .filter_map(scope)
-            .collect::<Vec<_>>()
-        {
+        let mut scopes = Vec::new();
+        for token in self.tokens.values_mut() {
+            let had_topic = token.topics.remove(topic).is_some();
+            if had_topic {
+                scopes.push(token.scope());
+            }
+        }
+        for scope in scopes {
             self.leave(topic.clone(), scope);
         }
     }
 
-    /// A token no longer reads a view. Without others, the view ends.
+    /// Notes that a token no longer reads a view, and drops the view if no other token reads it.
     fn leave(&mut self, topic: FeedTopic, scope: Option<Scope>) {
         self.grants += 1;
         self.effects.push(ViewEffect::Changed(topic.clone()));

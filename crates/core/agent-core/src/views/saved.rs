@@ -1,5 +1,5 @@
-//! The views that outlast a restart: service and node views. Keys and tokens may be secrets,
-//! so this has no key, and of each token only its hash.
+//! Saves and restores the views of services and nodes, so that they survive a restart. KV entries
+//! and tokens may be secret, so no view of keys is saved, and a token is saved only as its hash.
 
 use std::time::Duration;
 
@@ -40,45 +40,60 @@ impl SavedViews {
     }
 }
 
-/// `live_age` is the age of what a server keeps current.
+/// Copies the views that may be saved. `live_age` is the age to record for streams that are live.
 pub(super) fn save(all: &Views, now: Duration, wall_ms: u64, live_age: Duration) -> SavedViews {
-    let age = |stream: Stream| stream.age(now).unwrap_or(live_age);
-    let tokens = all.tokens.iter().map(|(id, token)| {
-        let view = |topic: &FeedTopic| all.views.get(&(topic.clone(), token.scope()?));
-        let is_kept = |topic: &&FeedTopic| {
-            !topic.has_keys() && view(topic).is_some_and(|view| token.is_confirmed_for(view))
-        };
-        let topics = token.topics.keys().filter(is_kept).cloned().collect();
-        let Token {
-            position,
-            expires_ms,
-            ..
-        } = *token;
-        SavedToken {
-            id: *id,
-            position,
-            expires_ms,
-            age: age(token.stream),
-            topics,
+    let mut tokens = Vec::new();
+    for (id, token) in all.tokens.iter() {
+        let topics: Vec<_> = token
+            .topics
+            .keys()
+            .filter(|topic| may_save_access(all, token, topic))
+            .cloned()
+            .collect();
+        if topics.is_empty() {
+            continue;
         }
-    });
-    let views = all.views.iter().filter(|((topic, _), _)| !topic.has_keys());
-    let views = views.filter_map(|((topic, _), view)| {
-        let content = view.content.clone()?;
-        let sealed = view.sealed.clone();
-        Some(SavedView {
+        tokens.push(SavedToken {
+            id: *id,
+            position: token.position,
+            expires_ms: token.expires_ms,
+            age: token.stream.age(now).unwrap_or(live_age),
+            topics,
+        });
+    }
+
+    let mut views = Vec::new();
+    for ((topic, _), view) in all.views.iter() {
+        if topic.has_keys() {
+            continue;
+        }
+        let Some(content) = &view.content else {
+            continue;
+        };
+        views.push(SavedView {
             topic: topic.clone(),
-            content,
-            sealed,
-            age: age(view.stream),
-        })
-    });
-    let tokens = tokens.filter(|token| !token.topics.is_empty()).collect();
+            content: content.clone(),
+            sealed: view.sealed.clone(),
+            age: view.stream.age(now).unwrap_or(live_age),
+        });
+    }
     SavedViews {
         wall_ms,
         tokens,
-        views: views.collect(),
+        views,
     }
+}
+
+/// True if a token's access to the view of a topic may be carried over a restart.
+fn may_save_access(all: &Views, token: &Token, topic: &FeedTopic) -> bool {
+    if topic.has_keys() {
+        return false;
+    }
+    let Some(scope) = token.scope() else {
+        return false;
+    };
+    let view = all.views.get(&(topic.clone(), scope));
+    view.is_some_and(|view| token.is_confirmed_for(view))
 }
 
 pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Views {
@@ -86,14 +101,8 @@ pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Vie
     let Some(since_ms) = wall_ms.checked_sub(saved.wall_ms) else {
         return Views::default();
     };
-    let since = Duration::from_millis(since_ms);
-    let stream = |age: Duration| Stream {
-        confirmed: Confirmation {
-            at: Duration::ZERO,
-            age: age.saturating_add(since),
-        },
-        ..Stream::default()
-    };
+    let downtime = Duration::from_millis(since_ms);
+
     let mut all = Views::default();
     for SavedToken {
         id,
@@ -113,11 +122,12 @@ pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Vie
                 caller: None,
                 position,
                 expires_ms,
-                stream: stream(age),
+                stream: restored_stream(age, downtime),
                 topics,
             },
         );
     }
+
     for SavedView {
         topic,
         content,
@@ -126,17 +136,15 @@ pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Vie
     } in saved.views
     {
         let scope = content.position.scope.unwrap_or_default();
-        let stream = stream(age);
+        let stream = restored_stream(age, downtime);
         let is_read = all.tokens.values().any(|token| token.reads(&topic, scope));
         if is_read && stream.confirmed.age <= age_max {
             all.last_version += 1;
-            let content = Some(content);
-            let version = all.last_version;
             let view = TopicView {
-                content,
+                content: Some(content),
                 sealed,
                 stream,
-                version,
+                version: all.last_version,
                 ..TopicView::default()
             };
             all.bytes += view.bytes();
@@ -144,6 +152,17 @@ pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Vie
         }
     }
     all
+}
+
+/// A stream that is not running yet, and whose data has aged by the agent's downtime.
+fn restored_stream(saved_age: Duration, downtime: Duration) -> Stream {
+    Stream {
+        confirmed: Confirmation {
+            at: Duration::ZERO,
+            age: saved_age.saturating_add(downtime),
+        },
+        ..Stream::default()
+    }
 }
 
 #[cfg(test)]

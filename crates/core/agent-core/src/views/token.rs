@@ -8,18 +8,19 @@ use tribune_state::feed::{FeedTopic, Position, Scope};
 
 use super::view::{Stream, TopicView};
 
-/// The streams of one connection end within this time of each other.
+/// When a connection is lost, all its streams end within this time of each other.
 const LOSS_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Token {
-    /// None after a restart, until a program sends it again.
+    /// The token's secret. It is not saved, so it is `None` after a restart until a client sends
+    /// it.
     pub caller: Option<Caller>,
-    /// Where a server last said its scope.
+    /// The position in the feed at which a server last reported the token's scope.
     pub position: Option<Position>,
     pub expires_ms: Option<u64>,
     pub stream: Stream,
-    /// Those that a server has let it read, with their last use.
+    /// The topics that a server has let the token read, each with the time of its last use.
     pub topics: SortedMap<FeedTopic, Duration>,
 }
 
@@ -38,11 +39,14 @@ impl Token {
 
     /// False if the view has rows from a time in which the token may have lost its permissions.
     pub fn is_confirmed_for(&self, view: &TopicView) -> bool {
-        let Stream {
-            is_live, confirmed, ..
-        } = self.stream;
-        // A token of an earlier process has no caller.
-        let is_before = |at| self.caller.is_some() && at <= confirmed.at + LOSS_TIME_MAX;
-        is_live || view.changed_at.is_none_or(is_before)
+        if self.stream.is_live {
+            return true;
+        }
+        let Some(changed_at) = view.changed_at else {
+            return true;
+        };
+        // A token without a caller was restored from an earlier process, so its last confirmation
+        // predates every change in this process.
+        self.caller.is_some() && changed_at <= self.stream.confirmed.at + LOSS_TIME_MAX
     }
 }

@@ -18,14 +18,14 @@ pub struct Content {
     pub rows: TopicRows,
     pub index: TopicIndex,
     pub position: Position,
-    /// The entry of the log at that position.
+    /// The index of the Raft log entry that corresponds to `position`.
     pub at: LogIndex,
-    /// The same when the rows or their index last changed.
+    /// The index of the Raft log entry at which the rows or their index last changed.
     pub changed_at: LogIndex,
 }
 
 impl Content {
-    /// None if these rows cannot answer the query.
+    /// Answers a query from these rows, or returns `None` if they cannot answer it.
     pub fn answer(&self, query: &Query) -> Option<Answer> {
         let TopicIndex { index, is_filtered } = self.index;
         let body = self.rows.answer(query)?;
@@ -43,18 +43,18 @@ impl Content {
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct SealedRows {
     pub seal: Seal,
-    /// That of a server, for the seal.
+    /// A server's signature of the seal.
     pub signature: Bytes,
     pub rows: TopicRows,
 }
 
 impl SealedRows {
-    /// Of two lists of a service, the one with the higher value counts.
+    /// A sort key for lists of the same service. The list with the highest value is the newest.
     pub fn recency(&self) -> (Index, u64) {
         (self.seal.index, self.seal.at_ms)
     }
 
-    /// The answer from the rows that these permissions show.
+    /// Answers a query from the rows that `rights` allow the caller to see.
     pub fn answer(self, query: &Query, rights: &Rights) -> Option<Answer> {
         let filter = RowFilter::new(rights);
         let mut rows = Vec::from(self.rows);
@@ -76,7 +76,7 @@ impl SealedRows {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Confirmation {
     pub at: Duration,
-    /// How old the data of that server was then.
+    /// How stale the server's own data was at that time.
     pub age: Duration,
 }
 
@@ -96,55 +96,65 @@ pub(super) enum BatchSender {
 /// The state of a stream from a server.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Stream {
-    /// True if the driver runs it.
+    /// True if the driver has been told to run the stream.
     pub is_started: bool,
     /// True while a server sends each change.
     pub is_live: bool,
-    /// True after a server had no room for it, until one has.
+    /// True from when a server had no capacity for the stream until its next batch arrives.
     pub is_delayed: bool,
     pub confirmed: Confirmation,
 }
 
 impl Stream {
-    /// None while it is live.
+    /// How old the stream's data is, or `None` while the stream is live.
     pub fn age(self, now: Duration) -> Option<Duration> {
-        (!self.is_live).then(|| self.confirmed.age(now))
+        if self.is_live {
+            return None;
+        }
+        Some(self.confirmed.age(now))
+    }
+
+    /// True if the stream will deliver changes whenever a server is reachable.
+    pub fn is_followed(self) -> bool {
+        self.is_started && !self.is_delayed
     }
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct TopicView {
-    /// None before the first snapshot.
+    /// The view's rows, or `None` until the first snapshot arrives.
     pub content: Option<Content>,
     pub sealed: Option<SealedRows>,
     pub stream: Stream,
-    /// Differs for each content of each view.
+    /// A number that changes with the view's content, and that no other view shares.
     pub version: u64,
-    /// None if it is as an earlier process has saved it.
+    /// When the view last changed, or `None` if it has not changed in this process.
     pub changed_at: Option<Duration>,
     pub used_at: Duration,
 }
 
-/// The memory of a view and its stream besides its rows.
+/// The memory that is counted for a view and its stream, in addition to its rows.
 const VIEW_FIXED_BYTES: usize = 4 << 10;
 
 impl TopicView {
     pub fn bytes(&self) -> usize {
-        VIEW_FIXED_BYTES
-            + self
-                .content
-                .as_ref()
-                .map_or(0, |content| content.rows.bytes())
+        let rows_bytes = self
+            .content
+            .as_ref()
+            .map_or(0, |content| content.rows.bytes());
+        VIEW_FIXED_BYTES + rows_bytes
     }
 
     pub fn position(&self) -> Option<Position> {
         self.content.as_ref().map(|content| content.position)
     }
 
-    /// Applies a batch of its scope that leaves no gap. True if answers change.
+    /// Applies a batch, which must belong to the view's scope and leave no gap after its position.
+    /// Returns true if answers from the view may have changed.
     pub fn apply(&mut self, batch: &Batch, at: LogIndex, sender: BatchSender) -> bool {
         if let Some(position) = self.position() {
-            // The answer to a single read may be late, and the stream would not fill the gap.
+            // Only the stream may move the view backwards. The answer to a single read may arrive
+            // late, and the stream would not resend the changes that it undid.
             if sender == BatchSender::Stream && batch.rewinds(position) {
                 self.sealed = None;
             } else if batch.end.index <= position.index {
@@ -162,6 +172,7 @@ impl TopicView {
         let Some(content) = &mut self.content else {
             return false;
         };
+
         let mut has_changed = batch.snapshot.is_some();
         for change in batch
             .changes
@@ -172,7 +183,8 @@ impl TopicView {
             has_changed = true;
         }
         if let Some(index) = batch.topic_index {
-            has_changed |= std::mem::replace(&mut content.index, index) != index;
+            has_changed |= content.index != index;
+            content.index = index;
         }
         content.position = batch.end;
         content.at = at;
@@ -182,14 +194,18 @@ impl TopicView {
         has_changed
     }
 
-    /// Keeps a seal if it is for the present rows. Otherwise the next one will be.
+    /// Stores a seal if it covers exactly the current rows. Otherwise the view waits for the next
+    /// one.
     pub fn seal(&mut self, seal: Seal, signature: Bytes) {
-        // A server that lags may not know yet that some rows are hidden from the token.
+        // A lagging server may not know yet that some rows are hidden from the token, so the view
+        // checks for itself that its rows are unfiltered.
         let complete = TopicIndex {
             index: seal.index,
             is_filtered: false,
         };
-        if let Some(content) = self.content.as_ref().filter(|it| it.index == complete) {
+        if let Some(content) = &self.content
+            && content.index == complete
+        {
             self.sealed = Some(SealedRows {
                 seal,
                 signature,
