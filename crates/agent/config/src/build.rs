@@ -42,7 +42,7 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Runtim
         telemetry: table::TelemetryConfig::read(value),
         grpc: GrpcConfig::read(settings, &https, findings),
         https,
-        check_tls: tls::of_checks(settings, &rpc_tls),
+        check_tls: tls::for_checks(settings, &rpc_tls),
         rpc_tls,
         declared: Secret::new(Declarations {
             services: definitions(settings, findings, "service", "services"),
@@ -61,14 +61,20 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Runtim
     config
 }
 
-/// The services or checks of files, under the singular and the plural key. Reports values of a
-/// wrong type; `rules` reports definitions that the agent refuses.
-fn definitions<T>(settings: &Settings, findings: &mut Findings, one: &str, several: &str) -> Vec<T>
+/// Decodes the service or check definitions under both the singular and the plural key. Only values
+/// of the wrong type are reported here; `rules` reports the definitions that the agent would
+/// refuse.
+fn definitions<T>(
+    settings: &Settings,
+    findings: &mut Findings,
+    singular: &str,
+    plural: &str,
+) -> Vec<T>
 where
     T: DeserializeOwned + Default,
 {
     let mut definitions = Vec::new();
-    for json in [one, several]
+    for json in [singular, plural]
         .into_iter()
         .flat_map(|key| settings.get::<Vec<Json>>(key))
     {
@@ -80,7 +86,7 @@ where
             .to_owned();
         match from_value(json, Unknown::Refuse) {
             Ok(definition) => definitions.push(definition),
-            Err(error) => findings.rule(format!("{one} {name:?}: {error}")),
+            Err(error) => findings.rule(format!("{singular} {name:?}: {error}")),
         }
     }
     definitions

@@ -14,7 +14,7 @@ use tribune_api::schema::{Field, Schema, Type, is_same_field};
 use super::schema::{Complaints, GoType, advice, join};
 use super::value::{Data, Value};
 
-/// A service definition as the API takes it.
+/// Converts a service definition from a file to the JSON that the HTTP API accepts.
 pub fn service(path: &str, value: &Value, complaints: &mut Complaints) -> Json {
     static SCHEMA: LazyLock<Schema> = LazyLock::new(Schema::of::<ServiceDefinition>);
     Reader {
@@ -24,7 +24,8 @@ pub fn service(path: &str, value: &Value, complaints: &mut Complaints) -> Json {
     .object(SERVICE, path, value)
 }
 
-/// A check definition as the API takes it. Its id has a second name in files.
+/// Converts a check definition from a file to the JSON that the HTTP API accepts. In a file, `id`
+/// may also be written `check_id`.
 pub fn check(path: &str, value: &Value, complaints: &mut Complaints) -> Json {
     static SCHEMA: LazyLock<Schema> = LazyLock::new(Schema::of::<CheckRegistration>);
     Reader {
@@ -36,12 +37,13 @@ pub fn check(path: &str, value: &Value, complaints: &mut Complaints) -> Json {
 
 const SERVICE: &str = "ServiceDefinition";
 const CHECK: &str = "CheckRegistration";
-/// The single check of a service in the API; a file may repeat the block.
+/// The field that holds a service's single check in the API. A file may repeat this block.
 const ONE_CHECK: &str = "Check";
 
 const CHECK_OF_SERVICE: &str = "CheckDefinition";
 
-/// Keys of checks outside a service. Within one they are accepted and have no effect.
+/// Keys that only apply to a standalone check. In a check nested inside a service, they are
+/// accepted and have no effect.
 const CHECK_ONLY: [&str; 2] = ["service_id", "token"];
 
 /// Keys for editions of Consul with several tenants. They are accepted and have no effect, so that
@@ -49,7 +51,7 @@ const CHECK_ONLY: [&str; 2] = ["service_id", "token"];
 const TENANCY: [&str; 2] = ["namespace", "partition"];
 
 /// Keys that definitions had before Consul 1.4, and what replaces them.
-const GONE: [(&str, &str); 2] = [
+const REMOVED_KEYS: [(&str, &str); 2] = [
     ("script", "args, a list"),
     ("proxy_destination", "proxy.destination_service_name"),
 ];
@@ -61,7 +63,7 @@ struct Reader<'r> {
 
 impl Reader<'_> {
     fn object(&mut self, object: &str, path: &str, value: &Value) -> Json {
-        let mut read = Map::new();
+        let mut converted = Map::new();
         for member in self
             .complaints
             .object_members(path, value)
@@ -76,44 +78,34 @@ impl Reader<'_> {
             let field = fields
                 .iter()
                 .find(|field| is_same_field(api_name(field), key));
-            let accepted = if object == CHECK_OF_SERVICE {
-                &CHECK_ONLY[..]
-            } else {
-                &[]
-            };
-            let is_accepted = |name: &&str| is_same_field(name, key);
-            if field.is_none() && TENANCY.iter().chain(accepted).any(is_accepted) {
-                continue;
-            }
             let Some(field) = field else {
-                let block = path.strip_suffix(&member.key).unwrap_or("");
-                let advice = || match GONE.iter().find(|(gone, _)| is_same_field(gone, key)) {
-                    Some((_, instead)) => format!("Consul dropped it long ago: use {instead}"),
-                    None => match nearest(key, fields) {
-                        Some(nearest) => format!("the nearest known key is {block}{nearest}"),
-                        None => advice::NONE.to_owned(),
-                    },
-                };
-                self.complaints
-                    .unknown(path.clone(), member.position, advice);
+                if !is_ignored_key(object, key) {
+                    let block = path.strip_suffix(&member.key).unwrap_or("");
+                    self.complaints.unknown(path.clone(), member.position, || {
+                        unknown_key_advice(block, key, fields)
+                    });
+                }
                 continue;
             };
+
             let Some(json) = self.field(field, &path, &member.value) else {
                 continue;
             };
-            match (read.get_mut(api_name(field)), json) {
+            // A repeated list or object is merged. Any other repeated value replaces the earlier
+            // one.
+            match (converted.get_mut(api_name(field)), json) {
                 (Some(Json::Array(earlier)), Json::Array(later)) => earlier.extend(later),
                 (Some(Json::Object(earlier)), Json::Object(later)) => earlier.extend(later),
                 (_, json) => {
-                    read.insert(api_name(field).to_owned(), json);
+                    converted.insert(api_name(field).to_owned(), json);
                 }
             }
         }
-        Json::Object(if object == SERVICE {
-            with_checks_in_one_list(read)
-        } else {
-            read
-        })
+
+        if object == SERVICE {
+            converted = with_checks_in_one_list(converted);
+        }
+        Json::Object(converted)
     }
 
     fn field(&mut self, field: &Field, path: &str, value: &Value) -> Option<Json> {
@@ -129,7 +121,7 @@ impl Reader<'_> {
             Type::Whole(..) => self.complaints.scalar(GoType::Int, path, value)?,
             Type::Float => self.complaints.scalar(GoType::Float, path, value)?,
             Type::Text => self.complaints.scalar(GoType::Text, path, value)?,
-            // A single value of a type of its own is a duration.
+            // In these definitions, every scalar with a custom type is a duration.
             Type::Custom => {
                 let text = self.complaints.scalar(GoType::Text, path, value)?;
                 if let Err(error) = from_value::<GoDuration>(text.clone(), Unknown::Refuse) {
@@ -159,7 +151,7 @@ impl Reader<'_> {
         if *entry == Type::Text {
             return self.complaints.map(path, value);
         }
-        let mut read = Map::new();
+        let mut converted = Map::new();
         for member in self.complaints.object_members(path, value)? {
             let key = &member.key;
             let value = &member.value;
@@ -168,16 +160,40 @@ impl Reader<'_> {
                 Type::List(_) => self.complaints.list(&format!("{path}[{key}]"), value)?,
                 _ => value.to_json(),
             };
-            read.insert(key.clone(), json);
+            converted.insert(key.clone(), json);
         }
-        Some(read.into())
+        Some(converted.into())
     }
 }
 
+/// Whether a key that is not a field of `object` is accepted anyway, without any effect.
+fn is_ignored_key(object: &str, key: &str) -> bool {
+    if TENANCY.iter().any(|name| is_same_field(name, key)) {
+        return true;
+    }
+    object == CHECK_OF_SERVICE && CHECK_ONLY.iter().any(|name| is_same_field(name, key))
+}
+
+/// Suggests what to write instead of an unknown key. `block` is the path in front of the key.
+fn unknown_key_advice(block: &str, key: &str, fields: &[Field]) -> String {
+    let removed = REMOVED_KEYS
+        .iter()
+        .find(|(name, _)| is_same_field(name, key));
+    if let Some((_, instead)) = removed {
+        return format!("Consul dropped it long ago: use {instead}");
+    }
+    match nearest(key, fields) {
+        Some(nearest) => format!("the nearest known key is {block}{nearest}"),
+        None => advice::NONE.to_owned(),
+    }
+}
+
+/// Moves repeated `check` blocks to the front of `Checks`, because the API's `Check` field holds
+/// only one check. A single block stays in `Check`.
 fn with_checks_in_one_list(mut service: Map<String, Json>) -> Map<String, Json> {
     if let Some(Json::Array(mut checks)) = service.shift_remove(ONE_CHECK) {
         if checks.len() == 1 {
-            service.extend(checks.pop().map(|check| (ONE_CHECK.to_owned(), check)));
+            service.insert(ONE_CHECK.to_owned(), checks.remove(0));
         } else if let Some(Json::Array(listed)) = service.get_mut("Checks") {
             checks.append(listed);
             *listed = checks;
@@ -192,7 +208,7 @@ fn api_name(field: &Field) -> &'static str {
     field.names.first().copied().unwrap_or_default()
 }
 
-/// The name of the field that is most like a key, if any is like it.
+/// Returns the name of the field that is most similar to `key`, if any is similar enough.
 fn nearest(key: &str, fields: &[Field]) -> Option<String> {
     let names = fields.iter().map(file_name);
     advice::most_like(&in_file_case(key), names)
@@ -204,7 +220,7 @@ fn file_name(field: &Field) -> String {
     snake_case.map_or_else(|| in_file_case(api_name(field)), |name| (*name).to_owned())
 }
 
-/// `OutputMaxSize` as `output_max_size`.
+/// Converts a name to snake case: `OutputMaxSize` becomes `output_max_size`.
 fn in_file_case(name: &str) -> String {
     let mut written = String::new();
     let mut was_lower = false;

@@ -1,4 +1,4 @@
-//! Settings as `/v1/agent/self` shows them: durations as Go writes them, and no secret.
+//! Formats settings for `/v1/agent/self`: durations are written as in Go, and secrets are hidden.
 
 use serde_json::{Map, Value as Json};
 use tribune_api::duration::GoDuration;
@@ -8,13 +8,17 @@ use super::network::cloud::CloudJoin;
 use super::settings::Settings;
 use super::table::{KeyType, find};
 
-/// The value of a key. Without one, its default if the agent uses the key, else None.
+/// Returns the value to show for a key. A key that is not set shows its default if the agent uses
+/// the key, and yields `None` otherwise.
 pub fn setting(settings: &Settings, key: &str) -> Option<Json> {
     let row = find(key)?;
-    let inherited = key
+
+    // An unset key of a block such as `tls.https` inherits its value from `tls.defaults`.
+    let tls_block_and_name = key
         .strip_prefix("tls.")
         .and_then(|rest| rest.split_once('.'));
-    if let Some((block, name)) = inherited.filter(|_| !settings.is_set(key))
+    if let Some((block, name)) = tls_block_and_name
+        && !settings.is_set(key)
         && block != "defaults"
         && find(&format!("tls.defaults.{name}")).is_some()
     {
@@ -39,7 +43,7 @@ pub fn setting(settings: &Settings, key: &str) -> Option<Json> {
         KeyType::List if key.starts_with("retry_join") => settings
             .get::<Vec<String>>(key)
             .iter()
-            .map(|it| CloudJoin::shown(it))
+            .map(|entry| CloudJoin::shown(entry))
             .collect(),
         KeyType::List | KeyType::Cidrs => list(value),
         KeyType::Durations => {
@@ -62,22 +66,28 @@ pub fn setting(settings: &Settings, key: &str) -> Option<Json> {
 /// Hides what may be a secret in definitions: tokens, passwords, keys and the headers of requests.
 pub fn without_secrets(value: Json) -> Json {
     match value {
-        Json::Object(members) => {
-            let hide = |(name, member): (String, Json)| {
-                let plain = name.to_lowercase().replace('_', "");
-                let is_secret = SECRETS.iter().any(|secret| plain.contains(secret));
-                let is_empty = member.is_null() || member == "";
-                let member = if is_secret && !is_empty {
-                    HIDDEN.into()
-                } else {
-                    without_secrets(member)
-                };
-                (name, member)
-            };
-            Json::Object(members.into_iter().map(hide).collect())
-        }
+        Json::Object(members) => Json::Object(
+            members
+                .into_iter()
+                .map(|(name, member)| hide_if_secret(name, member))
+                .collect(),
+        ),
         Json::Array(items) => items.into_iter().map(without_secrets).collect(),
         plain => plain,
+    }
+}
+
+/// Hides the value of one member of an object if its name suggests a secret.
+fn hide_if_secret(name: String, value: Json) -> (String, Json) {
+    let normalized_name = name.to_lowercase().replace('_', "");
+    let is_secret = SECRETS
+        .iter()
+        .any(|secret| normalized_name.contains(secret));
+    let is_empty = value.is_null() || value == "";
+    if is_secret && !is_empty {
+        (name, HIDDEN.into())
+    } else {
+        (name, without_secrets(value))
     }
 }
 
@@ -94,7 +104,8 @@ fn without_logins(value: Json) -> Json {
     }
 }
 
-/// None if nothing is hidden. The text before a URL stays, unless it has a password of its own.
+/// Hides the login of the URL in a string, or returns `None` if there is nothing to hide. Text in
+/// front of the URL is kept, unless it contains a `user:password@` too.
 fn without_login(text: &str) -> Option<String> {
     let (start, rest) = text.split_once("://")?;
     let has_password = |word: &str| {
@@ -107,14 +118,14 @@ fn without_login(text: &str) -> Option<String> {
     Some(format!("{start}://{HIDDEN}@{}", rest.rsplit_once('@')?.1))
 }
 
-/// Headers as objects with a name and a value, which may be a password.
+/// Hides everything but the name in a list of header objects, because a value may be a password.
 fn without_values(mut headers: Json) -> Json {
-    let headers_of = headers
+    let header_objects = headers
         .as_array_mut()
         .into_iter()
         .flatten()
         .filter_map(Json::as_object_mut);
-    for (name, value) in headers_of.flatten() {
+    for (name, value) in header_objects.flatten() {
         if !name.eq_ignore_ascii_case("name") {
             *value = HIDDEN.into();
         }
@@ -137,7 +148,8 @@ fn duration(value: &Json) -> Json {
     parsed.unwrap_or_default().to_string().into()
 }
 
-/// No limit is the largest number. Whole numbers have no point.
+/// Formats a float setting. A missing value or -1 means "no limit" and is shown as the largest
+/// float. A whole number is shown without a decimal point.
 fn number(value: Option<f64>) -> Json {
     match value {
         None | Some(-1.0) => f64::MAX.into(),
@@ -149,7 +161,8 @@ fn number(value: Option<f64>) -> Json {
 
 const HIDDEN: &str = "hidden";
 
-/// Parts of the names of secrets, without underscores.
+/// A field counts as a secret if its name, in lower case and without underscores, contains one of
+/// these.
 const SECRETS: &[&str] = &[
     "token",
     "password",

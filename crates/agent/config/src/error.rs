@@ -1,5 +1,6 @@
-//! Mistakes of a configuration, collected so that one run names all of them. Texts are Consul's
-//! where a recording shows them; those about unknown keys and wrong types also have a position.
+//! Collects the mistakes in a configuration, so that one run reports all of them. The messages
+//! match Consul's wherever we have a recording; those about unknown keys and wrong types add a
+//! position.
 //! Source: transcripts/config/validate.txt.
 
 use std::fmt;
@@ -9,19 +10,20 @@ use tribune_api::visible;
 /// One mistake, described for the user. Line breaks in the text that it quotes are escaped.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ConfigError {
-    /// A source cannot be read. No rules are checked, because its settings are missing.
+    /// A file or argument cannot be read or parsed. Validation stops, because settings are missing.
     #[error("{}", visible::line(.0))]
     Source(String),
-    /// Unknown keys or wrong types in a file. Each has a line, which is already escaped.
+    /// Unknown keys or wrong types in a file, one per line. The string is already escaped.
     #[error("{0}")]
     Keys(String),
-    /// A value that is invalid by itself: a port of 70000.
+    /// A value that is invalid by itself, such as a port of 70000.
     #[error("{}", visible::line(.0))]
     Value(String),
-    /// A value that a rule forbids, perhaps because of others.
+    /// A value that a rule forbids, possibly in combination with other values.
     #[error("{}", visible::line(.0))]
     Rule(String),
-    /// A rule that somebody who starts an agent for the first time breaks.
+    /// `data_dir` is not set. This mistake has its own variant because it is typical of a first
+    /// start.
     #[error("data_dir cannot be empty")]
     NoDataDir,
 }
@@ -35,7 +37,7 @@ pub struct ConfigErrors(pub Vec<ConfigError>);
 pub struct Findings {
     pub errors: Vec<ConfigError>,
     pub warnings: Vec<String>,
-    /// The unknown keys of all files.
+    /// The number of unknown keys found so far, across all files.
     pub unknown_keys: usize,
 }
 
@@ -59,8 +61,10 @@ impl Findings {
         self.warnings.push(shortened(text.into(), TEXT_CHARS_MAX));
     }
 
+    /// Returns the warnings.
+    ///
     /// # Errors
-    /// Everything that is wrong, if anything is.
+    /// Returns all collected errors, if there are any.
     pub fn finish(self) -> Result<Vec<String>, ConfigErrors> {
         if self.errors.is_empty() {
             Ok(self.warnings)
@@ -70,16 +74,16 @@ impl Findings {
     }
 }
 
-/// The longest message about one mistake. A value in it may be a whole file.
+/// The length limit for one message. A message may quote a value that is as long as a whole file.
 pub const TEXT_CHARS_MAX: usize = 2_000;
 
-/// A string without its middle if it is longer than this: its end may say what to do.
+/// Cuts out the middle of a string that is longer than `chars_max`. The end is kept because it
+/// often says what to do.
 pub fn shortened(text: String, chars_max: usize) -> String {
-    let count = if text.len() > chars_max {
-        text.chars().count()
-    } else {
-        0
-    };
+    if text.len() <= chars_max {
+        return text;
+    }
+    let count = text.chars().count();
     if count <= chars_max {
         return text;
     }
@@ -89,19 +93,22 @@ pub fn shortened(text: String, chars_max: usize) -> String {
     format!("{start}[{} characters left out]{end}", count - 2 * half)
 }
 
-/// A single broken rule is only its text. Otherwise values and rules form a list with a count, and
-/// other mistakes a paragraph each.
+/// A single broken rule is printed as just its message. Otherwise, errors of sources and keys get a
+/// paragraph each, followed by a counted list of the invalid values and broken rules.
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let [rule @ (ConfigError::Rule(_) | ConfigError::NoDataDir)] = self.0.as_slice() {
             return rule.fmt(out);
         }
-        let is_listed =
-            |error: &&ConfigError| !matches!(error, ConfigError::Source(_) | ConfigError::Keys(_));
-        let (listed, others): (Vec<_>, Vec<_>) = self.0.iter().partition(is_listed);
-        let texts = |errors: Vec<&ConfigError>| errors.iter().map(ToString::to_string).collect();
-        let listed: Vec<String> = texts(listed);
-        let mut parts: Vec<String> = texts(others);
+
+        let mut parts = Vec::new();
+        let mut listed = Vec::new();
+        for error in &self.0 {
+            match error {
+                ConfigError::Source(_) | ConfigError::Keys(_) => parts.push(error.to_string()),
+                _ => listed.push(error.to_string()),
+            }
+        }
         if !listed.is_empty() {
             parts.push(error_list(&listed));
         }
@@ -109,7 +116,7 @@ impl fmt::Display for ConfigErrors {
     }
 }
 
-/// The list that Go programs print: a count, then a line for each.
+/// Formats several errors as Go programs do: a count, then one line per error.
 pub fn error_list(texts: &[String]) -> String {
     let noun = if texts.len() == 1 { "error" } else { "errors" };
     let lines: Vec<_> = texts.iter().map(|text| visible::line(text)).collect();

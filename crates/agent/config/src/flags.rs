@@ -16,29 +16,29 @@ use super::table::{self, Guard, KeyType, Row};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AgentArgs {
     pub dev: bool,
-    /// Files and folders, in the order of the command line.
+    /// Configuration files and directories, in the order of the command line.
     pub config_paths: Vec<String>,
     pub config_format: Option<String>,
     /// Fragments of HCL, which override everything else.
     pub hcl: Vec<String>,
-    /// Flags that hold lists. They are the first of all sources.
+    /// The flags that hold lists. They are applied before all files, which can add to the lists.
     pub list_flags: Settings,
-    /// The other flags, which override files.
+    /// The flags that hold a single value. They override the files.
     pub value_flags: Settings,
-    /// Files of the data directory that may be missing, at this start only.
+    /// The files in the data directory that `-accept-missing` allows to be absent for this start.
     pub accept_missing: Vec<String>,
     /// Arguments that are not flags. `load` refuses them.
     pub extra: Vec<String>,
 }
 
 impl AgentArgs {
-    /// Whether the agent reads a file of a folder of its configuration.
+    /// Whether the agent would read this file if it found it in a configuration directory.
     pub fn reads(&self, file: &Path) -> bool {
         self.config_format.is_some() || has_format(file)
     }
 }
 
-/// One flag as the usage shows it.
+/// One flag of the `agent` command, as the help text shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flag {
     pub name: &'static str,
@@ -46,44 +46,49 @@ pub struct Flag {
     pub doc: &'static str,
 }
 
-/// Every flag of `agent`, by name.
+/// Returns every flag of the `agent` command, sorted by name.
 pub fn flags() -> Vec<Flag> {
-    let of_row = |row: &Row| {
-        row.flag.map(|name| Flag {
-            name,
-            is_bool: row.kind == KeyType::Bool,
-            doc: row.doc,
-        })
-    };
-    let mut flags: Vec<Flag> = table::rows()
-        .filter_map(of_row)
-        .chain(OTHER_FLAGS)
-        .collect();
+    let mut flags = Vec::new();
+    for row in table::rows() {
+        if let Some(name) = row.flag {
+            flags.push(Flag {
+                name,
+                is_bool: row.kind == KeyType::Bool,
+                doc: row.doc,
+            });
+        }
+    }
+    flags.extend(OTHER_FLAGS);
     flags.order_by_key(|flag| flag.name);
     flags
 }
 
+/// Parses the arguments that follow `agent` on the command line.
+///
 /// # Errors
 /// The first flag that is unknown or has a bad value, or a request for help.
 pub fn parse_agent_args(args: &[String]) -> Result<AgentArgs, FlagError> {
     let mut parsed = AgentArgs::default();
-    let is_bool = |name: &str| {
-        let other = OTHER_FLAGS
-            .iter()
-            .find(|flag| flag.name == name)
-            .map(|flag| flag.is_bool);
-        other.or_else(|| Some(row_of(name)?.kind == KeyType::Bool))
-    };
-    let extra = scan(args, is_bool, |name, value| take(&mut parsed, name, value))?;
+    let extra = scan(args, is_bool_flag, |name, value| {
+        apply_flag(&mut parsed, name, value)
+    })?;
     parsed.extra = extra.to_vec();
     Ok(parsed)
+}
+
+/// Whether the flag is a boolean. Returns `None` for an unknown flag.
+fn is_bool_flag(name: &str) -> Option<bool> {
+    if let Some(flag) = OTHER_FLAGS.iter().find(|flag| flag.name == name) {
+        return Some(flag.is_bool);
+    }
+    row_of(name).map(|row| row.kind == KeyType::Bool)
 }
 
 fn row_of(name: &str) -> Option<&'static Row> {
     table::rows().find(|row| row.flag == Some(name))
 }
 
-fn take(parsed: &mut AgentArgs, name: &str, value: &str) -> Result<(), FlagError> {
+fn apply_flag(parsed: &mut AgentArgs, name: &str, value: &str) -> Result<(), FlagError> {
     let flag = name.to_owned();
     let value = value.to_owned();
     match name {
@@ -112,7 +117,9 @@ fn take(parsed: &mut AgentArgs, name: &str, value: &str) -> Result<(), FlagError
                     parsed.list_flags.set_from(key, list, origin)
                 }
                 Ok(Some(setting)) => parsed.value_flags.set_from(key, setting, origin),
-                // A script may have lost the value, and without one everybody gets in.
+                // An empty `-bind` often comes from an unset variable in a script. Ignoring it
+                // would listen on every address, so keep the empty value, which validation then
+                // refuses.
                 Ok(None) if key == "bind_addr" => {
                     parsed.value_flags.set_from(key, value.into(), origin)
                 }
@@ -125,11 +132,11 @@ fn take(parsed: &mut AgentArgs, name: &str, value: &str) -> Result<(), FlagError
                 }
                 Ok(None) => {}
                 Err(_) if row.kind == KeyType::Bool => return Err(FlagError::Bool { flag, value }),
-                Err(why) => {
+                Err(error) => {
                     return Err(FlagError::Value {
                         flag,
                         value,
-                        why: why.to_string(),
+                        why: error.to_string(),
                     });
                 }
             }
@@ -138,10 +145,10 @@ fn take(parsed: &mut AgentArgs, name: &str, value: &str) -> Result<(), FlagError
     Ok(())
 }
 
-/// The parts of the data directory that may be missing.
+/// The entries of the data directory that `-accept-missing` accepts as its value.
 const ACCEPTED_MISSING: [&str; 3] = ["identity.json", "log", REGISTRATIONS_FILE];
 
-/// People also write the path that an error has named.
+/// Returns the last part of a path, because people also pass the full path from an error message.
 fn name_of_file(path: &str) -> &str {
     path.trim_end_matches('/')
         .rsplit('/')

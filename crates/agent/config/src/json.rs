@@ -7,7 +7,7 @@ use tribune_api::decode::parse::{Field, ParseError, Tree, parse_into};
 
 use super::value::{Cursor, DEPTH_MAX, Data, Member, Position, SyntaxError, Value};
 
-/// Parses one document; only blanks may follow it.
+/// Parses one JSON document, which only whitespace may follow.
 ///
 /// # Errors
 /// The first position where the text is not JSON.
@@ -38,7 +38,7 @@ pub fn parse(text: &str) -> Result<Value, SyntaxError> {
     Err(positions.position(offset).error(message))
 }
 
-/// Finds the positions of offsets, which must not decrease.
+/// Converts byte offsets to lines and columns. The offsets that it is asked for must not decrease.
 struct Positions<'a> {
     text: &'a str,
     cursor: Cursor<'a>,
@@ -59,7 +59,7 @@ impl Tree for Positions<'_> {
     fn scalar(&mut self, position: Position, value: Json) -> Value {
         let data = match value {
             Json::Bool(truth) => Data::Bool(truth),
-            // Whole numbers that do not fit become floats.
+            // An integer that does not fit in an `i64` becomes a float.
             Json::Number(number) => match number.as_i64() {
                 Some(whole) => Data::Int(whole),
                 None => Data::Float(number.as_f64().unwrap_or_default()),

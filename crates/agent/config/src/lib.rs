@@ -46,7 +46,7 @@ pub use self::runtime::RuntimeConfig;
 use self::settings::Settings;
 pub use self::tls::{RpcTls, TlsListener, TlsSettingsError, provider as tls_provider};
 
-/// A configuration that is valid.
+/// A configuration that has passed validation, with its warnings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Loaded {
     pub config: RuntimeConfig,
@@ -54,14 +54,14 @@ pub struct Loaded {
     pub warnings: Vec<String>,
     /// Keys that were set and that the agent accepts without using them yet.
     pub unused: Vec<String>,
-    /// The merged settings, for a reload to compare with.
+    /// The merged settings, kept so that a reload can find out which keys have changed.
     pub settings: Settings,
 }
 
-/// The configuration of `agent`, for the machine that it runs on.
+/// Loads the configuration of the `agent` command, for the machine that it runs on.
 ///
 /// # Errors
-/// Everything that is wrong with it.
+/// Returns every mistake in the configuration.
 pub fn load(args: &AgentArgs, environment: &dyn Environment) -> Result<Loaded, ConfigErrors> {
     load_for(
         args,
@@ -73,7 +73,7 @@ pub fn load(args: &AgentArgs, environment: &dyn Environment) -> Result<Loaded, C
     )
 }
 
-/// An address with its templates, such as `{{ GetPrivateIP }}`, filled in for this machine.
+/// Expands the templates in an address, such as `{{ GetPrivateIP }}`, for this machine.
 ///
 /// # Errors
 /// If a template is invalid.
@@ -81,10 +81,10 @@ pub fn expand_address(text: &str) -> Result<String, Box<dyn std::error::Error>> 
     Ok(templates::expand(text, &Machine.addresses())?.text)
 }
 
-/// The configuration of `validate`, whose files may be for another machine.
+/// Loads the configuration for the `validate` command. The files may be meant for another machine.
 ///
 /// # Errors
-/// Everything that is wrong with them.
+/// Returns every mistake in the configuration.
 pub fn validate(args: &AgentArgs, environment: &dyn Environment) -> Result<Loaded, ConfigErrors> {
     let host = Host {
         environment,
@@ -101,8 +101,8 @@ pub fn validate(args: &AgentArgs, environment: &dyn Environment) -> Result<Loade
     Ok(loaded)
 }
 
-/// The services that files define, in the spelling of the HTTP API. The agent checks them when they
-/// are registered.
+/// Returns the services that the configuration files define, with the field names of the HTTP API.
+/// The agent validates them later, when they are registered.
 ///
 /// # Errors
 /// If a file cannot be read, or has unknown keys or values of a wrong type.
@@ -121,7 +121,8 @@ pub fn services(
         .collect())
 }
 
-/// The `load_balancer` blocks of files, for `tribune lb`. The files may be those of an agent.
+/// Reads only the `load_balancer` blocks, for `tribune lb`. The files may be an agent's own
+/// configuration files.
 ///
 /// # Errors
 /// If a file cannot be read, or has unknown keys or values of a wrong type.
@@ -131,23 +132,24 @@ pub fn load_balancer_blocks(
 ) -> Result<Vec<Json>, ConfigErrors> {
     let mut findings = Findings::default();
     let settings = sources::read(args, environment, &mut findings);
-    findings.finish().map(|_| settings.get("load_balancer"))
+    findings.finish()?;
+    Ok(settings.get("load_balancer"))
 }
 
 /// The result of a reload.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reloaded {
-    /// The configuration from now on: new values of keys that a reload applies, old ones of the
-    /// others.
+    /// The configuration that is now in force. Reloadable keys have their new values, and all other
+    /// keys keep their old ones.
     pub loaded: Loaded,
-    /// Keys whose new value holds only after a restart.
+    /// The keys whose new value takes effect only after a restart.
     pub need_restart: Vec<&'static str>,
 }
 
 /// Reads the configuration of a running agent again.
 ///
 /// # Errors
-/// Everything that is wrong with it.
+/// Returns every mistake in the configuration.
 pub fn reload(
     args: &AgentArgs,
     environment: &dyn Environment,
@@ -162,7 +164,7 @@ pub fn reload(
     let need_restart = loaded.settings.keep_what_needs_a_restart(&running.settings);
     let mut findings = Findings::default();
     loaded.config = build::build(&loaded.settings, host, &mut findings);
-    // The warnings are known already.
+    // Only the errors of this second build matter: `load_for` has already collected the warnings.
     findings.finish()?;
     Ok(Reloaded {
         loaded,
@@ -173,22 +175,25 @@ pub fn reload(
 fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
     let mut findings = Findings::default();
     let mut settings = sources::read(args, host.environment, &mut findings);
-    if findings
+    let has_unreadable_source = findings
         .errors
         .iter()
-        .any(|error| matches!(error, ConfigError::Source(_)))
-    {
+        .any(|error| matches!(error, ConfigError::Source(_)));
+    if has_unreadable_source {
         return Err(ConfigErrors(findings.errors));
     }
+
     findings.warnings.extend(settings.resolve_aliases());
     rules::hardened::require(&mut settings, &mut findings);
     network::expand_joins(&mut settings, host, &mut findings);
     let config = build::build(&settings, host, &mut findings);
     let warnings = findings.finish()?;
+
     let unused = settings
         .rows()
-        .filter(|(row, value)| !row.used && row.asks_for_change(value));
-    let unused = unused.map(|(row, _)| row.key.to_owned()).collect();
+        .filter(|(row, value)| !row.used && row.asks_for_change(value))
+        .map(|(row, _)| row.key.to_owned())
+        .collect();
     Ok(Loaded {
         config,
         warnings,

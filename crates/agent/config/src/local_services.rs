@@ -39,8 +39,8 @@ pub fn settings(config: &RuntimeConfig, node: NodeRow, seed: [u8; 32]) -> Settin
     }
 }
 
-/// All errors of the services and checks in files. A check of a service that no file defines is an
-/// [`RequestError::NotFound`].
+/// Returns the errors that registering the configured services and checks would cause. A check that
+/// refers to a service which no file defines yields [`RequestError::NotFound`].
 pub fn refusals(config: &RuntimeConfig) -> Vec<RequestError> {
     let node = NodeRow {
         address: config.network.advertise.to_string(),

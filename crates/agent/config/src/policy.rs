@@ -1,5 +1,6 @@
-//! Reads the rules of an ACL policy, in HCL or JSON. As in Consul, an unknown block is no error, so
-//! that a policy of a later version can be stored; it is reported.
+//! Reads the rules of an ACL policy, in HCL or JSON. As in Consul, an unknown block is not an
+//! error, so that a policy written for a later version can be stored. Such a block causes a
+//! warning.
 //!
 //! Source: Consul 2.1 documentation, "ACL rule configuration reference"; recordings random/acl*.
 
@@ -16,11 +17,11 @@ const MERGED: &str = "is set twice: deny overrides write, which overrides list a
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ParsedPolicy {
     pub rules: Vec<Rule>,
-    /// One text for each part that has no effect.
+    /// One warning for each part of the policy that has no effect.
     pub warnings: Vec<String>,
 }
 
-/// The texts are Consul's.
+/// Why a policy is rejected. The messages match Consul's.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
     #[error("Failed to parse ACL rules: At {0}: {1}")]
@@ -30,7 +31,7 @@ pub enum PolicyError {
 }
 
 impl PolicyError {
-    /// Where the error is, if its text does not say so.
+    /// Describes the position of the error, if the error's own message does not include it.
     pub fn hint(&self) -> Option<String> {
         let PolicyError::InvalidRule(at, _) = self else {
             return None;
@@ -39,7 +40,8 @@ impl PolicyError {
     }
 }
 
-/// Parses the text of a row that is a policy.
+/// Parses the text of a policy row and stores the rules in the row. Other ACL rows are left
+/// unchanged.
 ///
 /// # Errors
 /// If [`parse`] rejects the text.
@@ -50,27 +52,30 @@ pub fn compile(row: &mut AclRow) -> Result<(), PolicyError> {
     Ok(())
 }
 
+/// Parses the text of a policy into rules and warnings.
+///
 /// # Errors
-/// With the text for the client.
+/// If the syntax or a rule is invalid. The error's message is meant for the API client.
 pub fn parse(text: &str) -> Result<ParsedPolicy, PolicyError> {
     let text = text.trim_start_matches('\u{feff}');
     let root = hcl::parse(text).map_err(|error| unreadable(error.position, &error.message))?;
     let mut policy = ParsedPolicy::default();
-    let mut named = HashSet::new();
+    let mut seen_blocks = HashSet::new();
     for Member { key, value, .. } in members(&root)? {
         let key = key.to_lowercase();
-        let kind = key.strip_suffix("_prefix");
-        let resource = Resource::parse(kind.unwrap_or(&key));
+        let prefix_kind = key.strip_suffix("_prefix");
+        let resource = Resource::parse(prefix_kind.unwrap_or(&key));
         match resource.filter(|resource| *resource != Resource::Intention) {
             Some(resource) if resource.has_names() => {
                 for block in members(value)? {
                     for body in items(&block.value) {
-                        let place = Rule {
-                            is_prefix: kind.is_some(),
+                        let base_rule = Rule {
+                            is_prefix: prefix_kind.is_some(),
                             ..resource.read(&block.key).rule()
                         };
-                        policy.rules.extend(rules_of(&key, &place, body)?);
-                        if !named.insert((key.clone(), &block.key)) {
+                        policy.rules.extend(rules_of(&key, &base_rule, body)?);
+                        let is_first = seen_blocks.insert((key.clone(), &block.key));
+                        if !is_first {
                             let at = body.position;
                             let name = &block.key;
                             policy
@@ -79,17 +84,14 @@ pub fn parse(text: &str) -> Result<ParsedPolicy, PolicyError> {
                         }
                         policy
                             .warnings
-                            .extend(ignored_fields(&place, &members(body)?));
+                            .extend(ignored_fields(&base_rule, &members(body)?));
                     }
                 }
             }
-            Some(resource) if kind.is_none() => {
-                if policy
-                    .rules
-                    .extract_if(.., |it| it.resource == resource)
-                    .count()
-                    > 0
-                {
+            Some(resource) if prefix_kind.is_none() => {
+                let rules_before = policy.rules.len();
+                policy.rules.retain(|rule| rule.resource != resource);
+                if policy.rules.len() < rules_before {
                     policy
                         .warnings
                         .push(format!("at {}: {key:?} {TWICE}", value.position));
@@ -113,59 +115,75 @@ pub fn parse(text: &str) -> Result<ParsedPolicy, PolicyError> {
     Ok(policy)
 }
 
-fn rules_of(key: &str, place: &Rule, body: &Value) -> Result<Vec<Rule>, PolicyError> {
+/// Returns the rules of one block, such as `service "web" { .. }`. `base_rule` supplies the
+/// resource, the name and the prefix flag.
+fn rules_of(key: &str, base_rule: &Rule, body: &Value) -> Result<Vec<Rule>, PolicyError> {
     let fields = members(body)?;
-    let field = |name| {
-        fields
-            .iter()
-            .rfind(|field| field.key.eq_ignore_ascii_case(name))
-            .map_or(Ok(""), |field| word(&field.value))
-    };
-    let policy = field("policy")?;
-    let intentions = field("intentions")?;
-    let rule = |resource, word, what| match Access::parse(word, resource) {
-        Some(access) => Ok(Rule {
+    let policy = last_field_value(&fields, "policy")?;
+    let intentions = last_field_value(&fields, "intentions")?;
+
+    let mut requested = vec![(base_rule.resource, policy, "policy")];
+    if base_rule.resource == Resource::Service && !intentions.is_empty() {
+        requested.push((Resource::Intention, intentions, "intentions policy"));
+    }
+
+    let mut rules = Vec::new();
+    for (resource, word, label) in requested {
+        let Some(access) = Access::parse(word, resource) else {
+            let message = format!("{key} {label}: {}", go_value(base_rule, policy, intentions));
+            return Err(PolicyError::InvalidRule(body.position, message));
+        };
+        rules.push(Rule {
             resource,
             access,
-            ..place.clone()
-        }),
-        None => Err(PolicyError::InvalidRule(
-            body.position,
-            format!("{key} {what}: {}", go_value(place, policy, intentions)),
-        )),
-    };
-    let mut rules = vec![rule(place.resource, policy, "policy")?];
-    if place.resource == Resource::Service && !intentions.is_empty() {
-        rules.push(rule(Resource::Intention, intentions, "intentions policy")?);
+            ..base_rule.clone()
+        });
     }
     Ok(rules)
 }
 
-/// A misplaced brace makes a rule a field of the one before.
-fn ignored_fields(place: &Rule, fields: &[&Member]) -> Vec<String> {
-    let known: &[&str] = if place.resource == Resource::Service {
+/// Returns the value of the last field with this name, or an empty string if there is no such
+/// field.
+fn last_field_value<'a>(fields: &[&'a Member], name: &str) -> Result<&'a str, PolicyError> {
+    match fields
+        .iter()
+        .rfind(|field| field.key.eq_ignore_ascii_case(name))
+    {
+        Some(field) => word(&field.value),
+        None => Ok(""),
+    }
+}
+
+/// Returns a warning for each unknown or repeated field of a rule. A misplaced brace can turn a
+/// whole rule into a field of the previous rule, which would otherwise go unnoticed.
+fn ignored_fields(rule: &Rule, fields: &[&Member]) -> Vec<String> {
+    let known: &[&str] = if rule.resource == Resource::Service {
         &["policy", "intentions"]
     } else {
         &["policy"]
     };
     let mut seen = HashSet::new();
-    let warning = |field: &&Member| {
+    let mut warnings = Vec::new();
+    for field in fields {
         let key = field.key.to_lowercase();
-        let rule = &place.name;
-        let why = match known.contains(&key.as_str()) {
-            true if seen.insert(key.clone()) => return None,
-            true => TWICE,
-            false => "is not a field of a rule, and has no effect",
+        let problem = if !known.contains(&key.as_str()) {
+            "is not a field of a rule, and has no effect"
+        } else if seen.contains(&key) {
+            TWICE
+        } else {
+            seen.insert(key);
+            continue;
         };
-        Some(format!(
-            "at {}: {key:?} in the rule for {rule:?} {why}",
-            field.value.position
-        ))
-    };
-    fields.iter().filter_map(warning).collect()
+        warnings.push(format!(
+            "at {}: {key:?} in the rule for {:?} {problem}",
+            field.value.position, rule.name
+        ));
+    }
+    warnings
 }
 
-/// A rule as Consul's errors print it. Those for keys, nodes and sessions are recorded.
+/// Formats a rule as Consul prints it in errors. Only the forms for keys, nodes and sessions are
+/// confirmed by recordings.
 fn go_value(Rule { resource, name, .. }: &Rule, policy: &str, intentions: &str) -> String {
     let enterprise = ", EnterpriseRule:acl.EnterpriseRule{}";
     let of_service = format!(", Intentions:{intentions:?}{enterprise}");
@@ -218,8 +236,8 @@ fn word(value: &Value) -> Result<&str, PolicyError> {
     }
 }
 
-fn unreadable(at: Position, why: &str) -> PolicyError {
-    PolicyError::Syntax(at, why.to_owned())
+fn unreadable(at: Position, reason: &str) -> PolicyError {
+    PolicyError::Syntax(at, reason.to_owned())
 }
 
 #[cfg(test)]

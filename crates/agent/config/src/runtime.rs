@@ -1,5 +1,5 @@
-//! The configuration as the agent uses it: typed, merged, and with all defaults. The table has the
-//! plain values; `rules` and `network` compute the others.
+//! The configuration as the agent uses it: typed, merged, and with all defaults. Plain values come
+//! straight from `table`; `rules` and `network` compute the others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,14 +33,14 @@ pub struct RuntimeConfig {
     pub role: RoleConfig,
     pub autopilot: AutopilotConfig,
     pub backup: BackupConfig,
-    /// The feature gates that a new cluster has set, by name.
+    /// The initial state of feature gates in a new cluster, by gate name.
     pub feature_gates: BTreeMap<String, bool>,
     pub network: NetworkConfig,
     pub join: JoinConfig,
     pub rpc_tls: RpcTls,
     pub ca: CaConfig,
     pub audit: AuditConfig,
-    /// The key of gossip, 16 or 32 bytes; empty for none.
+    /// The gossip encryption key, of 16 or 32 bytes. Empty if gossip is not encrypted.
     pub encrypt: Secret<Vec<u8>>,
     pub http: HttpConfig,
     pub dns: DnsConfig,
@@ -55,34 +55,32 @@ pub struct RuntimeConfig {
     pub grpc: GrpcConfig,
     /// The certificates for checks; None to use the system's certificates.
     pub check_tls: Option<TlsFiles>,
-    /// The services and checks of files.
+    /// The services and checks that the configuration files define.
     pub declared: Secret<Declarations>,
     pub watches: Secret<Vec<Json>>,
     pub bootstrap_entries: Secret<Vec<Json>>,
-    /// The plain ones, which have no table of routes.
+    /// The plain load balancers. Those with a routing table are in `front_doors`.
     pub load_balancers: Vec<LoadBalancer>,
     pub front_doors: Vec<FrontDoorConfig>,
     pub syncs: Vec<SyncSettings>,
-    /// The settings that all this follows from, to show them.
+    /// The merged settings from which this configuration was built, kept for display.
     pub settings: Settings,
 }
 
 impl RuntimeConfig {
-    /// All load balancers, the plain ones first.
+    /// Returns all load balancers: first the plain ones, then the front doors.
     pub fn balancers(&self) -> Vec<BalancerConfig> {
         let plain = self
             .load_balancers
             .iter()
             .cloned()
             .map(BalancerConfig::Plain);
-        plain
-            .chain(
-                self.front_doors
-                    .iter()
-                    .cloned()
-                    .map(BalancerConfig::FrontDoor),
-            )
-            .collect()
+        let front_doors = self
+            .front_doors
+            .iter()
+            .cloned()
+            .map(BalancerConfig::FrontDoor);
+        plain.chain(front_doors).collect()
     }
 }
 
@@ -91,6 +89,6 @@ impl RuntimeConfig {
 pub struct CaConfig {
     pub leaf_ttl: Duration,
     pub root_ttl: Duration,
-    /// The id in the trust domain of a new cluster.
+    /// The cluster id that a new cluster uses in its trust domain.
     pub cluster_id: Option<uuid::Uuid>,
 }

@@ -10,13 +10,14 @@ use tribune_sorted::{SortedMap, SortedSet};
 use super::table::values::FromSetting;
 use super::table::{self, Row, parse};
 
-/// The settings of one source or of all.
+/// Configuration values by key, either from a single source or merged from all sources.
 #[derive(Clone, Default, PartialEq)]
 pub struct Settings {
     values: SortedMap<&'static str, Json>,
-    /// How and where the user wrote each value, for messages about it.
+    /// Where the user set each key, such as `-bind` or `encrypt at a.json:1:3`, for error messages.
     origins: SortedMap<&'static str, String>,
-    /// The names in maps whose value a different one has replaced, with the key of the map.
+    /// The map entries that a later value has changed, as pairs of the map's key and the entry's
+    /// name.
     overridden: SortedSet<(&'static str, String)>,
     dev: bool,
 }
@@ -46,16 +47,14 @@ impl Settings {
         self.origins.remove(key);
     }
 
-    /// Adds a value of the same source or of a later one.
+    /// Merges in a later value: a list is appended, a map is merged, and anything else is replaced.
     pub fn set(&mut self, key: &'static str, later: Json) {
         match (self.values.entry(key).or_default(), later) {
             (Json::Array(items), Json::Array(more)) => items.extend(more),
             (Json::Object(map), Json::Object(more)) => {
                 for (name, value) in more {
-                    if map
-                        .insert(name.clone(), value.clone())
-                        .is_some_and(|old| differs(&old, &value))
-                    {
+                    let previous = map.insert(name.clone(), value.clone());
+                    if previous.is_some_and(|previous| differs(&previous, &value)) {
                         self.overridden.insert((key, name));
                     }
                 }
@@ -64,13 +63,13 @@ impl Settings {
         }
     }
 
-    /// Adds a value that the user wrote as `origin` says: `encrypt at a.json:1:3`, or `-encrypt`.
+    /// Merges in a value and records its origin, such as `encrypt at a.json:1:3` or `-encrypt`.
     pub fn set_from(&mut self, key: &'static str, later: Json, origin: String) {
         self.set(key, later);
         self.origins.insert(key, origin);
     }
 
-    /// How and where the user wrote the value of a key.
+    /// Returns the flag or the file position that set a key, or the key itself if that is unknown.
     pub fn origin(&self, key: &str) -> String {
         self.origins
             .get(key)
@@ -78,7 +77,7 @@ impl Settings {
             .unwrap_or_else(|| key.to_owned())
     }
 
-    /// Sets a value in place of the earlier one, also for a list.
+    /// Replaces the value of a key. Unlike `set`, this does not append to a list or merge a map.
     pub fn replace(&mut self, key: &'static str, value: Json) {
         self.values.insert(key, value);
     }
@@ -92,7 +91,7 @@ impl Settings {
         self.overridden.extend(later.overridden);
     }
 
-    /// The names of a map that were set several times, to different values.
+    /// Returns the entries of the map under `key` that were set several times, to different values.
     pub fn overridden_names(&self, key: &str) -> impl Iterator<Item = &str> {
         self.overridden
             .iter()
@@ -104,7 +103,7 @@ impl Settings {
         self.values.contains_key(key)
     }
 
-    /// Whether a file has a value of a wrong type. Rules ignore it.
+    /// Whether a file gave this key a value of the wrong type. The rules skip such a key.
     pub fn has_wrong_type(&self, key: &str) -> bool {
         self.values.get(key) == Some(&Json::Null)
     }
@@ -116,42 +115,51 @@ impl Settings {
             .filter_map(|(key, value)| Some((table::find(key)?, value)))
     }
 
-    /// The value of a key, or its default; without one it is empty, zero or false.
+    /// Returns the value of a key, or else its default. If the key has neither, the result is
+    /// empty, zero or false.
     pub fn get<T: FromSetting + Default>(&self, key: &str) -> T {
-        let default = || {
-            let row = table::find(key);
-            assert!(row.is_some(), "the table lacks {key}");
-            let row = row?;
-            let text = row.dev_default.filter(|_| self.dev).unwrap_or(row.default);
-            // A test of the table checks that every default is a value of its kind, or empty.
-            parse(row.kind, text).ok()?
-        };
-        let value = self
-            .values
-            .get(key)
-            .filter(|value| !value.is_null())
-            .cloned()
-            .or_else(default);
-        value
+        self.value_or_default(key)
             .and_then(|value| T::from_setting(&value))
             .unwrap_or_default()
     }
 
-    /// Moves values under old names to the new ones, unless those have a value of their own.
-    /// Returns a warning for each, unless the new name has the same value already.
+    fn value_or_default(&self, key: &str) -> Option<Json> {
+        if let Some(value) = self.values.get(key)
+            && !value.is_null()
+        {
+            return Some(value.clone());
+        }
+
+        let row = table::find(key);
+        assert!(row.is_some(), "the table lacks {key}");
+        let row = row?;
+        let default = match row.dev_default {
+            Some(dev_default) if self.dev => dev_default,
+            _ => row.default,
+        };
+        // A test of the table checks that every default is a value of its kind, or empty.
+        parse(row.kind, default).ok()?
+    }
+
+    /// Moves the values of deprecated keys to the keys that replace them, unless those are set too.
+    /// Returns a warning for each deprecated key, unless its replacement already has the same
+    /// value.
     pub fn resolve_aliases(&mut self) -> Vec<String> {
         let mut warnings = Vec::new();
-        let old: Vec<_> = self
+        let deprecated: Vec<_> = self
             .rows()
             .filter_map(|(row, _)| Some((row, row.alias_of?)))
             .collect();
-        for (row, new) in old {
+        for (row, new) in deprecated {
             let value = self.values.remove(row.key).unwrap_or_default();
             let origin = self
                 .origins
                 .remove(row.key)
                 .unwrap_or_else(|| row.key.to_owned());
-            if let Some(implied) = row.implies.filter(|key| !self.is_set(key) && value != "") {
+            if let Some(implied) = row.implies
+                && !self.is_set(implied)
+                && value != ""
+            {
                 self.set_from(implied, true.into(), origin.clone());
             }
             if self.values.get(new) == Some(&value) {
@@ -168,8 +176,8 @@ impl Settings {
         warnings
     }
 
-    /// Restores the old values of keys that a reload does not apply. Returns the restored keys that
-    /// have a new value and an effect.
+    /// Restores the running values of the keys that a reload cannot change. Returns those of the
+    /// keys that the user has changed and that the agent uses.
     pub fn keep_what_needs_a_restart(&mut self, running: &Settings) -> Vec<&'static str> {
         let mut changed = Vec::new();
         for row in table::rows().filter(|row| !row.reloadable) {
@@ -181,13 +189,15 @@ impl Settings {
                 Some(value) => self.values.insert(row.key, value.clone()),
                 None => self.values.remove(row.key),
             };
-            changed.extend(row.used.then_some(row.key));
+            if row.used {
+                changed.push(row.key);
+            }
         }
         changed
     }
 }
 
-/// The case does not count, as in the name of a datacenter.
+/// Compares two values without regard to case, because names such as a datacenter's ignore case.
 fn differs(one: &Json, other: &Json) -> bool {
     !one.to_string().eq_ignore_ascii_case(&other.to_string())
 }

@@ -1,4 +1,4 @@
-//! Reads flags, files, folders and fragments, and merges their settings in their order.
+//! Reads flags, files, directories and `-hcl` fragments, and merges their settings in order.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,8 @@ use super::table::KeyType;
 use super::value::SyntaxError;
 use super::{hcl, json, schema};
 
-/// The settings of all sources. They are not complete if the findings have an error of a source.
+/// Reads and merges all sources. The result is incomplete if `findings` reports an unreadable
+/// source.
 pub fn read(args: &AgentArgs, environment: &dyn Environment, findings: &mut Findings) -> Settings {
     let mut sources = Sources {
         environment,
@@ -24,22 +25,20 @@ pub fn read(args: &AgentArgs, environment: &dyn Environment, findings: &mut Find
     };
     match args.config_format.as_deref().unwrap_or_default() {
         _ if !args.extra.is_empty() => {
-            // An entry of cloud auto-join without its quotes may have secrets.
-            let shown = |word: &String| match word.split_once('=') {
-                Some((key, value)) if !key.starts_with('-') || value.contains('=') => {
-                    format!("{key}=...")
-                }
-                _ => word.clone(),
-            };
-            let extra = args.extra.iter().map(shown).collect::<Vec<_>>().join(" ");
+            let extra: Vec<String> = args
+                .extra
+                .iter()
+                .map(|word| redact_argument(word))
+                .collect();
+            let extra = extra.join(" ");
             sources
                 .findings
                 .source(format!("Unexpected extra arguments: [{extra}]"));
         }
-        "" => sources.all(args, None),
-        "hcl" => sources.all(args, Some(Format::Hcl)),
-        "json" => sources.all(args, Some(Format::Json)),
-        // The missing quote is the recorded text.
+        "" => sources.read_all(args, None),
+        "hcl" => sources.read_all(args, Some(Format::Hcl)),
+        "json" => sources.read_all(args, Some(Format::Json)),
+        // Consul's recorded message lacks the closing quote too.
         _ => sources
             .findings
             .source("-config-format must be either 'hcl' or 'json"),
@@ -47,24 +46,37 @@ pub fn read(args: &AgentArgs, environment: &dyn Environment, findings: &mut Find
     sources.settings
 }
 
-/// Whether the name of a file tells its format.
+/// Hides the value of a stray `key=value` argument. It may be part of an unquoted cloud auto-join
+/// entry, and so contain a secret.
+fn redact_argument(word: &str) -> String {
+    match word.split_once('=') {
+        Some((key, value)) if !key.starts_with('-') || value.contains('=') => {
+            format!("{key}=...")
+        }
+        _ => word.to_owned(),
+    }
+}
+
+/// Whether the extension of a file identifies its format.
 pub fn has_format(file: &Path) -> bool {
     Format::of_name(file, true).is_some()
 }
 
-/// Lets the relative paths of one file begin at its folder.
-fn begin_paths_at(folder: &Path, settings: &mut Settings) {
-    let of_tls = ["ca_file", "ca_path", "cert_file", "key_file"];
-    let paths = settings.rows().filter(|(row, _)| {
-        row.kind == KeyType::Path || of_tls.iter().any(|name| row.key.ends_with(name))
-    });
-    let paths = paths.filter_map(|(row, value)| {
-        Some((
-            row.key,
-            folder.join(value.as_str().filter(|path| !path.is_empty())?),
-        ))
-    });
-    for (key, path) in paths.collect::<Vec<_>>() {
+/// Resolves the relative paths in one file's settings against the directory of that file.
+fn resolve_relative_paths(directory: &Path, settings: &mut Settings) {
+    let tls_path_keys = ["ca_file", "ca_path", "cert_file", "key_file"];
+    let mut resolved = Vec::new();
+    for (row, value) in settings.rows() {
+        let is_path =
+            row.kind == KeyType::Path || tls_path_keys.iter().any(|name| row.key.ends_with(name));
+        if is_path
+            && let Some(path) = value.as_str()
+            && !path.is_empty()
+        {
+            resolved.push((row.key, directory.join(path)));
+        }
+    }
+    for (key, path) in resolved {
         settings.replace(key, path.to_string_lossy().into());
     }
 }
@@ -76,16 +88,16 @@ enum Format {
 }
 
 impl Format {
-    /// In a folder only lower case counts: there, Consul skips `A.JSON`.
-    fn of_name(path: &Path, in_folder: bool) -> Option<Format> {
+    /// Determines the format from a file's extension. Inside a configuration directory the
+    /// extension must be in lower case, because Consul skips `A.JSON` there.
+    fn of_name(path: &Path, in_directory: bool) -> Option<Format> {
         let extension = path.extension()?.to_str()?;
-        match if in_folder {
+        let extension = if in_directory {
             extension.to_owned()
         } else {
             extension.to_lowercase()
-        }
-        .as_str()
-        {
+        };
+        match extension.as_str() {
             "hcl" => Some(Format::Hcl),
             "json" => Some(Format::Json),
             _ => None,
@@ -100,38 +112,39 @@ struct Sources<'a> {
 }
 
 impl Sources<'_> {
-    fn all(&mut self, args: &AgentArgs, forced: Option<Format>) {
+    fn read_all(&mut self, args: &AgentArgs, forced: Option<Format>) {
         self.settings.merge(args.list_flags.clone());
         for path in &args.config_paths {
-            self.path(Path::new(path), forced, false);
+            self.read_path(Path::new(path), forced, false);
         }
         self.settings.merge(args.value_flags.clone());
-        for (at, fragment) in args.hcl.iter().enumerate() {
-            self.text(&format!("-hcl[{at}]"), fragment, Format::Hcl);
+        for (index, fragment) in args.hcl.iter().enumerate() {
+            self.read_text(&format!("-hcl[{index}]"), fragment, Format::Hcl);
         }
     }
 
-    /// The files of a folder in the order of their names, without folders within it.
-    fn folder(&mut self, folder: &Path, forced: Option<Format>) {
-        let mut names = match self.environment.list_dir(folder) {
+    /// Reads the files of a directory in the order of their names. Subdirectories are skipped.
+    fn read_directory(&mut self, directory: &Path, forced: Option<Format>) {
+        let mut names = match self.environment.list_dir(directory) {
             Ok(names) => names,
-            Err(error) => return self.unopened(folder, &error),
+            Err(error) => return self.report_open_error(directory, &error),
         };
         names.order();
         for name in names {
-            self.path(&folder.join(name), forced, true);
+            self.read_path(&directory.join(name), forced, true);
         }
     }
 
-    /// A path of the command line, or in a folder of it.
-    fn path(&mut self, path: &Path, forced: Option<Format>, in_folder: bool) {
+    /// Reads a path that was given on the command line, or found in a directory that was given
+    /// there.
+    fn read_path(&mut self, path: &Path, forced: Option<Format>, in_directory: bool) {
         match self.environment.is_dir(path) {
-            Ok(true) if in_folder => {}
-            Ok(true) => self.folder(path, forced),
-            Ok(false) if in_folder && self.is_apple_double(path) => {}
-            Ok(false) => match forced.or(Format::of_name(path, in_folder)) {
-                Some(format) => self.file(path, format),
-                None if in_folder => self.findings.warn(format!(
+            Ok(true) if in_directory => {}
+            Ok(true) => self.read_directory(path, forced),
+            Ok(false) if in_directory && self.is_apple_double(path) => {}
+            Ok(false) => match forced.or(Format::of_name(path, in_directory)) {
+                Some(format) => self.read_file(path, format),
+                None if in_directory => self.findings.warn(format!(
                     "skipping file {}, extension must be .hcl or .json, or config format must \
                      be set",
                     path.display()
@@ -142,7 +155,7 @@ impl Sources<'_> {
                     path.display()
                 )),
             },
-            Err(error) => self.unopened(path, &error),
+            Err(error) => self.report_open_error(path, &error),
         }
     }
 
@@ -160,7 +173,7 @@ impl Sources<'_> {
                 .is_ok_and(|bytes| bytes.starts_with(&MAGIC))
     }
 
-    fn file(&mut self, path: &Path, format: Format) {
+    fn read_file(&mut self, path: &Path, format: Format) {
         // Opening a named pipe waits for its writer, perhaps forever.
         if self.environment.is_file(path).is_ok_and(|is_file| !is_file) {
             let path = path.display();
@@ -170,15 +183,16 @@ impl Sources<'_> {
         }
         let bytes = match self.environment.read_file(path) {
             Ok(bytes) => bytes,
-            Err(error) => return self.unopened(path, &error),
+            Err(error) => return self.report_open_error(path, &error),
         };
         let name = path.to_string_lossy();
         match (text::read(&bytes), format) {
-            (Ok(text), _) => self.text(&name, &text, format),
-            // As in Go: other bytes can only be in strings, such as notes and descriptions.
+            (Ok(text), _) => self.read_text(&name, &text, format),
+            // Like Go, tolerate invalid UTF-8 in JSON. Such bytes only parse inside strings, such
+            // as notes and descriptions.
             (Err(error @ NotText::Line(_)), Format::Json) => {
                 self.findings.warn(format!("{name}: {error}"));
-                self.text(&name, &String::from_utf8_lossy(&bytes), format);
+                self.read_text(&name, &String::from_utf8_lossy(&bytes), format);
             }
             (Err(error), _) => self
                 .findings
@@ -186,7 +200,7 @@ impl Sources<'_> {
         }
     }
 
-    fn text(&mut self, name: &str, text: &str, format: Format) {
+    fn read_text(&mut self, name: &str, text: &str, format: Format) {
         let parsed = match format {
             // An empty file has no settings, in either language.
             Format::Json if !text.trim().is_empty() => json::parse(text),
@@ -194,13 +208,14 @@ impl Sources<'_> {
         };
         match parsed {
             Ok(root) => {
-                let mut own = Settings::new(self.settings.is_dev());
-                schema::read(name, &root, &mut own, self.findings);
-                if own.get("paths_relative_to_file") {
-                    begin_paths_at(Path::new(name).parent().unwrap_or(Path::new("")), &mut own);
+                let mut file_settings = Settings::new(self.settings.is_dev());
+                schema::read(name, &root, &mut file_settings, self.findings);
+                if file_settings.get("paths_relative_to_file") {
+                    let directory = Path::new(name).parent().unwrap_or(Path::new(""));
+                    resolve_relative_paths(directory, &mut file_settings);
                 }
-                self.yield_sample(Path::new(name), &mut own);
-                self.settings.merge(own);
+                self.prefer_setup_over_sample(Path::new(name), &mut file_settings);
+                self.settings.merge(file_settings);
             }
             Err(SyntaxError {
                 position, message, ..
@@ -215,26 +230,30 @@ impl Sources<'_> {
         }
     }
 
-    /// The sample file of the packages is read after the file of `setup`, and would turn each
-    /// machine into a single server. It keeps its data directory, unless the other one is in use.
-    fn yield_sample(&mut self, file: &Path, own: &mut Settings) {
+    /// Drops the settings of the packaged sample file that conflict with those of `tribune setup`.
+    ///
+    /// The sample is read after the file that `setup` writes, and would turn each machine into a
+    /// single server. The sample's `data_dir` is kept unless the data directory of `setup` already
+    /// exists.
+    fn prefer_setup_over_sample(&mut self, file: &Path, file_settings: &mut Settings) {
         let is_sample = file.ends_with("tribune.hcl")
-            && own.get::<i64>("bootstrap_expect") == 1
-            && own.get::<String>("bind_addr") == "127.0.0.1";
+            && file_settings.get::<i64>("bootstrap_expect") == 1
+            && file_settings.get::<String>("bind_addr") == "127.0.0.1";
         let data = file.with_file_name("data");
         let follows_setup = self.settings.get("paths_relative_to_file")
             && self.settings.get::<Option<PathBuf>>("data_dir").as_ref() == Some(&data);
         if !is_sample || !follows_setup {
             return;
         }
+
         let mut ignored = vec!["server", "bootstrap_expect", "bind_addr"];
-        ignored.extend(
-            self.environment
-                .is_dir(&data)
-                .unwrap_or(false)
-                .then_some("data_dir"),
-        );
-        ignored.iter().for_each(|key| own.unset(key));
+        if self.environment.is_dir(&data).unwrap_or(false) {
+            ignored.push("data_dir");
+        }
+        for key in &ignored {
+            file_settings.unset(key);
+        }
+
         let file = file.display();
         let keys = ignored.join(", ");
         self.findings.warn(format!(
@@ -242,7 +261,7 @@ impl Sources<'_> {
         ));
     }
 
-    fn unopened(&mut self, path: &Path, error: &io::Error) {
+    fn report_open_error(&mut self, path: &Path, error: &io::Error) {
         let path = path.display();
         let reason = io_text(error);
         self.findings.source(format!(

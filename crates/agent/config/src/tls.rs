@@ -1,5 +1,5 @@
 //! The TLS settings of listeners and checks, and their rules. It does not read the certificates.
-//! `tls.defaults` has the defaults of the other blocks.
+//! A key that a block such as `tls.https` does not set falls back to `tls.defaults`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,10 +19,10 @@ pub struct TlsListener {
     pub ca_path: Option<PathBuf>,
     pub cert_file: Option<PathBuf>,
     pub key_file: Option<PathBuf>,
-    /// `TLSv1_2` and so on.
+    /// The oldest TLS version that the listener accepts, such as `TLSv1_2`.
     pub version_min: String,
     pub cipher_suites: Vec<String>,
-    /// Groups of the key exchange, such as `P-256`.
+    /// The allowed key exchange groups, such as `P-256`.
     pub curves: Vec<String>,
     pub verify_incoming: bool,
 }
@@ -30,15 +30,7 @@ pub struct TlsListener {
 impl TlsListener {
     /// Reads a block of `tls`, such as `https`.
     pub fn read(settings: &Settings, block: &str, findings: &mut Findings) -> TlsListener {
-        let key = |name: &str| {
-            let block_key = format!("tls.{block}.{name}");
-            let value: Json = settings.get(&block_key);
-            if value.is_null() || value == "" {
-                format!("tls.defaults.{name}")
-            } else {
-                block_key
-            }
-        };
+        let key = |name: &str| listener_key(settings, block, name);
         let version_min: String = settings.get(&key("tls_min_version"));
         if !VERSIONS.contains(&version_min.as_str()) {
             findings.rule(format!(
@@ -46,34 +38,47 @@ impl TlsListener {
                  one of {VERSIONS:?}"
             ));
         }
-        let names = |name: &str| {
-            let text: String = settings.get(&key(name));
-            let names = text
-                .split(',')
-                .map(str::trim)
-                .filter(|name| !name.is_empty());
-            names.map(str::to_owned).collect()
-        };
         TlsListener {
             ca_file: settings.get(&key("ca_file")),
             ca_path: settings.get(&key("ca_path")),
             cert_file: settings.get(&key("cert_file")),
             key_file: settings.get(&key("key_file")),
             version_min,
-            cipher_suites: names("tls_cipher_suites"),
-            curves: names("tls_ecdh_curves"),
+            cipher_suites: comma_separated(settings, &key("tls_cipher_suites")),
+            curves: comma_separated(settings, &key("tls_ecdh_curves")),
             verify_incoming: settings.get(&key("verify_incoming")),
         }
     }
 }
 
-/// The gRPC ports, apart from their addresses.
+/// Returns the key that supplies a listener's setting: the one in the listener's block if it has a
+/// value, and otherwise the one in `tls.defaults`.
+fn listener_key(settings: &Settings, block: &str, name: &str) -> String {
+    let block_key = format!("tls.{block}.{name}");
+    let value: Json = settings.get(&block_key);
+    if value.is_null() || value == "" {
+        format!("tls.defaults.{name}")
+    } else {
+        block_key
+    }
+}
+
+fn comma_separated(settings: &Settings, key: &str) -> Vec<String> {
+    let text: String = settings.get(key);
+    text.split(',')
+        .map(str::trim)
+        .filter(|name| !name.is_empty())
+        .map(str::to_owned)
+        .collect()
+}
+
+/// The settings of the gRPC ports, except for their addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GrpcConfig {
     pub tls: TlsListener,
-    /// True to present the certificate of `auto_encrypt` if the files have none.
+    /// Whether to present the `auto_encrypt` certificate when no certificate file is configured.
     pub uses_auto_cert: bool,
-    /// False if `ports.grpc_tls` is only on by default.
+    /// Whether the user configured the gRPC TLS port or address, rather than getting the default.
     pub is_tls_requested: bool,
     pub keepalive_interval: Duration,
     pub keepalive_timeout: Duration,
@@ -84,7 +89,8 @@ impl GrpcConfig {
         let mut tls = TlsListener::read(settings, "grpc", findings);
         let is_tls_requested =
             settings.is_set("ports.grpc_tls") || settings.is_set("addresses.grpc_tls");
-        // A port that nobody has asked for must not admit clients that HTTPS refuses.
+        // If the gRPC TLS port is only open by default, it must not admit clients that HTTPS
+        // refuses.
         if https.verify_incoming
             && !is_tls_requested
             && !settings.is_set("tls.grpc.verify_incoming")
@@ -103,7 +109,7 @@ impl GrpcConfig {
     }
 }
 
-/// TLS between agents.
+/// The TLS settings for RPC connections between agents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RpcTls {
     pub files: TlsListener,
@@ -129,14 +135,15 @@ impl RpcTls {
     }
 }
 
-/// The key that decides a setting between agents: that of their block, or of the defaults.
+/// Returns the key that supplies a setting of TLS between agents: the one in `tls.internal_rpc`,
+/// unless only the one in `tls.defaults` is set.
 pub fn rpc_key(settings: &Settings, name: &str) -> String {
-    let own = format!("tls.internal_rpc.{name}");
-    let default = format!("tls.defaults.{name}");
-    if settings.is_set(&default) && !settings.is_set(&own) {
-        default
+    let block_key = format!("tls.internal_rpc.{name}");
+    let default_key = format!("tls.defaults.{name}");
+    if settings.is_set(&default_key) && !settings.is_set(&block_key) {
+        default_key
     } else {
-        own
+        block_key
     }
 }
 
@@ -159,21 +166,21 @@ impl From<&TlsListener> for TlsFiles {
     }
 }
 
-/// With the spellings of earlier versions.
+/// The accepted values of `tls_min_version`, including older spellings such as `tls12`.
 const VERSIONS: &[&str] = &[
     "TLS_AUTO", "TLSv1_0", "TLSv1_1", "TLSv1_2", "TLSv1_3", "tls10", "tls11", "tls12", "tls13",
 ];
 
-/// The agent's own certificates, if its checks use them.
-pub fn of_checks(settings: &Settings, rpc: &RpcTls) -> Option<TlsFiles> {
+/// Returns the agent's own certificate files if health checks are configured to use them.
+pub fn for_checks(settings: &Settings, rpc: &RpcTls) -> Option<TlsFiles> {
+    if !settings.get::<bool>("enable_agent_tls_for_checks") {
+        return None;
+    }
     let server_name = Some(settings.get("server_name")).filter(|name: &String| !name.is_empty());
-    let files = TlsFiles {
+    Some(TlsFiles {
         server_name,
         ..(&rpc.files).into()
-    };
-    settings
-        .get::<bool>("enable_agent_tls_for_checks")
-        .then_some(files)
+    })
 }
 
 /// A mistake in the TLS settings of a listener.
@@ -188,7 +195,7 @@ pub enum TlsSettingsError {
     /// An unknown cipher suite.
     #[error("tls_cipher_suites: unsupported suite {0:?}; choose from: {1}")]
     Suite(String, String),
-    /// An unknown group of the key exchange, or none that this agent has.
+    /// The list contains an unknown key exchange group, or no group that this agent supports.
     #[error(
         "tls_ecdh_curves: {0:?} must name at least one of X25519, P-256 and P-384, and no \
         unknown one"
@@ -208,7 +215,7 @@ pub fn provider(
     if listener.cert_file.is_some() != listener.key_file.is_some() {
         return Err(TlsSettingsError::NoCertificate(name));
     }
-    // The rules between agents depend on the role.
+    // `internal_rpc` is exempt here, because its rules depend on whether the agent is a server.
     let has_roots = listener.ca_file.is_some() || listener.ca_path.is_some();
     if listener.verify_incoming && !has_roots && name != "internal_rpc" {
         return Err(TlsSettingsError::NoRoots(name));
@@ -225,8 +232,8 @@ const CURVES: [(&str, NamedGroup); 5] = [
     ("P-521", NamedGroup::secp521r1),
 ];
 
-/// Offers only the named groups. Those that the library does not have are left out: the two sides
-/// agree on one of the others.
+/// Restricts the provider to the named key exchange groups. A known group that rustls does not
+/// support is left out, so the two sides agree on one of the others.
 fn with_curves(
     mut provider: CryptoProvider,
     names: &[String],
@@ -234,14 +241,10 @@ fn with_curves(
     if names.is_empty() {
         return Ok(provider);
     }
-    let group = |name: &String| {
-        CURVES
-            .iter()
-            .find(|(curve, _)| curve == name)
-            .map(|(_, group)| *group)
+    let groups: Option<Vec<NamedGroup>> = names.iter().map(|name| curve_group(name)).collect();
+    let Some(groups) = groups else {
+        return Err(TlsSettingsError::Curves(names.to_vec()));
     };
-    let groups: Option<Vec<NamedGroup>> = names.iter().map(group).collect();
-    let groups = groups.unwrap_or_default();
     provider
         .kx_groups
         .retain(|offered| groups.contains(&offered.name()));
@@ -251,7 +254,15 @@ fn with_curves(
     Ok(provider)
 }
 
-/// The named suites of TLS 1.2, and all of TLS 1.3, as in Go.
+fn curve_group(name: &str) -> Option<NamedGroup> {
+    CURVES
+        .iter()
+        .find(|(curve, _)| *curve == name)
+        .map(|(_, group)| *group)
+}
+
+/// Returns a provider with only the named TLS 1.2 suites. As in Go, all TLS 1.3 suites stay
+/// enabled.
 fn with_suites(names: &[String]) -> Result<CryptoProvider, TlsSettingsError> {
     let mut provider = CryptoProvider::clone(&tribune_client::tls::provider());
     if names.is_empty() {

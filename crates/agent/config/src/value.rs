@@ -1,5 +1,5 @@
-//! The generic tree of both configuration languages, with a position on every part. The table has
-//! the keys and types of the configuration.
+//! The generic tree that JSON and HCL are both parsed into, with a position on every node. This
+//! file knows nothing of configuration keys and their types, which `table` defines.
 //! Invariant: the same document in JSON and in HCL gives the same tree, except for the positions.
 
 use std::fmt;
@@ -36,7 +36,7 @@ pub struct Value {
 }
 
 impl Value {
-    /// The tree as plain JSON; of a repeated key the last one counts.
+    /// Converts the tree to plain JSON. If a key is repeated, the last value wins.
     pub fn to_json(&self) -> serde_json::Value {
         match &self.data {
             Data::Null => serde_json::Value::Null,
@@ -47,12 +47,13 @@ impl Value {
             Data::List(items) => items.iter().map(Value::to_json).collect(),
             Data::Object(members) => members
                 .iter()
-                .map(|m| (&m.key, m.value.to_json()))
+                .map(|member| (&member.key, member.value.to_json()))
                 .collect(),
         }
     }
 
-    /// The same, with a list of all values for a repeated key, as configuration entries need it.
+    /// Converts the tree to JSON, collecting the values of a repeated key into a list.
+    /// Configuration entries need this for their repeated blocks.
     pub fn to_json_with_blocks(&self) -> serde_json::Value {
         let members = match &self.data {
             Data::List(items) => return items.iter().map(Value::to_json_with_blocks).collect(),
@@ -65,7 +66,9 @@ impl Value {
             match object.get_mut(key) {
                 Some(serde_json::Value::Array(earlier)) => earlier.push(value),
                 Some(earlier) => *earlier = vec![earlier.take(), value].into(),
-                None => drop(object.insert(key.clone(), value)),
+                None => {
+                    object.insert(key.clone(), value);
+                }
             }
         }
         object.into()
@@ -115,10 +118,10 @@ pub struct SyntaxError {
     pub shows_value: bool,
 }
 
-/// The limit of a file, which is read into memory whole.
+/// The size limit of a configuration file, which is read into memory whole.
 pub const FILE_BYTES_MAX: usize = 16 << 20;
 
-/// Nesting of lists and objects. Real files stay below 10; the parsers recurse once per level.
+/// The nesting limit of lists and objects. Real files stay below 10; the parsers recurse per level.
 pub const DEPTH_MAX: usize = 64;
 
 /// The byte that a backslash and this character stand for in Go.
@@ -173,7 +176,9 @@ impl<'a> Cursor<'a> {
     pub fn eat(&mut self, text: &str) -> bool {
         let found = self.rest.starts_with(text);
         if found {
-            text.chars().for_each(|_| _ = self.advance());
+            for _ in text.chars() {
+                self.advance();
+            }
         }
         found
     }

@@ -1,10 +1,10 @@
 //! Writes the lines of the audit log, on a thread for each file.
 //!
-//! A line has the verdict, so it is written after its request. To be sure of it all the same, the
-//! file always has room reserved on the disk. An enforced sink refuses new requests once that
-//! fails, while the lines of the running ones still fit.
-//! Invariant: a line that cannot be written waits in memory, up to a limit; beyond it, lines are
-//! counted.
+//! A line records the outcome of a request, so it can only be written afterwards. To guarantee that
+//! it can be written, disk space is reserved beyond the end of the file. When the reservation
+//! fails, an enforced sink refuses new requests, while the lines of the running ones still fit.
+//! Invariant: a line that cannot be written waits in memory, up to a limit; beyond that limit,
+//! lines are dropped and counted.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,21 +19,23 @@ use tribune_config::runtime::{AuditConfig, AuditSink};
 
 use super::file::{LogFile, Moment, Rotation};
 
-/// The most bytes of lines that wait for one file.
+/// The limit on the total size of the lines that are queued for one file.
 const AUDIT_BYTES_MAX: usize = 16 << 20;
-/// An enforced sink refuses requests above this, so that the rest holds the running ones.
+/// An enforced sink refuses new requests when its queue is larger than this. The rest of the queue
+/// is kept for the lines of requests that are already running.
 const BACKLOG_BYTES_MAX: usize = AUDIT_BYTES_MAX / 4;
-/// The room on the disk beyond the end of the file: thousands of lines.
+/// The disk space that is reserved beyond the end of the file, enough for thousands of lines.
 const RESERVED_BYTES: u64 = 1 << 20;
-/// How often a file is checked while no line comes, and tried again after a failure.
+/// How often an idle file is checked, and how often a failed write is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long an answer waits for its line, and the end of the agent for all.
+/// How long a response waits for its line to be written, and how long shutdown waits for each sink.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Without sinks there is no audit log.
+/// The audit log, which writes each line to all of its sinks. It is disabled if it has no sinks.
 #[derive(Debug, Default)]
 pub struct AuditLog {
     sinks: Vec<Arc<Sink>>,
+    /// Whether all reads are logged too.
     pub has_reads: bool,
 }
 
@@ -53,9 +55,17 @@ struct Queue {
     /// The number of lines that were ever queued.
     added: u64,
     dropped: u64,
+    /// Whether the last attempt to write lines or to reserve disk space failed.
     is_failing: bool,
-    /// Not even the reserved room takes a line.
+    /// Whether lines cannot be written at all, not even into the reserved space.
     is_stuck: bool,
+}
+
+/// A file to which all queued lines have been written.
+struct WrittenFile {
+    file: LogFile,
+    /// Whether disk space could be reserved before the lines were written.
+    is_reserved: bool,
 }
 
 impl AuditLog {
@@ -64,14 +74,14 @@ impl AuditLog {
     pub fn open(config: &AuditConfig) -> Result<AuditLog, Failure> {
         let mut sinks = Vec::new();
         for config in config.sinks.iter().cloned() {
-            let (queue, has_lines, written) = Default::default();
             let sink = Arc::new(Sink {
                 config,
-                queue,
-                has_lines,
-                written,
+                queue: Mutex::default(),
+                has_lines: Condvar::new(),
+                written: watch::Sender::new(0),
             });
-            let failed = |why| format!("cannot open the audit log {:?}: {why}", sink.config.path);
+            let failed =
+                |error| format!("cannot open the audit log {:?}: {error}", sink.config.path);
             let mut file = Some(sink.open().map_err(failed)?);
             sink.write(&mut file);
             sinks.push(sink.clone());
@@ -87,7 +97,7 @@ impl AuditLog {
         !self.sinks.is_empty()
     }
 
-    /// True if no request may begin that needs a line.
+    /// Whether audited requests must be refused, because an enforced sink is failing or far behind.
     pub fn refuses(&self) -> bool {
         self.sinks
             .iter()
@@ -98,7 +108,7 @@ impl AuditLog {
             })
     }
 
-    /// Queues a line. It never waits for a disk.
+    /// Queues a line for every sink, without waiting for a disk.
     pub fn add(&self, line: &Arc<[u8]>) {
         for sink in &self.sinks {
             let mut queue = sink.queue();
@@ -106,20 +116,21 @@ impl AuditLog {
                 queue.dropped += 1;
                 continue;
             }
-            (queue.bytes, queue.added) = (queue.bytes + line.len(), queue.added + 1);
+            queue.bytes += line.len();
+            queue.added += 1;
             queue.lines.push_back(line.clone());
             sink.has_lines.notify_one();
         }
     }
 
-    /// Waits until the enforced sinks have written the lines so far.
+    /// Waits until the enforced sinks have written all lines that were queued so far.
     pub async fn await_enforced(&self) {
         for sink in self.sinks.iter().filter(|sink| sink.config.is_enforced) {
             sink.await_written().await;
         }
     }
 
-    /// The same for all sinks.
+    /// Waits until every sink, enforced or not, has written all lines that were queued so far.
     pub async fn flush(&self) {
         for sink in &self.sinks {
             sink.await_written().await;
@@ -133,36 +144,28 @@ impl Sink {
     }
 
     fn open(&self) -> io::Result<LogFile> {
-        let AuditSink {
-            rotate_duration: after,
-            rotate_bytes: bytes_max,
-            mode,
-            ..
-        } = self.config;
         let rotation = Rotation {
-            after,
-            bytes_max,
-            kept: self.config.rotate_files_max,
-            mode,
+            age_max: self.config.rotate_duration,
+            bytes_max: self.config.rotate_bytes,
+            files_max: self.config.rotate_files_max,
+            mode: self.config.mode,
         };
         LogFile::open(&self.config.path, rotation, Moment::now())
     }
 
     async fn await_written(&self) {
-        let Some(added) = Some(self.queue())
-            .filter(|it| !it.is_stuck)
-            .map(|it| it.added)
-        else {
-            return;
+        let added = {
+            let queue = self.queue();
+            if queue.is_stuck {
+                return;
+            }
+            queue.added
         };
+
         let mut written = self.written.subscribe();
-        if timeout(
-            WRITE_TIME_MAX,
-            written.wait_for(|written| *written >= added),
-        )
-        .await
-        .is_err()
-        {
+        let all_written = written.wait_for(|written| *written >= added);
+        let has_timed_out = timeout(WRITE_TIME_MAX, all_written).await.is_err();
+        if has_timed_out {
             self.report(Err(io::Error::other("the disk does not answer")), false);
         }
     }
@@ -178,37 +181,56 @@ impl Sink {
         }
     }
 
-    /// Writes the lines that wait. After a failure it opens the file again: somebody may have
-    /// deleted it to make room.
+    /// Writes the queued lines. A failure closes the file, so that the next attempt opens it again:
+    /// somebody may have deleted it to free disk space.
     fn write(&self, file: &mut Option<LogFile>) {
-        let mut has_written = false;
-        let written = file
-            .take()
-            .map_or_else(|| self.open(), Ok)
-            .and_then(|mut open| {
-                let is_reserved = open.reserve(RESERVED_BYTES);
-                if is_reserved
-                    .as_ref()
-                    .is_err_and(|why| why.kind() == io::ErrorKind::NotFound)
-                {
-                    open = self.open()?;
-                }
-                let waiting = self.queue().lines.clone();
-                for line in waiting {
-                    open.write(&line, Moment::now())?;
-                    let mut queue = self.queue();
-                    queue.bytes -= queue.lines.pop_front().map_or(0, |line| line.len());
-                    self.written.send_modify(|written| *written += 1);
-                }
-                has_written = true;
-                is_reserved
-                    .or_else(|_| open.reserve(RESERVED_BYTES))
-                    .map(|()| open)
-            });
-        self.report(written.map(|open| *file = Some(open)), has_written);
+        let mut open = match self.write_queued(file.take()) {
+            Ok(open) => open,
+            Err(error) => return self.report(Err(error), false),
+        };
+        let reserved = if open.is_reserved {
+            Ok(())
+        } else {
+            open.file.reserve(RESERVED_BYTES)
+        };
+        if reserved.is_ok() {
+            *file = Some(open.file);
+        }
+        self.report(reserved, true);
     }
 
-    /// Logs the start and the end of a failure.
+    /// Opens the file if necessary, tries to reserve disk space, and writes the queued lines. The
+    /// lines are written even if no more space can be reserved, since they fit into the earlier
+    /// reservation.
+    fn write_queued(&self, file: Option<LogFile>) -> io::Result<WrittenFile> {
+        let mut file = match file {
+            Some(file) => file,
+            None => self.open()?,
+        };
+        let reserved = file.reserve(RESERVED_BYTES);
+        let is_deleted = reserved
+            .as_ref()
+            .is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        if is_deleted {
+            file = self.open()?;
+        }
+
+        let queued = self.queue().lines.clone();
+        for line in queued {
+            file.write(&line, Moment::now())?;
+            let mut queue = self.queue();
+            if let Some(line) = queue.lines.pop_front() {
+                queue.bytes -= line.len();
+            }
+            self.written.send_modify(|written| *written += 1);
+        }
+        Ok(WrittenFile {
+            file,
+            is_reserved: reserved.is_ok(),
+        })
+    }
+
+    /// Records the result of a write, and logs when the sink starts failing and when it recovers.
     fn report(&self, result: io::Result<()>, has_written: bool) {
         let mut queue = self.queue();
         let path = self.config.path.display();

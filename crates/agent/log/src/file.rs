@@ -18,26 +18,26 @@ use tribune_os::files::reserve_after;
 
 use super::format::now_ms;
 
-/// Of the nanoseconds since 1970.
+/// The number of digits in the timestamp of a rotated file, which counts nanoseconds since 1970.
 const STAMP_DIGITS: usize = 19;
 
 /// When the file is rotated, and how many rotated files are kept.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rotation {
-    /// Zero: never for its age.
-    pub after: Duration,
-    /// 0: never for its size.
+    /// The age at which the file is rotated. Zero disables rotation by age.
+    pub age_max: Duration,
+    /// The size at which the file is rotated. Zero disables rotation by size.
     pub bytes_max: u64,
-    /// 0: all are kept; -1: none is.
-    pub kept: i64,
+    /// The number of rotated files to keep. Zero keeps all of them, and -1 keeps none.
+    pub files_max: i64,
     /// The permissions of a new file.
     pub mode: u32,
 }
 
-/// The time on both clocks.
+/// A point in time, on both the wall clock and the monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moment {
-    /// The date names a rotated file.
+    /// The wall clock time, which goes into the name of a rotated file.
     wall_ms: u64,
     /// The monotonic clock measures the age of a file.
     since_boot: Duration,
@@ -59,26 +59,29 @@ pub(super) struct LogFile {
     file: File,
     /// True for the standard output, a pipe or a device. These are never rotated.
     is_stream: bool,
+    /// Whether the file is this process's standard output or standard error.
     is_standard: bool,
     bytes: u64,
-    /// On the monotonic clock.
+    /// When the file was opened or last rotated, on the monotonic clock.
     opened_at: Duration,
 }
 
 impl LogFile {
-    /// Opens a file. It appends to an existing one.
+    /// Opens a log file, and appends to it if it already exists.
     ///
     /// # Errors
-    /// If the folder cannot be made or the file not opened.
+    /// If the directory cannot be created or the file cannot be opened.
     pub fn open(path: &Path, rotation: Rotation, now: Moment) -> io::Result<LogFile> {
-        let (folder, stem, ending) = parts(path);
-        fs::create_dir_all(&folder)?;
+        let (directory, stem, extension) = split_path(path);
+        fs::create_dir_all(&directory)?;
         let standard = standard_stream(path);
         let is_standard = standard.is_some();
         let is_stream = is_standard || path.metadata().is_ok_and(|found| !found.is_file());
-        let (file, bytes) =
-            standard.map_or_else(|| open(path, rotation.mode), |file| Ok((file, 0)))?;
-        let path = folder.join(stem + &ending);
+        let (file, bytes) = match standard {
+            Some(file) => (file, 0),
+            None => open(path, rotation.mode)?,
+        };
+        let path = directory.join(stem + &extension);
         Ok(LogFile {
             path,
             rotation,
@@ -96,35 +99,39 @@ impl LogFile {
     /// If a file operation fails. The line may be lost.
     pub fn write(&mut self, line: &[u8], now: Moment) -> io::Result<()> {
         if self.is_stream {
-            // A line of the agent's log must not get into the middle of a long line.
+            // The agent's log writes to the standard output too. Hold its lock, so that none of its
+            // lines lands in the middle of a long line of this file.
             let _lock = self.is_standard.then(|| io::stdout().lock());
             return self.file.write_all(line);
         }
         let length = u64::try_from(line.len()).unwrap_or(u64::MAX);
         let age = now.since_boot.saturating_sub(self.opened_at);
-        let old = !self.rotation.after.is_zero() && age >= self.rotation.after;
+        let is_too_old = !self.rotation.age_max.is_zero() && age >= self.rotation.age_max;
         let limit = self.rotation.bytes_max;
-        let large = limit != 0 && self.bytes > 0 && self.bytes.saturating_add(length) > limit;
-        if old || large {
+        let is_too_large =
+            limit != 0 && self.bytes > 0 && self.bytes.saturating_add(length) > limit;
+        if is_too_old || is_too_large {
             self.rotate(now)?;
         }
-        let before = self.file.seek(SeekFrom::End(0));
+
+        let previous_length = self.file.seek(SeekFrom::End(0));
         if let Err(error) = self.file.write_all(line) {
-            // No half line stays.
-            let _ = before.and_then(|length| self.file.set_len(length));
+            // Truncate the file again, so that it does not end with a partial line.
+            let _ = previous_length.and_then(|length| self.file.set_len(length));
             return Err(error);
         }
         self.bytes = self.bytes.saturating_add(length);
         Ok(())
     }
 
-    /// Takes room on the disk for so many further bytes, if the file system can do that.
+    /// Reserves disk space for `bytes` more bytes, if the file system supports that.
     ///
     /// # Errors
-    /// If there is no room, or the file has been deleted.
+    /// If the disk is full, or the file has been deleted.
     pub fn reserve(&mut self, bytes: u64) -> io::Result<()> {
         if self.is_stream {
-            // A device may refuse everything.
+            // A stream has no space to reserve, but an empty write finds a device that refuses
+            // writes.
             return self.file.write(&[]).map(drop);
         }
         let found = self.file.metadata()?;
@@ -136,68 +143,75 @@ impl LogFile {
 
     fn rotate(&mut self, now: Moment) -> io::Result<()> {
         self.opened_at = now.since_boot;
-        if self.rotation.kept < 0 {
+        if self.rotation.files_max < 0 {
             self.file.set_len(0)?;
             self.bytes = 0;
             return Ok(());
         }
-        let (folder, stem, ending) = parts(&self.path);
-        // Nanoseconds since 1970 as Consul names them; a name that is taken gets the next one.
+
+        let (directory, stem, extension) = split_path(&self.path);
+        // As in Consul, the name of a rotated file contains the nanoseconds since 1970.
         let mut stamp = u128::from(now.wall_ms) * 1_000_000;
-        if self.rotation.kept > 0
+        if self.rotation.files_max > 0
             && let Some((newest, _)) = self.rotated_files()?.last()
         {
-            // The names decide which files are deleted, so they must not go back with the clock.
+            // Pruning deletes the files with the lowest timestamps, so a new timestamp must be the
+            // highest even if the clock was set back.
             stamp = stamp.max(newest.saturating_add(1));
         }
-        let aside = loop {
-            let path = folder.join(format!("{stem}-{stamp}{ending}"));
+        let rotated_path = loop {
+            let path = directory.join(format!("{stem}-{stamp}{extension}"));
             if !path.exists() {
                 break path;
             }
             stamp += 1;
         };
-        // This frees the room that was reserved.
+
+        // Truncating the file to its own length frees the disk space that was reserved beyond its
+        // end.
         let _ = self
             .file
             .metadata()
             .and_then(|found| self.file.set_len(found.len()));
-        fs::rename(&self.path, aside)?;
+        fs::rename(&self.path, rotated_path)?;
         (self.file, self.bytes) = open(&self.path, self.rotation.mode)?;
         self.prune()
     }
 
+    /// Deletes the oldest rotated files if there are more than the limit allows.
     fn prune(&self) -> io::Result<()> {
-        let kept = usize::try_from(self.rotation.kept).unwrap_or(0);
-        if kept == 0 {
+        let files_max = usize::try_from(self.rotation.files_max).unwrap_or(0);
+        if files_max == 0 {
             return Ok(());
         }
-        let aside = self.rotated_files()?;
-        let surplus = aside.len().saturating_sub(kept);
-        aside
-            .iter()
-            .take(surplus)
-            .try_for_each(|(_, path)| fs::remove_file(path))
+        let rotated = self.rotated_files()?;
+        let surplus = rotated.len().saturating_sub(files_max);
+        for (_, path) in rotated.iter().take(surplus) {
+            fs::remove_file(path)?;
+        }
+        Ok(())
     }
 
-    /// The rotated files with the times in their names, the oldest first.
+    /// Lists the rotated files with the timestamps in their names, oldest first.
     fn rotated_files(&self) -> io::Result<Vec<(u128, PathBuf)>> {
-        let (folder, stem, ending) = parts(&self.path);
+        let (directory, stem, extension) = split_path(&self.path);
         let prefix = format!("{stem}-");
-        let mut aside = Vec::new();
-        for entry in fs::read_dir(&folder)? {
+        let mut rotated = Vec::new();
+        for entry in fs::read_dir(&directory)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             let stamp = name
                 .strip_prefix(&prefix)
-                .and_then(|rest| rest.strip_suffix(&ending))
-                // A shorter number, such as a date, is in the name of somebody else's file.
+                .and_then(|rest| rest.strip_suffix(&extension))
+                // A shorter number, such as a date, means that another program created the file.
                 .filter(|stamp| stamp.len() >= STAMP_DIGITS)
                 .and_then(|stamp| stamp.parse::<u128>().ok());
-            aside.extend(stamp.map(|stamp| (stamp, entry.path())));
+            if let Some(stamp) = stamp {
+                rotated.push((stamp, entry.path()));
+            }
         }
-        aside.order();
-        Ok(aside)
+        rotated.order();
+        Ok(rotated)
     }
 }
 
@@ -212,10 +226,14 @@ fn open(path: &Path, mode: u32) -> io::Result<(File, u64)> {
     Ok((file, bytes))
 }
 
-/// The stream behind a link such as `/dev/stdout`. To open the link fails for a socket, as under
-/// systemd, and for the pipe of another user.
+/// If the path is a link to this process's standard output or error, such as `/dev/stdout`, returns
+/// a duplicate of that stream. Opening the link instead would fail for a socket, as under systemd,
+/// and for a pipe that belongs to another user.
 fn standard_stream(path: &Path) -> Option<File> {
-    let target = path.metadata().ok().filter(|_| path.is_symlink())?;
+    let target = path.metadata().ok()?;
+    if !path.is_symlink() {
+        return None;
+    }
     let streams = [
         io::stdout().as_fd().try_clone_to_owned(),
         io::stderr().as_fd().try_clone_to_owned(),
@@ -226,10 +244,11 @@ fn standard_stream(path: &Path) -> Option<File> {
     })
 }
 
-/// The file that `log_file` means: `consul.log` in a folder, and `.log` if there is no ending.
-pub fn of_agent(path: &Path) -> PathBuf {
-    let is_folder = path.to_string_lossy().ends_with('/') || path.is_dir();
-    let path = if is_folder {
+/// Returns the file that the `log_file` setting refers to. A directory means `consul.log` inside
+/// it, and a name without an extension gets `.log`.
+pub fn agent_log_path(path: &Path) -> PathBuf {
+    let is_directory = path.to_string_lossy().ends_with('/') || path.is_dir();
+    let path = if is_directory {
         path.join("consul")
     } else {
         path.to_owned()
@@ -241,9 +260,9 @@ pub fn of_agent(path: &Path) -> PathBuf {
     }
 }
 
-/// The folder, the name without its ending, and the ending.
-fn parts(path: &Path) -> (PathBuf, String, String) {
-    let folder = path
+/// Splits a path into its directory, its file stem, and its extension including the dot.
+fn split_path(path: &Path) -> (PathBuf, String, String) {
+    let directory = path
         .parent()
         .filter(|parent| !parent.as_os_str().is_empty());
     let stem = path
@@ -251,13 +270,13 @@ fn parts(path: &Path) -> (PathBuf, String, String) {
         .unwrap_or_default()
         .to_string_lossy()
         .into_owned();
-    let ending = path
+    let extension = path
         .extension()
         .map(|extension| format!(".{}", extension.display()));
     (
-        folder.unwrap_or(Path::new(".")).to_owned(),
+        directory.unwrap_or(Path::new(".")).to_owned(),
         stem,
-        ending.unwrap_or_default(),
+        extension.unwrap_or_default(),
     )
 }
 
@@ -298,11 +317,11 @@ mod tests {
         }
     }
 
-    fn rotation(seconds: u64, bytes_max: u64, kept: i64) -> Rotation {
+    fn rotation(seconds: u64, bytes_max: u64, files_max: i64) -> Rotation {
         Rotation {
-            after: Duration::from_secs(seconds),
+            age_max: Duration::from_secs(seconds),
             bytes_max,
-            kept,
+            files_max,
             mode: 0o640,
         }
     }
@@ -327,7 +346,7 @@ mod tests {
         let folder = Folder::new("age");
         let began = 1_000_000_000_000;
         let mut log = LogFile::open(
-            &of_agent(&folder.0.join("x")),
+            &agent_log_path(&folder.0.join("x")),
             rotation(10, 0, 2),
             at(began),
         )
@@ -372,8 +391,12 @@ mod tests {
     #[test]
     fn with_minus_one_nothing_old_is_kept() {
         let folder = Folder::new("none");
-        let mut log =
-            LogFile::open(&of_agent(&folder.0.join("")), rotation(0, 4, -1), at(0)).unwrap();
+        let mut log = LogFile::open(
+            &agent_log_path(&folder.0.join("")),
+            rotation(0, 4, -1),
+            at(0),
+        )
+        .unwrap();
         log.write(b"abc\n", at(1)).unwrap();
         log.write(b"def\n", at(2)).unwrap();
         assert_eq!(folder.names(), ["consul.log"]);

@@ -1,5 +1,5 @@
 //! One event as a line: `2026-11-23T09:00:00.000Z [INFO]  agent: message: key=value`, or as JSON.
-//! Each form is made once, for the first reader that needs it.
+//! Each format is rendered at most once per event, when the first reader needs it.
 
 use std::cell::OnceCell;
 use std::fmt;
@@ -41,19 +41,18 @@ impl Line {
 
     /// A line without fields.
     pub fn of(level: Level, module: String, message: String) -> Line {
-        let (fields, text, json) = Default::default();
         Line {
             level,
             unix_ms: now_ms(),
             module,
             message,
-            fields,
-            text,
-            json,
+            fields: Vec::new(),
+            text: OnceCell::new(),
+            json: OnceCell::new(),
         }
     }
 
-    /// A line about lines that are missing before it.
+    /// Creates the warning that `count` earlier lines were dropped.
     pub fn dropped(count: u64) -> Line {
         let message = "log lines were dropped, since the reader is too slow";
         let mut line = Line::of(Level::WARN, "agent.log".to_owned(), message.to_owned());
@@ -61,7 +60,7 @@ impl Line {
         line
     }
 
-    /// The line as JSON or text, with its line end.
+    /// Returns the line as JSON or as text, ending with a newline.
     pub fn bytes(&self, json: bool) -> Bytes {
         if json {
             self.json.get_or_init(|| self.as_json()).clone()
@@ -70,7 +69,7 @@ impl Line {
         }
     }
 
-    /// The text without its time, which syslog adds.
+    /// Returns the line as text without a timestamp, because the syslog daemon adds its own.
     pub fn syslog_text(&self) -> String {
         let mut text = format!("[{}] {}: ", self.level, self.module);
         self.write_message(&mut text);
@@ -94,7 +93,8 @@ impl Line {
             text.push_str(name);
             text.push('=');
             match value {
-                // A URL stays as it is: people look for `url=/v1/kv/a?dc=dc1`.
+                // Quote a value only if it is empty or contains a space or a quote. In particular,
+                // `=` does not cause quoting, because people search for `url=/v1/kv/a?dc=dc1`.
                 Value::String(value) if value.is_empty() || value.contains([' ', '"']) => {
                     text.push_str(&visible::line(&format!("{value:?}")));
                 }
@@ -135,7 +135,7 @@ pub(super) fn now_ms() -> u64 {
     u64::try_from(unix_time().as_millis()).unwrap_or(u64::MAX)
 }
 
-/// RFC 3339 with milliseconds.
+/// Formats a time in UTC as RFC 3339, with milliseconds.
 fn utc(unix_ms: u64) -> String {
     let time = i64::try_from(unix_ms)
         .ok()
@@ -143,8 +143,8 @@ fn utc(unix_ms: u64) -> String {
     format!("{:.3}", time.unwrap_or_default())
 }
 
-/// The longest text of a line: names in it come from outside, and thousands of lines may wait for a
-/// slow terminal.
+/// The length limit of a message or field value. These can contain names that come from outside,
+/// and thousands of lines may be queued for a slow terminal.
 const TEXT_BYTES_MAX: usize = 2 << 10;
 
 fn shorten(text: &mut String) {

@@ -25,12 +25,12 @@ use tracing::Level;
 use tribune_base::Failure;
 use tribune_config::runtime::{LogConfig, LogLevel};
 
-pub use self::file::of_agent as file_of_agent;
+pub use self::file::agent_log_path as file_of_agent;
 use self::format::Line;
 use self::listener::Listener;
 use self::writer::{Sinks, Writer};
 
-/// The log of this process. A clone is the same log.
+/// A handle to the log of this process. All clones write to the same log.
 #[derive(Clone, Debug)]
 pub struct Log(Arc<Shared>);
 
@@ -43,51 +43,51 @@ struct Shared {
 
 #[derive(Debug)]
 struct Readers {
-    /// The level of the standard output, the file and syslog.
+    /// The log level that applies to the standard output, the log file and syslog.
     level: Level,
-    /// Each has a level of its own.
+    /// The clients of `agent/monitor`, each of which has its own level.
     listeners: Vec<Arc<Listener>>,
 }
 
-/// A subscription to the log, until this is dropped.
+/// A subscription to the log. Dropping it unsubscribes.
 pub struct Listening {
     log: Log,
     listener: Arc<Listener>,
-    /// Lines, each with its line end.
+    /// The log lines, each ending with a newline.
     pub lines: mpsc::Receiver<Bytes>,
 }
 
-/// Subscriptions at a time, each with a queue: twice as many as there are streams, since a stream
-/// that gives way to another ends a moment later.
+/// The maximum number of simultaneous subscriptions, each of which has a queue. This is twice the
+/// HTTP API's limit on streams, because a stream that is evicted for a new one ends a moment later.
 pub const LISTENERS_MAX: usize = 128;
 
 static INSTALLED: OnceLock<Log> = OnceLock::new();
 
-/// Checks the setting without connecting to the daemon.
+/// Validates `syslog_facility` without connecting to the syslog daemon.
 ///
 /// # Errors
-/// If syslog is on, and has no such facility.
+/// If syslog is enabled and the facility is unknown.
 pub fn check_syslog_facility(config: &LogConfig) -> Result<(), Failure> {
-    let number = config
-        .syslog
-        .then(|| syslog::facility_number(&config.syslog_facility));
-    number
-        .transpose()
-        .map(drop)
-        .map_err(|why| format!("syslog_facility: {why}").into())
+    if config.syslog {
+        syslog::facility_number(&config.syslog_facility)
+            .map_err(|error| format!("syslog_facility: {error}"))?;
+    }
+    Ok(())
 }
 
-/// Why syslog cannot be used on this machine, if it is on.
+/// Returns the reason why syslog cannot be used on this machine, or `None` if it works or is
+/// disabled.
 pub fn syslog_failure(config: &LogConfig) -> Option<String> {
-    let opened = config
-        .syslog
-        .then(|| syslog::Syslog::open(&config.syslog_facility))?;
-    opened.err().map(|why| format!("syslog: {why}"))
+    if !config.syslog {
+        return None;
+    }
+    let error = syslog::Syslog::open(&config.syslog_facility).err()?;
+    Some(format!("syslog: {error}"))
 }
 
 impl Log {
-    /// Opens the log as the configuration says, and makes it the log of the process. A second
-    /// agent in one process gets the first one's.
+    /// Opens the configured log and installs it as the global subscriber. If a process runs a
+    /// second agent, that agent shares the log of the first.
     ///
     /// # Errors
     /// If a file or syslog cannot be opened.
@@ -97,13 +97,15 @@ impl Log {
         }
         let log = Log::open(config)?;
         let log = INSTALLED.get_or_init(|| log).clone();
-        // Fails only in tests that set a subscriber before.
+        // Setting the global subscriber fails only in tests that have already set one.
         let _ = tracing::subscriber::set_global_default(log.clone());
-        let flushed = log.clone();
-        let before = std::panic::take_hook();
+
+        // Flush on a panic, so that the lines leading up to it are not lost.
+        let log_to_flush = log.clone();
+        let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            flushed.flush();
-            before(panic);
+            log_to_flush.flush();
+            previous_hook(panic);
         }));
         Ok(log)
     }
@@ -111,7 +113,7 @@ impl Log {
     /// Opens a log without installing it.
     ///
     /// # Errors
-    /// As [`Log::install`].
+    /// If the log file or syslog cannot be opened.
     pub fn open(config: &LogConfig) -> Result<Log, Failure> {
         let readers = Readers {
             level: level(config.level),
@@ -126,19 +128,26 @@ impl Log {
         Ok(Log(Arc::new(shared)))
     }
 
-    /// Changes the level; listeners keep their own.
+    /// Changes the level of the standard output, the file and syslog. Subscriptions keep their own.
     pub fn set_level(&self, to: LogLevel) {
         self.change(|readers| readers.level = level(to));
     }
 
-    /// Subscribes to the log at a level; none if there are too many subscriptions.
+    /// Subscribes to the log at a level. Returns `None` if there are too many subscriptions
+    /// already.
     pub fn listen(&self, at: LogLevel, json: bool) -> Option<Listening> {
         let (listener, lines) = Listener::new(level(at), json);
         let listener = Arc::new(listener);
-        self.change(|readers| {
-            let has_room = readers.listeners.len() < LISTENERS_MAX;
-            has_room.then(|| readers.listeners.push(listener.clone()))
-        })?;
+        let is_added = self.change(|readers| {
+            if readers.listeners.len() >= LISTENERS_MAX {
+                return false;
+            }
+            readers.listeners.push(listener.clone());
+            true
+        });
+        if !is_added {
+            return None;
+        }
         Some(Listening {
             log: self.clone(),
             listener,
@@ -151,7 +160,7 @@ impl Log {
         self.0.writer.flush(FLUSH_TIME_MAX);
     }
 
-    /// The most detailed level of all readers.
+    /// Returns the most verbose level that any destination or subscription wants.
     fn level_max(&self) -> Level {
         let readers = self.readers();
         readers
@@ -166,10 +175,9 @@ impl Log {
         if line.level <= readers.level {
             self.0.writer.send(line, self.0.json);
         }
-        readers
-            .listeners
-            .iter()
-            .for_each(|listener| listener.send(line));
+        for listener in &readers.listeners {
+            listener.send(line);
+        }
     }
 
     fn readers(&self) -> RwLockReadGuard<'_, Readers> {
@@ -187,7 +195,8 @@ impl Log {
             .unwrap_or_else(PoisonError::into_inner);
         let changed = change(&mut readers);
         drop(readers);
-        // Each callsite caches whether its events are enabled.
+        // `tracing` caches for each callsite whether it is enabled, and the levels may have
+        // changed.
         tracing::callsite::rebuild_interest_cache();
         changed
     }
@@ -213,7 +222,7 @@ fn level(level: LogLevel) -> Level {
     }
 }
 
-/// A terminal that is stopped must not keep a process from ending.
+/// The time limit for a flush, so that a suspended terminal cannot keep the process from exiting.
 const FLUSH_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

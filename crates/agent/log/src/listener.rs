@@ -8,7 +8,7 @@ use tracing::Level;
 
 use super::format::Line;
 
-/// Lines that may wait for a slow reader: a burst of a busy agent, some tens of KiB.
+/// The number of lines queued for a slow reader: enough for a busy agent's burst, some tens of KiB.
 const QUEUE_LINES_MAX: usize = 512;
 
 #[derive(Debug)]
@@ -48,11 +48,20 @@ impl Listener {
 pub(super) struct Dropped(AtomicU64);
 
 impl Dropped {
-    /// Sends a line by `offer`, which returns whether the queue took it.
+    /// Sends a line through `offer`, which returns whether the queue accepted it.
     pub fn send(&self, line: &Line, offer: impl Fn(&Line) -> bool) {
         let dropped = self.0.swap(0, Ordering::Relaxed);
-        let is_reported = dropped == 0 || offer(&Line::dropped(dropped));
-        let missing = if is_reported { 0 } else { dropped } + u64::from(!offer(line));
+        let mut missing = 0;
+        if dropped > 0 {
+            let is_reported = offer(&Line::dropped(dropped));
+            if !is_reported {
+                missing = dropped;
+            }
+        }
+        let is_sent = offer(line);
+        if !is_sent {
+            missing += 1;
+        }
         if missing > 0 {
             self.0.fetch_add(missing, Ordering::Relaxed);
         }

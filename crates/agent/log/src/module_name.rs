@@ -5,11 +5,10 @@
 /// The module name for an event's target, which is the path of its Rust module.
 pub(crate) fn module_name(target: &str) -> String {
     let path = target.strip_prefix("tribune_").unwrap_or(target);
-    let is_within = |prefix: &str| {
-        path.strip_prefix(prefix)
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
-    };
-    if let Some((_, name)) = FIXED_NAMES.iter().find(|(prefix, _)| is_within(prefix)) {
+    if let Some((_, name)) = FIXED_NAMES
+        .iter()
+        .find(|(module, _)| is_within(path, module))
+    {
         return format!("agent.{name}");
     }
     let mut parts = path.split("::");
@@ -22,7 +21,13 @@ pub(crate) fn module_name(target: &str) -> String {
     }
 }
 
-/// Crates and modules that log under one name each. The first match counts.
+/// Whether the Rust path is `module` itself or one of its submodules.
+fn is_within(path: &str, module: &str) -> bool {
+    path.strip_prefix(module)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
+}
+
+/// Crates and modules whose submodules all log under one fixed name. The first match wins.
 const FIXED_NAMES: &[(&str, &str)] = &[
     ("agent::bootstrap_entries", "mesh"),
     ("agent::cluster_role", "participant"),

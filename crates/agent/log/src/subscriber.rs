@@ -1,5 +1,5 @@
-//! Receives the events of the whole process and makes lines of them. It ignores spans, which the
-//! agent does not use.
+//! The `tracing` subscriber, which turns the events of the whole process into log lines. It ignores
+//! spans, which the agent does not use.
 
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
@@ -11,7 +11,8 @@ use super::format::Line;
 
 impl Subscriber for Log {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        // tracing calls this again whenever a level changes.
+        // The answer can be definite, because `Log` rebuilds the callsite cache when a level
+        // changes.
         if self.enabled(metadata) {
             Interest::always()
         } else {
@@ -20,15 +21,13 @@ impl Subscriber for Log {
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        let most = self.level_max();
-        // Details of libraries appear at the level TRACE only.
+        let mut level_max = self.level_max();
+        // Other libraries log only warnings and errors, unless the level is TRACE.
         let is_ours = metadata.target().starts_with("tribune");
-        let most = if is_ours || most == Level::TRACE {
-            most
-        } else {
-            most.min(Level::WARN)
-        };
-        !metadata.is_span() && *metadata.level() <= most
+        if !is_ours && level_max != Level::TRACE {
+            level_max = level_max.min(Level::WARN);
+        }
+        !metadata.is_span() && *metadata.level() <= level_max
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {

@@ -22,9 +22,9 @@ const FACILITIES: [&str; 24] = [
 #[derive(Debug)]
 pub(super) struct Syslog {
     facility: usize,
-    /// Where the daemon may listen.
+    /// The socket paths at which the daemon may be listening.
     sockets: Vec<PathBuf>,
-    /// None after the daemon ended.
+    /// `None` if the daemon has exited and could not be reached again.
     connection: Option<Connection>,
 }
 
@@ -56,13 +56,20 @@ impl Syslog {
         })
     }
 
-    /// Sends a line. A daemon that was started again gets it too; without one it is lost.
+    /// Sends a line, and reconnects once if that fails, in case the daemon has restarted. The line
+    /// is lost if no daemon is running.
     pub fn write(&mut self, level: Level, text: &str) {
         let packet = packet(self.facility, level, text);
-        let is_sent = |connection: &mut Connection| connection.send(&packet).is_ok();
-        if !self.connection.as_mut().is_some_and(is_sent) {
-            self.connection = Connection::open(&self.sockets);
-            let _ = self.connection.as_mut().is_some_and(is_sent);
+        if let Some(connection) = &mut self.connection {
+            let sent = connection.send(&packet);
+            if sent.is_ok() {
+                return;
+            }
+        }
+
+        self.connection = Connection::open(&self.sockets);
+        if let Some(connection) = &mut self.connection {
+            let _ = connection.send(&packet);
         }
     }
 }
@@ -74,7 +81,8 @@ pub(super) fn facility_number(name: &str) -> Result<usize, SyslogError> {
     number.ok_or_else(|| SyslogError::Facility(name.to_owned()))
 }
 
-/// Most daemons read datagrams, and some a stream.
+/// A connection to the syslog daemon. Most daemons listen on a datagram socket, but some use a
+/// stream.
 #[derive(Debug)]
 enum Connection {
     Datagrams(UnixDatagram),
@@ -96,18 +104,18 @@ impl Connection {
         })
     }
 
-    /// Fails if the daemon has ended.
+    /// Sends one message. An error means that the connection must be replaced.
     fn send(&mut self, packet: &str) -> io::Result<()> {
-        let sent = match self {
-            Connection::Datagrams(socket) => socket.send(packet.as_bytes()).map(drop),
-            // A part of a line would join the next one, which a new connection prevents.
+        match self {
+            Connection::Datagrams(socket) => match socket.send(packet.as_bytes()) {
+                // If the daemon's buffer is full, only this line is lost and the socket remains
+                // usable.
+                Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
+                sent => sent.map(drop),
+            },
+            // On a stream, even a full buffer is an error: a partly written line would run into the
+            // next one, which only a new connection prevents.
             Connection::Stream(stream) => stream.write_all(format!("{packet}\n").as_bytes()),
-        };
-        match (sent, self) {
-            (Err(error), Connection::Datagrams(_)) if error.kind() == ErrorKind::WouldBlock => {
-                Ok(())
-            }
-            (sent, _) => sent,
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: the thread writes lines in the order of the queue.
 
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use tribune_base::Failure;
 use tribune_base::task::spawn_thread;
 use tribune_config::runtime::LogConfig;
 
-use super::file::{LogFile, Moment, Rotation, of_agent};
+use super::file::{LogFile, Moment, Rotation, agent_log_path};
 use super::format::Line;
 use super::listener::Dropped;
 use super::syslog::Syslog;
 
-/// Lines that may wait for a slow terminal or disk.
+/// The number of lines that can be queued for a slow terminal or disk.
 const QUEUE_LINES_MAX: usize = 8192;
 
 /// The destinations of lines besides the standard output.
@@ -30,29 +30,22 @@ pub(super) struct Sinks {
 
 impl Sinks {
     pub fn open(config: &LogConfig) -> Result<Sinks, Failure> {
-        let open_file = |path: &PathBuf| {
-            let rotation = Rotation {
-                after: config.rotate_duration,
-                bytes_max: config.rotate_bytes.into(),
-                kept: config.rotate_files_max,
-                mode: 0o640,
-            };
-            let failed = |error| format!("Failed to setup logging: {path:?}: {error}");
-            LogFile::open(&of_agent(path), rotation, Moment::now()).map_err(failed)
+        let syslog = if config.syslog {
+            Syslog::open(&config.syslog_facility).map(Some)
+        } else {
+            Ok(None)
         };
-        let syslog = config
-            .syslog
-            .then(|| Syslog::open(&config.syslog_facility))
-            .transpose();
-        Ok(Sinks {
-            file: config.file.as_ref().map(open_file).transpose()?,
-            syslog: syslog.map_err(|why| format!("Failed to setup logging: syslog: {why}"))?,
-        })
+        let file = match &config.file {
+            Some(path) => Some(open_file(path, config)?),
+            None => None,
+        };
+        let syslog = syslog.map_err(|error| format!("Failed to setup logging: syslog: {error}"))?;
+        Ok(Sinks { file, syslog })
     }
 
     fn write(&mut self, job: &Job) {
         let mut out = io::stdout().lock();
-        // An error of the log itself cannot be logged.
+        // Write errors are ignored, because there is nowhere to log them.
         let _ = out.write_all(&job.bytes).and_then(|()| out.flush());
         if let Some(file) = &mut self.file {
             let _ = file.write(&job.bytes, Moment::now());
@@ -63,21 +56,32 @@ impl Sinks {
     }
 }
 
+fn open_file(path: &Path, config: &LogConfig) -> Result<LogFile, String> {
+    let rotation = Rotation {
+        age_max: config.rotate_duration,
+        bytes_max: config.rotate_bytes.into(),
+        files_max: config.rotate_files_max,
+        mode: 0o640,
+    };
+    LogFile::open(&agent_log_path(path), rotation, Moment::now())
+        .map_err(|error| format!("Failed to setup logging: {path:?}: {error}"))
+}
+
 struct Job {
     level: Level,
     bytes: Bytes,
     syslog: Option<String>,
 }
 
-enum Order {
+enum Request {
     Write(Job),
-    /// Answer when all earlier lines are written.
+    /// Asks the thread to reply once it has written all earlier lines.
     Flush(SyncSender<()>),
 }
 
 #[derive(Debug)]
 pub(super) struct Writer {
-    queue: mpsc::Sender<Order>,
+    queue: mpsc::Sender<Request>,
     dropped: Dropped,
     wants_syslog: bool,
 }
@@ -86,13 +90,14 @@ impl Writer {
     #[expect(clippy::print_stderr, reason = "there is no log")]
     pub fn start(mut sinks: Sinks) -> Writer {
         let wants_syslog = sinks.syslog.is_some();
-        // The standard library's channel would allocate all its slots in advance.
-        let (queue, mut orders) = mpsc::channel(QUEUE_LINES_MAX);
+        // This uses tokio's channel because the standard library's would allocate all slots in
+        // advance.
+        let (queue, mut requests) = mpsc::channel(QUEUE_LINES_MAX);
         let run = move || {
-            while let Some(order) = orders.blocking_recv() {
-                match order {
-                    Order::Write(job) => sinks.write(&job),
-                    Order::Flush(done) => _ = done.try_send(()),
+            while let Some(request) = requests.blocking_recv() {
+                match request {
+                    Request::Write(job) => sinks.write(&job),
+                    Request::Flush(done) => _ = done.try_send(()),
                 }
             }
         };
@@ -114,13 +119,13 @@ impl Writer {
                 bytes: line.bytes(json),
                 syslog,
             };
-            self.queue.try_send(Order::Write(job)).is_ok()
+            self.queue.try_send(Request::Write(job)).is_ok()
         });
     }
 
     pub fn flush(&self, limit: Duration) {
         let (done, wait) = sync_channel(1);
-        if self.queue.try_send(Order::Flush(done)).is_ok() {
+        if self.queue.try_send(Request::Flush(done)).is_ok() {
             let _ = wait.recv_timeout(limit);
         }
     }

@@ -1,5 +1,5 @@
 //! Runs a program in a process group of its own, for watches, checks, sync blocks and backups.
-//! Invariant: the whole group ends at the time limit, and when the future is dropped.
+//! Invariant: the whole group is killed at the time limit, and when the future is dropped.
 
 use std::io::{self, PipeReader};
 use std::os::fd::OwnedFd;
@@ -14,68 +14,69 @@ use tokio::time::timeout;
 use tribune_os::posix::{Pid, Signal, kill_process_group};
 use tribune_os::process::without_leaking_pipes;
 
-/// Runs the program to its end; None: the time limit ended it. The program reads `input`, and
-/// `take` receives both its outputs in the order in which it writes them.
+/// Runs a program until it exits, and returns `None` if it is killed at the time limit. The program
+/// reads `input`, and `on_output` receives its standard output and error in the order of writing.
 ///
 /// # Errors
-/// It cannot be started or waited for.
+/// If the program cannot be started or waited for.
 pub async fn run(
     command: Command,
     input: &[u8],
     limit: Duration,
-    take: impl FnMut(&[u8]) + Send,
+    on_output: impl FnMut(&[u8]) + Send,
 ) -> io::Result<Option<ExitStatus>> {
     let stdin = if input.is_empty() {
         Stdio::null()
     } else {
         Stdio::piped()
     };
-    run_with_stdin(command, stdin, input, limit, take).await
+    run_with_stdin(command, stdin, input, limit, on_output).await
 }
 
-/// The same with any standard input. If that is a new pipe, it gets `input`.
+/// Like [`run`], but the caller chooses the standard input. `input` is written only if `stdin` is
+/// `Stdio::piped()`.
 ///
 /// # Errors
-/// As [`run`].
+/// If the program cannot be started or waited for.
 pub async fn run_with_stdin(
     mut command: Command,
     stdin: Stdio,
     input: &[u8],
     limit: Duration,
-    mut take: impl FnMut(&[u8]) + Send,
+    mut on_output: impl FnMut(&[u8]) + Send,
 ) -> io::Result<Option<ExitStatus>> {
     let (reader, writer) = without_leaking_pipes(io::pipe)?;
     command.stdin(stdin);
     command.stdout(writer.try_clone()?).stderr(writer);
-    run_piped(command, input, reader, limit, &mut take).await
+    run_piped(command, input, reader, limit, &mut on_output).await
 }
 
-/// The same without input. `take` receives only the standard output.
+/// Like [`run`], but the program gets no input, and `on_output` receives only its standard output.
 ///
 /// # Errors
-/// As [`run`].
+/// If the program cannot be started or waited for.
 pub async fn run_for_stdout(
     mut command: Command,
     limit: Duration,
-    mut take: impl FnMut(&[u8]) + Send,
+    mut on_output: impl FnMut(&[u8]) + Send,
 ) -> io::Result<Option<ExitStatus>> {
     let (reader, writer) = without_leaking_pipes(io::pipe)?;
     command.stdin(Stdio::null()).stdout(writer);
-    run_piped(command, &[], reader, limit, &mut take).await
+    run_piped(command, &[], reader, limit, &mut on_output).await
 }
 
-/// Receives the output of a program, part by part.
-type Take<'a> = &'a mut (dyn FnMut(&[u8]) + Send);
+/// A callback that receives a program's output, one chunk at a time.
+type OutputCallback<'a> = &'a mut (dyn FnMut(&[u8]) + Send);
 
-/// Returns a box, so that the crates that await it do not compile it again.
+/// Boxes the future of `start_and_wait`, so that the crates that await it do not compile it again.
 fn run_piped<'a>(
     command: Command,
     input: &'a [u8],
     output: PipeReader,
     limit: Duration,
-    take: Take<'a>,
+    on_output: OutputCallback<'a>,
 ) -> Pin<Box<dyn Future<Output = io::Result<Option<ExitStatus>>> + Send + 'a>> {
-    Box::pin(start_and_wait(command, input, output, limit, take))
+    Box::pin(start_and_wait(command, input, output, limit, on_output))
 }
 
 async fn start_and_wait(
@@ -83,18 +84,18 @@ async fn start_and_wait(
     input: &[u8],
     output: PipeReader,
     limit: Duration,
-    take: Take<'_>,
+    on_output: OutputCallback<'_>,
 ) -> io::Result<Option<ExitStatus>> {
     let child = without_leaking_pipes(|| command.process_group(0).kill_on_drop(true).spawn())?;
-    // The command holds the writing end of the pipe, which must close with the program.
+    // `command` still holds the write end of the pipe. Drop it, or the reader would never see EOF.
     drop(command);
     let id = child
         .id()
         .and_then(|id| i32::try_from(id).ok())
         .and_then(Pid::from_raw);
     let mut group = Group { child, id };
-    let ended = timeout(limit, group.finish(input, output, take)).await;
-    match ended {
+    let result = timeout(limit, group.finish(input, output, on_output)).await;
+    match result {
         Ok(status) => status.map(Some),
         Err(_) => {
             group.kill();
@@ -104,10 +105,11 @@ async fn start_and_wait(
     }
 }
 
-/// A program and all that it started. They end when this is dropped.
+/// A running program and its process group. Dropping this value kills the whole group.
 struct Group {
     child: Child,
-    /// None once the program has ended: another process may have its id.
+    /// The id of the process group. `None` once the program has exited, because the id may be
+    /// reused.
     id: Option<Pid>,
 }
 
@@ -116,44 +118,45 @@ impl Group {
         &mut self,
         input: &[u8],
         output: PipeReader,
-        take: Take<'_>,
+        on_output: OutputCallback<'_>,
     ) -> io::Result<ExitStatus> {
         let mut output = Receiver::from_owned_fd(OwnedFd::from(output))?;
         let stdin = self.child.stdin.take();
         let piping = async {
             let write = async {
                 if let Some(mut stdin) = stdin {
-                    // A program that does not read its input closes the pipe: no error.
+                    // A program may close the pipe without reading its input, which is not an
+                    // error.
                     let _ = stdin.write_all(input).await;
                 }
             };
             let read = async {
                 let mut part = [0; READ_BYTES];
                 while let Ok(count @ 1..) = output.read(&mut part).await {
-                    take(part.get(..count).unwrap_or_default());
+                    on_output(part.get(..count).unwrap_or_default());
                 }
             };
             tokio::join!(write, read)
         };
         let mut piping = pin!(piping);
-        let mut piped = false;
+        let mut is_piping_done = false;
         let status = loop {
             tokio::select! {
                 status = self.child.wait() => break status?,
-                _ = &mut piping, if !piped => piped = true,
+                _ = &mut piping, if !is_piping_done => is_piping_done = true,
             }
         };
-        // The program has ended by itself, so processes that it left may run on.
+        // The program has exited on its own, so any processes that it left behind may keep running.
         self.id = None;
-        if !piped {
-            let _ = timeout(REST_TIME_MAX, piping).await;
+        if !is_piping_done {
+            let _ = timeout(DRAIN_TIME_MAX, piping).await;
         }
         Ok(status)
     }
 
     fn kill(&mut self) {
         if let Some(id) = self.id.take() {
-            // The group may have ended already.
+            // Killing fails if the group has already exited, which is harmless.
             let _ = kill_process_group(id, Signal::KILL);
         }
     }
@@ -167,6 +170,6 @@ impl Drop for Group {
 
 const READ_BYTES: usize = 4096;
 
-/// How long to read the output after the program has ended: a process that it started may keep the
+/// How long to keep reading after the program has exited: a process that it started may keep the
 /// pipe open forever.
-const REST_TIME_MAX: Duration = Duration::from_millis(100);
+const DRAIN_TIME_MAX: Duration = Duration::from_millis(100);

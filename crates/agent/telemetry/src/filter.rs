@@ -4,37 +4,39 @@
 
 use tribune_config::runtime::TelemetryConfig;
 
-/// See the module.
+/// Decides which metrics are shown, according to `prefix_filter` and `filter_default`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Filter {
     default: bool,
-    /// Prefixes of names, and whether to show such names.
+    /// Each rule is a name prefix, and whether metrics with that prefix are shown.
     rules: Vec<(String, bool)>,
 }
 
 impl Filter {
     pub fn new(config: &TelemetryConfig) -> Filter {
-        let rule = |rule: &String| match rule.split_at_checked(1) {
-            Some(("+", prefix)) => Some((prefix.to_owned(), true)),
-            Some(("-", prefix)) => Some((prefix.to_owned(), false)),
-            // The configuration warns about other rules.
-            _ => None,
-        };
-        let rules = config.prefix_filter.iter().filter_map(rule).collect();
+        let mut rules = Vec::new();
+        for rule in &config.prefix_filter {
+            // A rule that starts with neither `+` nor `-` is ignored.
+            if let Some(prefix) = rule.strip_prefix('+') {
+                rules.push((prefix.to_owned(), true));
+            } else if let Some(prefix) = rule.strip_prefix('-') {
+                rules.push((prefix.to_owned(), false));
+            }
+        }
         Filter {
             default: config.filter_default,
             rules,
         }
     }
 
-    /// Whether to show a series, by its name with the prefix. Of two rules for the same prefix, the
-    /// one that hides wins.
+    /// Whether to show a metric, given its full name including `metrics_prefix`. If two rules have
+    /// the same prefix, the one that hides the metric wins.
     pub fn allows(&self, name: &str) -> bool {
-        let fitting = self
+        let matching = self
             .rules
             .iter()
             .filter(|(prefix, _)| name.starts_with(prefix.as_str()));
-        let longest = fitting.max_by_key(|(prefix, allows)| (prefix.len(), !allows));
+        let longest = matching.max_by_key(|(prefix, allows)| (prefix.len(), !allows));
         longest.map_or(self.default, |(_, allows)| *allows)
     }
 }

@@ -30,7 +30,7 @@ use self::filter::Filter;
 use self::statsd::Dialect;
 pub use self::statsd_sender::Collector;
 
-/// At the end of the agent, collectors get their last metrics within this time, or not at all.
+/// How long shutdown waits for the last metrics to be sent to the collectors.
 const END_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The metrics of this agent.
@@ -38,16 +38,17 @@ const END_TIME_MAX: Duration = Duration::from_secs(1);
 pub struct Telemetry {
     registry: Registry,
     names: Names,
-    /// Zero: there is no output for Prometheus.
+    /// The value of `prometheus_retention_time`. Zero disables the Prometheus output.
     prometheus_retention: Duration,
     filter: RwLock<Filter>,
 }
 
-/// The parts of printed names.
+/// The parts that are put in front of metric names.
 #[derive(Clone, Debug)]
 struct Names {
     prefix: String,
-    /// Precedes the names of gauges; empty if that is disabled.
+    /// The host name, which goes in front of the names of gauges. Empty if `disable_hostname` is
+    /// set.
     hostname: String,
 }
 
@@ -61,7 +62,7 @@ impl Names {
     }
 }
 
-/// The parts that are not empty, with points between.
+/// Joins the non-empty parts with dots.
 fn joined(parts: &[&str]) -> String {
     let parts: Vec<&str> = parts
         .iter()
@@ -72,14 +73,13 @@ fn joined(parts: &[&str]) -> String {
 }
 
 impl Telemetry {
-    /// The metrics of a registry. `hostname` is that of the machine.
+    /// Creates the telemetry for a registry. `hostname` is the host name of the machine.
     pub fn new(registry: Registry, config: &TelemetryConfig, hostname: &str) -> Telemetry {
         let hostname = if config.disable_hostname {
-            ""
+            String::new()
         } else {
-            hostname
-        }
-        .to_owned();
+            hostname.to_owned()
+        };
         Telemetry {
             registry,
             names: Names {
@@ -101,12 +101,13 @@ impl Telemetry {
         *filter = Filter::new(config);
     }
 
-    /// The interval that ended last, for JSON.
+    /// Returns the metrics of the last completed interval, for the JSON API.
     pub fn summary(&self) -> MetricsSummary {
         summary::summary(&self.snapshot(), &self.names, unix_time().as_secs())
     }
 
-    /// The text for Prometheus; none if that is disabled.
+    /// Renders the metrics in Prometheus' text format, or returns `None` if that output is
+    /// disabled.
     pub fn prometheus(&self) -> Option<String> {
         if self.prometheus_retention.is_zero() {
             return None;
@@ -114,23 +115,23 @@ impl Telemetry {
         Some(prometheus::text(&self.snapshot(), &self.names.prefix))
     }
 
-    /// The interval that ended last, with a line for each series, for SIGUSR1.
+    /// Renders the last completed interval with one line per series, for the dump on SIGUSR1.
     pub fn dump(&self) -> String {
         summary::dump(&self.snapshot(), &self.names, unix_time().as_secs())
     }
 
-    /// The interval that ended last, for a collector.
+    /// Renders the last completed interval as statsd lines for a collector.
     fn lines(&self, dialect: &Dialect) -> Vec<String> {
         statsd::lines(&self.snapshot(), &self.names, dialect)
     }
 
-    /// Changes whenever an interval has ended.
+    /// Returns a receiver that is notified each time an interval ends.
     pub fn intervals(&self) -> watch::Receiver<usize> {
         self.registry.intervals()
     }
 
-    /// Ends an interval every ten seconds, when the clock's seconds are a multiple of ten.
-    /// The collectors get its metrics.
+    /// Starts a new interval whenever the wall clock reaches a multiple of ten seconds, and sends
+    /// the metrics of the completed interval to the collectors.
     pub fn run(self: Arc<Self>, collectors: Vec<Collector>, shutdown: CancellationToken) -> Task {
         Box::pin(self.rotate_and_send(collectors, shutdown))
     }
@@ -144,7 +145,7 @@ impl Telemetry {
         for collector in collectors {
             sending.spawn(boxed(collector.run(self.clone(), shutdown.clone())));
         }
-        let next_end = || tokio::time::sleep(INTERVAL.saturating_sub(into_interval()));
+        let next_end = || tokio::time::sleep(INTERVAL.saturating_sub(elapsed_in_interval()));
         while shutdown.run_until_cancelled(next_end()).await.is_some() {
             self.registry.rotate();
         }
@@ -171,11 +172,11 @@ impl Telemetry {
     }
 }
 
-/// The time since the interval began. At least a part of a second is left, so that a timer that
-/// fires early does not end an interval twice.
-fn into_interval() -> Duration {
-    let into = u64::try_from(unix_time().as_nanos() % INTERVAL.as_nanos()).unwrap_or(0);
-    Duration::from_nanos(into).min(INTERVAL.saturating_sub(Duration::from_millis(100)))
+/// Returns the time since the current interval began. The result is capped so that at least 100 ms
+/// remain; otherwise a timer that fires slightly early would end the same interval twice.
+fn elapsed_in_interval() -> Duration {
+    let elapsed_ns = u64::try_from(unix_time().as_nanos() % INTERVAL.as_nanos()).unwrap_or(0);
+    Duration::from_nanos(elapsed_ns).min(INTERVAL.saturating_sub(Duration::from_millis(100)))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Series in Prometheus' text format. Points become underscores and samples become summaries;
-//! metrics of the process follow under the names that all exporters use.
+//! Renders metrics in Prometheus' text format. Dots become underscores and samples become
+//! summaries. The metrics of the process come last, under the names that all exporters use.
 //!
 //! Source: the Prometheus documentation, "Exposition formats", text format 0.0.4;
 //! transcripts/agent/metrics.txt for the type.
@@ -12,16 +12,16 @@ use tribune_os::machine::process::Process;
 pub(super) fn text(snapshot: &Snapshot, prefix: &str) -> String {
     let mut page = Page {
         text: String::new(),
-        last: String::new(),
+        last_header: String::new(),
     };
     for gauge in &snapshot.gauges {
         let name = name(prefix, gauge.name);
-        page.head(&name, "gauge");
+        page.header(&name, "gauge");
         page.row(&name, &gauge.labels, None, gauge.value);
     }
     for reading in &snapshot.counters {
         let name = name(prefix, reading.name);
-        page.head(&name, "counter");
+        page.header(&name, "counter");
         page.row(&name, &reading.labels, None, reading.total_sum);
     }
     for reading in &snapshot.samples {
@@ -33,29 +33,26 @@ pub(super) fn text(snapshot: &Snapshot, prefix: &str) -> String {
 
 struct Page {
     text: String,
-    /// The name of the last head.
-    last: String,
+    /// The metric whose `HELP` and `TYPE` lines were written last.
+    last_header: String,
 }
 
 impl Page {
-    /// Describes a series once for all of its rows, which follow each other.
-    fn head(&mut self, name: &str, kind: &str) {
-        if self.last != name {
+    /// Writes a metric's `HELP` and `TYPE` lines. Consecutive rows of one metric share these lines.
+    fn header(&mut self, name: &str, kind: &str) {
+        if self.last_header != name {
             let _ = writeln!(self.text, "# HELP {name} {name}\n# TYPE {name} {kind}");
-            name.clone_into(&mut self.last);
+            name.clone_into(&mut self.last_header);
         }
     }
 
     fn row(&mut self, name: &str, labels: &Labels, quantile: Option<f64>, value: f64) {
         let quantile = quantile.map(|quantile| ("quantile", quantile.to_string()));
-        let label = |(name, value): &(&str, String)| {
-            let value = value
-                .replace('\\', "\\\\")
-                .replace('"', "\\\"")
-                .replace('\n', "\\n");
-            format!("{}=\"{value}\"", cleaned(name))
-        };
-        let labels: Vec<String> = labels.iter().chain(&quantile).map(label).collect();
+        let labels: Vec<String> = labels
+            .iter()
+            .chain(&quantile)
+            .map(|(name, value)| label(name, value))
+            .collect();
         let _ = if labels.is_empty() {
             writeln!(self.text, "{name} {value}")
         } else {
@@ -64,9 +61,9 @@ impl Page {
     }
 
     fn summary(&mut self, name: &str, reading: &Reading) {
-        self.head(name, "summary");
+        self.header(name, "summary");
         for (at, quantile) in QUANTILES.iter().enumerate() {
-            // Without recent values there is no quantile, for which Prometheus writes NaN.
+            // A sample without recent values has no quantiles, which Prometheus represents as NaN.
             let value = reading.quantiles.and_then(|values| values.get(at).copied());
             self.row(
                 name,
@@ -104,21 +101,31 @@ impl Page {
         ];
         for (name, kind, value) in rows {
             let Some(value) = value else { continue };
-            self.head(name, kind);
+            self.header(name, kind);
             self.row(name, &Labels::new(), None, value);
         }
     }
 }
 
-/// `consul` and `raft.commitTime` as `consul_raft_commitTime`.
+/// Formats one label as `name="value"`, with its value escaped.
+fn label(name: &str, value: &str) -> String {
+    let value = value
+        .replace('\\', "\\\\")
+        .replace('"', "\\\"")
+        .replace('\n', "\\n");
+    format!("{}=\"{value}\"", cleaned(name))
+}
+
+/// Builds a Prometheus metric name: `consul` and `raft.commitTime` become `consul_raft_commitTime`.
 fn name(prefix: &str, name: &str) -> String {
     cleaned(&super::joined(&[prefix, name]))
 }
 
 /// Replaces characters that Prometheus does not allow in names by underscores.
 fn cleaned(name: &str) -> String {
-    let good = |symbol: char| symbol.is_ascii_alphanumeric() || symbol == '_' || symbol == ':';
+    let is_allowed =
+        |symbol: char| symbol.is_ascii_alphanumeric() || symbol == '_' || symbol == ':';
     name.chars()
-        .map(|symbol| if good(symbol) { symbol } else { '_' })
+        .map(|symbol| if is_allowed(symbol) { symbol } else { '_' })
         .collect()
 }

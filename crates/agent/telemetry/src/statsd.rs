@@ -12,23 +12,25 @@ use tribune_metrics::{Labels, Reading, Snapshot};
 
 use super::Names;
 
-/// How labels are written.
+/// The variant of the statsd protocol, which decides how labels are written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// As parts of the name. Gauges have the host's name before their own.
+    /// Label values are appended to the metric's name, and a gauge's name includes the host name.
     Statsd,
-    /// As tags, after those that every metric has. The collector adds the host.
+    /// Labels are sent as tags, after the `tags` that every metric gets. The collector adds the
+    /// host.
     DogStatsd { tags: Vec<String> },
 }
 
-/// The most lines for one sample. More numbers than these are sent as a part of them, with its
-/// rate, so that a busy agent does not flood its collector.
+/// The maximum number of lines for one sample. If a sample has more values, a subset is sent along
+/// with its sample rate, so that a busy agent does not flood its collector.
 const LINES_PER_SAMPLE_MAX: u64 = 100;
 
-/// Of times in milliseconds, a nanosecond is left.
+/// Values are rounded to six decimal places, which is one nanosecond for a time in milliseconds.
 const PRECISION: f64 = 1e6;
 
-/// One line, or two that belong together, for each changed counter, gauge and number of a sample.
+/// Returns an entry for each gauge, each counter that has increased, and each selected value of a
+/// sample. An entry is one line, except that a negative gauge needs two lines for statsd.
 pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Vec<String> {
     let mut lines = Vec::new();
     for gauge in snapshot
@@ -42,7 +44,7 @@ pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Ve
         };
         let series = Series::new(&name, &gauge.labels, dialect);
         let line = series.line(gauge.value, "g", 1);
-        // To statsd a sign means a change of the gauge, so a negative value starts from 0.
+        // Statsd reads a signed value as a change of the gauge, so set the gauge to 0 first.
         let is_change = gauge.value < 0.0 && *dialect == Dialect::Statsd;
         lines.push(if is_change {
             format!("{}\n{line}", series.line(0.0, "g", 1))
@@ -60,19 +62,23 @@ pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Ve
     }
     for reading in &snapshot.samples {
         let series = Series::new(&names.dotted(reading.name), &reading.labels, dialect);
-        let numbers = selected(reading).into_iter();
-        lines.extend(numbers.map(|(number, stands_for)| series.line(number, "ms", stands_for)));
+        for (value, stands_for) in select_values(reading) {
+            lines.push(series.line(value, "ms", stands_for));
+        }
     }
     lines
 }
 
-/// Numbers that are distributed like a sample's values, each with the count that it stands for. The
-/// smallest and the largest are exact.
-fn selected(reading: &Reading) -> Vec<(f64, u64)> {
+/// Selects values that represent the distribution of a sample, each with the number of recorded
+/// values that it stands for. The smallest and the largest value are exact.
+fn select_values(reading: &Reading) -> Vec<(f64, u64)> {
     let count: u64 = reading.numbers.iter().map(|(_, count)| count).sum();
     let step = count.div_ceil(LINES_PER_SAMPLE_MAX).max(1);
     let mut selected = Vec::new();
-    // How many numbers are behind us, and the start of the next group to select one from.
+
+    // The sorted values are split into groups of `step`, and the middle value represents each
+    // group. `passed` counts the values visited so far, and `start` is the position of the next
+    // group.
     let mut passed = 0;
     let mut start = 0;
     for (number, times) in &reading.numbers {
@@ -92,19 +98,21 @@ fn selected(reading: &Reading) -> Vec<(f64, u64)> {
     selected
 }
 
-/// The parts of a line that the numbers of a series share.
+/// The name and tags that all lines of one series share.
 struct Series {
     name: String,
-    /// With the sign before them.
+    /// The tags with their leading `|#`, or an empty string if there are none.
     tags: String,
 }
 
 impl Series {
     fn new(name: &str, labels: &Labels, dialect: &Dialect) -> Series {
         let Dialect::DogStatsd { tags } = dialect else {
-            let values = labels.iter().map(|(_, value)| value.as_str());
-            let values = values.filter(|value| !value.is_empty());
-            let name = values.fold(name.to_owned(), |name, value| format!("{name}.{value}"));
+            let mut name = name.to_owned();
+            for (_, value) in labels.iter().filter(|(_, value)| !value.is_empty()) {
+                name.push('.');
+                name.push_str(value);
+            }
             return Series {
                 name: cleaned(&name, ":"),
                 tags: String::new(),
@@ -130,7 +138,8 @@ impl Series {
         }
     }
 
-    /// A number that stands for several has the rate of those that are sent.
+    /// Formats one line. A value that stands for several recorded values is sent with a sample
+    /// rate.
     fn line(&self, value: f64, kind: &str, stands_for: u64) -> String {
         let Series { name, tags } = self;
         let value = (value * PRECISION).round() / PRECISION;
@@ -143,18 +152,20 @@ impl Series {
     }
 }
 
-/// Replaces what ends a name or a tag.
+/// Replaces with underscores the characters that would end a name or a tag in the statsd protocol.
 fn cleaned(text: &str, separator: &str) -> String {
-    let ends = |symbol: char| {
-        symbol.is_whitespace()
-            || symbol.is_control()
-            || matches!(symbol, '|' | '@' | '#')
-            || separator.contains(symbol)
-    };
-    text.replace(ends, "_")
+    text.replace(
+        |symbol| is_reserved(symbol) || separator.contains(symbol),
+        "_",
+    )
 }
 
-/// Puts lines together, each with its end. A line that alone is too long is left out.
+fn is_reserved(symbol: char) -> bool {
+    symbol.is_whitespace() || symbol.is_control() || matches!(symbol, '|' | '@' | '#')
+}
+
+/// Packs newline-terminated lines into packets of at most `bytes_max` bytes. A line that is too
+/// long for a packet by itself is dropped.
 pub(super) fn packets(lines: &[String], bytes_max: usize) -> Vec<String> {
     let mut packets: Vec<String> = Vec::new();
     for line in lines.iter().filter(|line| line.len() < bytes_max) {

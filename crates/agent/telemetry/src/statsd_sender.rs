@@ -26,7 +26,7 @@ use super::statsd::{Dialect, packets};
 /// One receiver of metrics.
 #[derive(Debug)]
 pub struct Collector {
-    /// The key that names it, for the log.
+    /// The configuration key of this collector, for log messages.
     key: &'static str,
     dialect: Dialect,
     target: Destination,
@@ -36,30 +36,32 @@ pub struct Collector {
 
 #[derive(Debug)]
 enum Destination {
-    /// `host:port`.
-    Network(Name),
+    /// A host and port, reached over UDP or TCP.
+    Network(HostPort),
     Path(PathBuf),
 }
 
 #[derive(Debug)]
 enum Socket {
     Datagrams,
-    /// A connection, if there is one.
+    /// A TCP connection, or `None` while the collector is not connected.
     Stream(Option<TcpStream>),
 }
 
-/// Below the size at which a datagram is cut on the way in common networks.
+/// The size limit of a datagram, small enough to avoid fragmentation in common networks.
 const PACKET_BYTES_MAX: usize = 1400;
-/// Many collectors end their own intervals at the same moment. So the agent sends a bit later: else
-/// two of its intervals could fall into one of theirs, and none into the next.
+/// The delay between the end of an interval and sending it. Many collectors end their own intervals
+/// at the same moment, so without it two of ours could fall into one of theirs, and none into the
+/// next.
 const SEND_DELAY: Duration = Duration::from_secs(1);
-/// Time to find the address, to connect, and to send.
+/// The time limit for resolving the address, connecting, and sending the metrics of one interval.
 const SEND_TIME_MAX: Duration = Duration::from_secs(3);
-/// The wait for a collector whose unix socket is full. On macOS, that holds only a few packets.
-const FULL_PAUSE: Duration = Duration::from_millis(1);
+/// The pause before retrying when a collector's unix socket is full. On macOS, such a socket holds
+/// only a few packets.
+const FULL_SOCKET_PAUSE: Duration = Duration::from_millis(1);
 
 impl Collector {
-    /// The collectors of a configuration.
+    /// Creates a collector for each collector address in the configuration.
     pub fn all(config: &TelemetryConfig) -> Vec<Collector> {
         let tags = config.dogstatsd_tags.clone();
         let all = [
@@ -82,48 +84,47 @@ impl Collector {
                 Socket::Datagrams,
             ),
         ];
-        // The configuration warns of an address that cannot be used.
-        let used = all
-            .into_iter()
-            .filter_map(|(key, address, dialect, socket)| {
-                let target = match CollectorAddress::parse(address)? {
-                    CollectorAddress::Path(path) => Destination::Path(path),
-                    CollectorAddress::Network { host, port } => {
-                        let port = port.unwrap_or(COLLECTOR_PORT);
-                        Destination::Network(Name {
-                            host,
-                            port,
-                            known: None,
-                            lookup: None,
-                        })
-                    }
-                };
-                Some(Collector {
-                    key,
-                    dialect,
-                    target,
-                    socket,
-                    is_failing: false,
-                })
+
+        let mut collectors = Vec::new();
+        for (key, address, dialect, socket) in all {
+            let target = match CollectorAddress::parse(address) {
+                // The address is empty or invalid. Loading the configuration warns about an invalid
+                // one.
+                None => continue,
+                Some(CollectorAddress::Path(path)) => Destination::Path(path),
+                Some(CollectorAddress::Network { host, port }) => Destination::Network(HostPort {
+                    host,
+                    port: port.unwrap_or(COLLECTOR_PORT),
+                    last_addresses: None,
+                    lookup: None,
+                }),
+            };
+            collectors.push(Collector {
+                key,
+                dialect,
+                target,
+                socket,
+                is_failing: false,
             });
-        used.collect()
+        }
+        collectors
     }
 
-    /// Sends the metrics of each interval, and at the end the last interval's metrics.
+    /// Sends the metrics of each interval, including the unfinished interval at shutdown.
     pub async fn run(mut self, telemetry: Arc<Telemetry>, shutdown: CancellationToken) {
         let mut intervals = telemetry.intervals();
-        let mut goes_on = true;
-        while goes_on {
-            goes_on = shutdown
+        let mut is_running = true;
+        while is_running {
+            is_running = shutdown
                 .run_until_cancelled(intervals.changed())
                 .await
                 .is_some();
-            if !goes_on {
-                // The telemetry ends the last interval early.
+            if !is_running {
+                // At shutdown, `Telemetry` ends the current interval early. Wait for that.
                 let _ = timeout(SEND_DELAY, intervals.changed()).await;
             }
             let lines = telemetry.lines(&self.dialect);
-            if goes_on {
+            if is_running {
                 shutdown.run_until_cancelled(sleep(SEND_DELAY)).await;
             }
             let packets = packets(&lines, PACKET_BYTES_MAX);
@@ -142,7 +143,7 @@ impl Collector {
                         if !is_out_of_buffers(&error) {
                             return Err(error);
                         }
-                        sleep(FULL_PAUSE).await;
+                        sleep(FULL_SOCKET_PAUSE).await;
                     }
                 }
             }
@@ -150,7 +151,8 @@ impl Collector {
                 send_to_one_of(&name.addresses().await?, packets).await?;
             }
             (Destination::Network(name), Socket::Stream(connection)) => {
-                // After an error or a timeout the next interval has a new connection.
+                // The connection is stored again only on success, so after an error or a timeout
+                // the next interval reconnects.
                 let mut stream = match connection.take().filter(is_open) {
                     Some(stream) => stream,
                     None => TcpStream::connect(name.addresses().await?.as_slice()).await?,
@@ -162,7 +164,7 @@ impl Collector {
         Ok(())
     }
 
-    /// Logs the first failure and its end.
+    /// Logs when sending starts to fail and when it recovers, but not the failures in between.
     fn report(&mut self, sent: io::Result<()>) {
         let collector = format!("telemetry.{}", self.key);
         match (sent, self.is_failing) {
@@ -195,7 +197,7 @@ async fn send_to_one_of(found: &[SocketAddr], packets: &[String]) -> io::Result<
 /// Sends datagrams from a new socket, so that a change of this machine's addresses does no harm.
 ///
 /// # Errors
-/// Also if nothing listens there: the system reports it at the next datagram.
+/// If sending fails, or the system reports afterwards that nothing listens on the port.
 async fn send_datagrams(to: SocketAddr, packets: &[String]) -> io::Result<()> {
     let any: SocketAddr = match to {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -210,31 +212,35 @@ async fn send_datagrams(to: SocketAddr, packets: &[String]) -> io::Result<()> {
     socket.take_error()?.map_or(Ok(()), Err)
 }
 
-/// How long to wait for the answer that nothing listens on the port. It comes at once from this
-/// machine, and from others within their distance.
+/// How long to wait for an ICMP error that says nothing listens on the port. The error arrives at
+/// once from this machine, and after one round trip from another.
 const REFUSAL_TIME_MAX: Duration = Duration::from_millis(100);
 
-/// Collectors send nothing, so there is something to read only if the other side has closed.
+/// Whether the collector still has the connection open. Collectors never send anything, so the
+/// stream is readable only if the other side has closed it.
 fn is_open(stream: &TcpStream) -> bool {
     matches!(stream.try_read(&mut [0; 64]), Err(error) if error.kind() == io::ErrorKind::WouldBlock)
 }
 
 /// A host with a port. Its addresses are looked up for each interval, since they may change.
 #[derive(Debug)]
-struct Name {
+struct HostPort {
     host: String,
     port: u16,
-    /// The last addresses, for times without a name server.
-    known: Option<Vec<SocketAddr>>,
+    /// The result of the last successful lookup, which is used while the name server is
+    /// unavailable.
+    last_addresses: Option<Vec<SocketAddr>>,
+    /// A lookup that has been started and has not delivered its result yet.
     lookup: Option<Lookup>,
 }
 
 type Lookup = oneshot::Receiver<io::Result<Vec<SocketAddr>>>;
 
-/// A lookup that takes longer goes on, and its answer counts for a later interval.
+/// How long to wait for a DNS lookup. A slower lookup continues, and a later interval uses its
+/// result.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(1);
 
-impl Name {
+impl HostPort {
     async fn addresses(&mut self) -> io::Result<Vec<SocketAddr>> {
         if let Ok(ip) = self.host.parse() {
             return Ok(vec![SocketAddr::new(ip, self.port)]);
@@ -254,18 +260,21 @@ impl Name {
             )),
         };
         match found {
-            Ok(addresses) => Ok(self.known.insert(addresses).clone()),
-            Err(error) => self.known.clone().ok_or(error),
+            Ok(addresses) => Ok(self.last_addresses.insert(addresses).clone()),
+            Err(error) => self.last_addresses.clone().ok_or(error),
         }
     }
 }
 
-/// Looks up a name on a thread of its own, which does not keep the agent from ending.
+/// Resolves a host name on its own thread, so that a slow lookup cannot keep the agent from
+/// exiting.
 fn look_up(host: String, port: u16) -> io::Result<Lookup> {
     let (answer, found) = oneshot::channel();
     spawn_thread("collector-name", move || {
-        let addresses = (host.as_str(), port).to_socket_addrs().map(Vec::from_iter);
-        // The receiver is gone if the agent ends.
+        let addresses = (host.as_str(), port)
+            .to_socket_addrs()
+            .map(Iterator::collect);
+        // Sending fails if the agent is shutting down and has dropped the receiver.
         let _ = answer.send(addresses);
     })?;
     Ok(found)

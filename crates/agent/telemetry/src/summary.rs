@@ -59,28 +59,25 @@ fn by_name(labels: &Labels) -> BTreeMap<String, String> {
         .collect_map()
 }
 
-/// One line for each series: its kind, its name with the values of its labels, its numbers.
+/// Renders one line per series, with its kind, its name followed by its label values, and its
+/// numbers.
 ///
 /// Source: Consul 2.1 documentation, "Agent telemetry", the sample of a dump.
 pub(super) fn dump(snapshot: &Snapshot, names: &Names, unix_s: u64) -> String {
     let time = go_time(interval_start(unix_s));
     let mut text = String::new();
-    let labelled = |name: String, labels: &Labels| {
-        labels
-            .iter()
-            .fold(name, |name, (_, value)| format!("{name}.{value}"))
-    };
     for gauge in &snapshot.gauges {
-        let name = labelled(names.dotted_gauge(gauge.name), &gauge.labels);
+        let name = with_label_values(names.dotted_gauge(gauge.name), &gauge.labels);
         let _ = writeln!(text, "[{time}][G] '{name}': {:.3}", gauge.value);
     }
     let counters = snapshot.counters.iter().map(|reading| ('C', reading));
-    for (kind, reading) in counters.chain(snapshot.samples.iter().map(|reading| ('S', reading))) {
+    let samples = snapshot.samples.iter().map(|reading| ('S', reading));
+    for (kind, reading) in counters.chain(samples) {
         let interval = &reading.interval;
         if interval.count == 0 {
             continue;
         }
-        let name = labelled(names.dotted(reading.name), &reading.labels);
+        let name = with_label_values(names.dotted(reading.name), &reading.labels);
         let _ = writeln!(
             text,
             "[{time}][{kind}] '{name}': Count: {} Min: {:.3} Mean: {:.3} Max: {:.3} Stddev: {:.3} \
@@ -96,13 +93,21 @@ pub(super) fn dump(snapshot: &Snapshot, names: &Names, unix_s: u64) -> String {
     text
 }
 
-/// The start of the interval that ended last.
+fn with_label_values(mut name: String, labels: &Labels) -> String {
+    for (_, value) in labels {
+        name.push('.');
+        name.push_str(value);
+    }
+    name
+}
+
+/// Returns the start of the last completed interval, in seconds since 1970.
 fn interval_start(unix_s: u64) -> u64 {
     let length = INTERVAL.as_secs();
     (unix_s / length * length).saturating_sub(length)
 }
 
-/// `2026-11-23 09:00:10 +0000 UTC`.
+/// Formats a time as Go prints it by default, such as `2026-11-23 09:00:10 +0000 UTC`.
 fn go_time(unix_s: u64) -> String {
     let time = GoTime::from_unix_secs(i64::try_from(unix_s).unwrap_or(i64::MAX)).to_string();
     let plain = time.trim_end_matches('Z').replace('T', " ");

@@ -8,7 +8,7 @@
 
 use granit_parser::{Options, ParseResult, StrInput};
 
-/// Yields the events of a YAML text, each with its position.
+/// Yields the events of a YAML document, each with its position.
 pub struct Parser<'a>(granit_parser::Parser<'a, StrInput<'a>>);
 
 impl<'a> Parser<'a> {

@@ -1,5 +1,5 @@
-//! Access to the machine: files, folders, the host's name and addresses. It is a trait so that
-//! tests can replace it; the rest of the crate is pure.
+//! Access to the machine: files, directories, the host's name and addresses. `Environment` is a
+//! trait so that tests can replace it; the rest of the crate is pure.
 
 mod interfaces;
 
@@ -17,29 +17,29 @@ pub use self::interfaces::{Interface, InterfaceAddress, InterfaceFlags};
 use super::value::FILE_BYTES_MAX;
 
 pub trait Environment {
-    /// The whole file.
+    /// Reads a whole file.
     ///
     /// # Errors
-    /// When it cannot be read, or is larger than a configuration may be.
+    /// When the file cannot be read, or is larger than `FILE_BYTES_MAX`.
     fn read_file(&self, path: &Path) -> io::Result<Vec<u8>>;
 
-    /// Whether reading the path ends by itself: it leads to a regular file, to `/dev/null`, or to
-    /// an open file of this process, as `<(...)` of a shell makes it.
+    /// Whether the path can be read without blocking forever. That holds for a regular file, for
+    /// `/dev/null`, and for an open descriptor of this process, such as a shell's `<(...)` creates.
     ///
     /// # Errors
     /// When there is nothing at the path.
     fn is_file(&self, path: &Path) -> io::Result<bool>;
 
-    /// Whether the path is a folder; symbolic links are followed.
+    /// Whether the path is a directory; symbolic links are followed.
     ///
     /// # Errors
     /// When there is nothing at the path.
     fn is_dir(&self, path: &Path) -> io::Result<bool>;
 
-    /// The names in a folder, in any order.
+    /// Returns the names in a directory, in any order.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// When the directory cannot be read.
     fn list_dir(&self, path: &Path) -> io::Result<Vec<OsString>>;
 
     /// # Errors
@@ -49,7 +49,7 @@ pub trait Environment {
     /// The addresses of the machine, in the order of its interfaces.
     fn addresses(&self) -> Vec<InterfaceAddress>;
 
-    /// The addresses of a host; none if it is not known.
+    /// Looks up the addresses of a host name. The list is empty if the name cannot be resolved.
     fn resolve(&self, host: &str) -> Vec<IpAddr>;
 }
 
@@ -72,10 +72,10 @@ impl Environment for Machine {
     }
 
     fn is_file(&self, path: &Path) -> io::Result<bool> {
-        let is_own = tribune_os::files::is_descriptor_path(path);
+        let is_descriptor = tribune_os::files::is_descriptor_path(path);
         let leads_to_null =
-            || fs::canonicalize(path).is_ok_and(|end| end == Path::new("/dev/null"));
-        Ok(fs::metadata(path)?.is_file() || is_own || leads_to_null())
+            || fs::canonicalize(path).is_ok_and(|target| target == Path::new("/dev/null"));
+        Ok(fs::metadata(path)?.is_file() || is_descriptor || leads_to_null())
     }
 
     fn is_dir(&self, path: &Path) -> io::Result<bool> {
@@ -105,19 +105,20 @@ impl Environment for Machine {
 
     fn resolve(&self, host: &str) -> Vec<IpAddr> {
         let host = host.to_owned();
-        let (sender, found) = channel();
-        // The system's resolver waits for a silent DNS server, for ten seconds or more.
+        let (sender, receiver) = channel();
+        // Resolve on another thread, because the system's resolver can block for ten seconds or
+        // more when a DNS server does not answer.
         std::thread::spawn(move || {
             let found = (host.as_str(), 0).to_socket_addrs();
             let found = found.map(|all| all.map(|address| address.ip()).collect());
-            // Nobody waits any more if it took long.
+            // Sending fails if the caller has already timed out, which is harmless.
             let _ = sender.send(found.unwrap_or_default());
         });
-        found.recv_timeout(RESOLVE_TIME_MAX).unwrap_or_default()
+        receiver.recv_timeout(RESOLVE_TIME_MAX).unwrap_or_default()
     }
 }
 
-/// A start does not wait longer for the addresses of a name.
+/// The longest time that resolving a host name may delay the agent's start.
 const RESOLVE_TIME_MAX: Duration = Duration::from_millis(200);
 
 #[cfg(test)]
@@ -144,7 +145,7 @@ pub mod testing {
         }
     }
 
-    /// As the system reports it.
+    /// Returns the error that the operating system reports for a missing file.
     fn missing() -> io::Error {
         io::Error::from_raw_os_error(tribune_os::posix::Errno::NOENT.raw_os_error())
     }
@@ -198,7 +199,7 @@ pub mod testing {
             self.addresses.clone()
         }
 
-        /// A name in front of an address, as in `10.1.2.3.example`, has that address.
+        /// Resolves a name such as `10.1.2.3.example` to the address at its start.
         fn resolve(&self, host: &str) -> Vec<IpAddr> {
             host.strip_suffix(".example")
                 .and_then(|ip| ip.parse().ok())

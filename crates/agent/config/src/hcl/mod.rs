@@ -1,13 +1,13 @@
 //! Parses HCL, version 1, to the generic tree: the language of most configuration files
 //! (two attributes on a line, quoted keys, repeated and labelled blocks, heredocs). Not HCL 2: no
-//! expressions; `${...}` stays as it is written. A string that opens with a brace is read as JSON.
+//! expressions; `${...}` stays as it is written. Input that starts with a brace is read as JSON.
 //! Invariant: never panics and never recurses deeper than DEPTH_MAX.
 
 use super::json;
 use super::value::{Cursor, DEPTH_MAX, Data, Member, Position, SyntaxError, Value, unescape};
 use crate::error::shortened;
 
-/// An error shows only so much of a value without quotes: it may be a secret.
+/// An error quotes at most this many characters of an unquoted value, because it may be a secret.
 const SHOWN_CHARS_MAX: usize = 20;
 
 /// Parses one document to an object.
@@ -29,18 +29,20 @@ pub fn parse(text: &str) -> Result<Value, SyntaxError> {
     })
 }
 
-/// The errors for a value without quotes show it, and these keys hold secrets.
+/// Replaces an error that quotes an unquoted value if one of `keys` holds a secret.
 fn without_secret(keys: &[(String, Position)], error: SyntaxError) -> SyntaxError {
-    let is_secret = |(key, _): &(String, _)| {
-        ["token", "tokens", "encrypt"]
-            .iter()
-            .any(|end| key.to_lowercase().ends_with(end))
-    };
-    if error.shows_value && keys.iter().any(is_secret) {
+    if error.shows_value && keys.iter().any(|(key, _)| is_secret_key(key)) {
         error.position.error("a secret needs double quotes")
     } else {
         error
     }
+}
+
+fn is_secret_key(key: &str) -> bool {
+    let key = key.to_lowercase();
+    ["token", "tokens", "encrypt"]
+        .iter()
+        .any(|suffix| key.ends_with(suffix))
 }
 
 struct Parser<'a> {
@@ -48,7 +50,8 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    /// The attributes and blocks up to the closing brace, or up to the end when at the root.
+    /// Parses attributes and blocks up to the closing brace, or to the end of the input at the
+    /// root.
     fn members(&mut self, depth: usize, at_root: bool) -> Result<Vec<Member>, SyntaxError> {
         if depth > DEPTH_MAX {
             return Err(self.cursor.error(format!("nested deeper than {DEPTH_MAX}")));
@@ -115,7 +118,7 @@ impl Parser<'_> {
             "key '{}' expected start of object ('{{') or assignment ('=')",
             words.join(" ")
         ));
-        // Consul counts the end of a last line that has no newline as a column of its own.
+        // Match Consul, which reports one column further if the file ends without a newline.
         if self.cursor.peek().is_none() && error.position.column > 1 {
             error.position.column += 1;
         }
@@ -183,7 +186,7 @@ impl Parser<'_> {
         }
     }
 
-    /// The next character as errors show it.
+    /// Describes the next character for an error message.
     fn found(&self) -> String {
         self.cursor
             .peek()
@@ -194,7 +197,7 @@ impl Parser<'_> {
         self.cursor.take_while(is_word_part).to_owned()
     }
 
-    /// A quoted string. Between `${` and its brace nothing is an escape and quotes do not end it.
+    /// Parses a quoted string. Inside `${...}`, backslashes and quotes have no special meaning.
     fn string(&mut self) -> Result<String, SyntaxError> {
         self.cursor.advance();
         let mut text = String::new();
@@ -231,18 +234,18 @@ impl Parser<'_> {
     fn escape(&mut self) -> Result<char, SyntaxError> {
         let illegal = self.cursor.error("illegal char escape");
         if let Some('0'..='7') = self.cursor.peek() {
-            return self.coded(8, 3).ok_or(illegal);
+            return self.numeric_escape(8, 3).ok_or(illegal);
         }
         let character = match self.cursor.advance() {
-            Some('x') => self.coded(16, 2),
-            Some('u') => self.coded(16, 4),
-            Some('U') => self.coded(16, 8),
+            Some('x') => self.numeric_escape(16, 2),
+            Some('u') => self.numeric_escape(16, 4),
+            Some('U') => self.numeric_escape(16, 8),
             other => other.and_then(unescape).map(char::from),
         };
         character.ok_or(illegal)
     }
 
-    fn coded(&mut self, radix: u32, digits: usize) -> Option<char> {
+    fn numeric_escape(&mut self, radix: u32, digits: usize) -> Option<char> {
         let mut code = 0u32;
         for _ in 0..digits {
             let digit = self.cursor.peek()?.to_digit(radix)?;
@@ -267,7 +270,8 @@ impl Parser<'_> {
         loop {
             let line = self.cursor.take_while(|c| c != '\n');
             if line.trim() == anchor {
-                // The line end stays: it separates this attribute from the next one.
+                // The newline after the anchor is not consumed: it separates this attribute from
+                // the next.
                 let shared = if indented {
                     shared_indentation(&lines, line)
                 } else {
@@ -291,29 +295,30 @@ impl Parser<'_> {
             .to_owned();
         let digits = text.strip_prefix('-').unwrap_or(&text).to_ascii_lowercase();
         let sign = if text.starts_with('-') { "-" } else { "" };
-        let based = |digits: &str, radix| {
-            i64::from_str_radix(&format!("{sign}{digits}"), radix)
-                .ok()
-                .map(Data::Int)
-        };
         let all_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
         let number = match digits.strip_prefix("0x") {
-            Some(hex) if hex.starts_with(|c: char| c.is_ascii_hexdigit()) => based(hex, 16),
+            Some(hex) if hex.starts_with(|c: char| c.is_ascii_hexdigit()) => integer(sign, hex, 16),
             Some(_) => None,
-            None if digits.starts_with('0') && digits.len() > 1 && all_digits => based(&digits, 8),
+            None if digits.starts_with('0') && digits.len() > 1 && all_digits => {
+                integer(sign, &digits, 8)
+            }
             None if digits.starts_with(|c: char| c.is_ascii_digit()) => {
                 text.make_ascii_lowercase();
-                // Whole numbers that do not fit become floats.
-                let whole = text.parse().ok().filter(|_| all_digits).map(Data::Int);
-                let float = || text.parse().ok().filter(|number: &f64| number.is_finite());
-                whole.or_else(|| float().map(Data::Float))
+                if all_digits && let Ok(integer) = text.parse() {
+                    Some(Data::Int(integer))
+                } else {
+                    // An integer that does not fit in an `i64` becomes a float too.
+                    text.parse()
+                        .ok()
+                        .filter(|number: &f64| number.is_finite())
+                        .map(Data::Float)
+                }
             }
             None => None,
         };
-        let message = || format!("illegal number {:?}", shortened(text, SHOWN_CHARS_MAX));
         number.ok_or_else(|| SyntaxError {
             position,
-            message: message(),
+            message: format!("illegal number {:?}", shortened(text, SHOWN_CHARS_MAX)),
             shows_value: true,
         })
     }
@@ -338,7 +343,13 @@ impl Parser<'_> {
     }
 }
 
-/// `a "b" { .. }` is the member `a` with an object whose member is `b`.
+fn integer(sign: &str, digits: &str, radix: u32) -> Option<Data> {
+    i64::from_str_radix(&format!("{sign}{digits}"), radix)
+        .ok()
+        .map(Data::Int)
+}
+
+/// Turns the labels of a block into nested objects: `a "b" { .. }` becomes `a { b { .. } }`.
 fn nest(mut keys: Vec<(String, Position)>, mut value: Value) -> Member {
     while keys.len() > 1
         && let Some((key, position)) = keys.pop()
@@ -358,20 +369,22 @@ fn nest(mut keys: Vec<(String, Position)>, mut value: Value) -> Member {
     }
 }
 
+/// Returns the smallest indentation, in bytes, among a heredoc's lines and its closing line.
 fn shared_indentation(lines: &[&str], closing: &str) -> usize {
-    lines
-        .iter()
-        .filter(|line| !line.trim().is_empty())
-        .chain([&closing])
-        .map(|line| line.len() - line.trim_start_matches([' ', '\t']).len())
-        .chain(
-            lines
-                .iter()
-                .filter(|line| line.trim().is_empty())
-                .map(|line| line.len()),
-        )
-        .min()
-        .unwrap_or(0)
+    let mut shared = indentation(closing);
+    for line in lines {
+        let width = if line.trim().is_empty() {
+            line.len()
+        } else {
+            indentation(line)
+        };
+        shared = shared.min(width);
+    }
+    shared
+}
+
+fn indentation(line: &str) -> usize {
+    line.len() - line.trim_start_matches([' ', '\t']).len()
 }
 
 fn is_word_start(c: char) -> bool {

@@ -1,92 +1,118 @@
-//! Finds the advertised address of each family, and warns of one at which no port is open.
+//! Finds the advertised address of each IP family, and warns if the agent does not listen on one.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use super::{Host, NetworkConfig, Reader};
 use crate::environment::InterfaceAddress;
 use crate::error::Findings;
 
-/// Each tag has its own setting, else the main address if that fits. Other datacenters get the
-/// local address of a family for which they have none.
+/// Returns the advertised addresses under the tags `lan_ipv4`, `wan_ipv6` and so on.
+///
+/// Each tag takes its own setting, or else the main advertise address if that is in the right
+/// family. If there is no separate WAN address in a family, other datacenters get the LAN address.
 pub(super) fn by_family(
     reader: &mut Reader<'_>,
     host: Host,
-    (lan, wan): (IpAddr, IpAddr),
+    lan: IpAddr,
+    wan: IpAddr,
 ) -> BTreeMap<String, IpAddr> {
     let mut tagged = BTreeMap::new();
     for (family, is_ipv6) in [("ipv4", false), ("ipv6", true)] {
-        let fits = |address: &IpAddr| address.is_ipv6() == is_ipv6 && !address.is_unspecified();
-        let mut setting = |key: String| {
-            // A new reader lists the machine's interfaces, which takes time.
-            if reader.settings.get::<String>(&key).trim().is_empty() {
-                return None;
-            }
-            // Nothing depends on these addresses, so a mistake does not stop the agent.
-            let found = Reader::new(reader.settings, host, &mut Findings::default()).one(&key);
-            let found = found.filter(fits);
-            if found.is_none() {
-                reader.findings.warn(format!(
-                    "{key} is ignored: it is not one address of its family"
-                ));
-            }
-            found
-        };
-        let local = setting(format!("advertise_addr_{family}"));
-        let remote = setting(format!("advertise_addr_wan_{family}"));
-        let remote = remote.or(Some(wan).filter(|wan| fits(wan) && *wan != lan));
-        let remote = remote.or(local).or(Some(wan).filter(fits));
-        let local = local.or(Some(lan).filter(fits));
-        tagged.extend(local.map(|address| (format!("lan_{family}"), address)));
-        tagged.extend(remote.map(|address| (format!("wan_{family}"), address)));
+        let lan_setting =
+            family_setting(reader, host, &format!("advertise_addr_{family}"), is_ipv6);
+        let wan_setting = family_setting(
+            reader,
+            host,
+            &format!("advertise_addr_wan_{family}"),
+            is_ipv6,
+        );
+        let main_lan = in_family(lan, is_ipv6);
+        let main_wan = in_family(wan, is_ipv6);
+        let separate_wan = main_wan.filter(|wan| *wan != lan);
+
+        if let Some(address) = lan_setting.or(main_lan) {
+            tagged.insert(format!("lan_{family}"), address);
+        }
+        if let Some(address) = wan_setting.or(separate_wan).or(lan_setting).or(main_wan) {
+            tagged.insert(format!("wan_{family}"), address);
+        }
     }
     tagged
 }
 
-/// A warning for each advertised address whose ports other agents will find closed. One of another
-/// machine may be translated to that of the agent, so it counts as open if it has the same family.
-pub(super) fn closed(
+/// Reads a key such as `advertise_addr_ipv6`, and warns unless it is one address of that family.
+fn family_setting(reader: &mut Reader<'_>, host: Host, key: &str, is_ipv6: bool) -> Option<IpAddr> {
+    // Return early for an unset key, because creating a `Reader` lists the interfaces, which is
+    // slow.
+    if reader.settings.get::<String>(key).trim().is_empty() {
+        return None;
+    }
+    // Discard the findings: nothing depends on these addresses, so a mistake must not stop the
+    // agent.
+    let found = Reader::new(reader.settings, host, &mut Findings::default()).one(key);
+    let found = found.and_then(|address| in_family(address, is_ipv6));
+    if found.is_none() {
+        reader.findings.warn(format!(
+            "{key} is ignored: it is not one address of its family"
+        ));
+    }
+    found
+}
+
+/// Returns the address if it belongs to the given IP family and is not the wildcard address.
+fn in_family(address: IpAddr, is_ipv6: bool) -> Option<IpAddr> {
+    let is_usable = address.is_ipv6() == is_ipv6 && !address.is_unspecified();
+    is_usable.then_some(address)
+}
+
+/// Returns a warning for each advertised address at which other agents will find no open port.
+pub(super) fn closed_port_warnings(
     network: &NetworkConfig,
     is_server: bool,
     interfaces: &[InterfaceAddress],
 ) -> Vec<String> {
-    let own: Vec<_> = interfaces
+    let local_ips: Vec<_> = interfaces
         .iter()
         .map(|interface| interface.address)
         .collect();
-    let server = Some(network.server).filter(|_| is_server);
-    let mut advertised = vec![(
-        "advertise_addr",
-        network.advertise,
-        [network.serf_lan, server],
-    )];
+    let server = is_server.then_some(network.server);
+    let mut advertised = vec![("advertise_addr", network.advertise, network.serf_lan)];
     if is_server && network.serf_wan.is_some() && network.advertise_wan != network.advertise {
         advertised.push((
             "advertise_addr_wan",
             network.advertise_wan,
-            [network.serf_wan, server],
+            network.serf_wan,
         ));
     }
-    let warning = |(key, address, listeners): (&str, IpAddr, [Option<SocketAddr>; 2])| {
-        let mut listeners = listeners.into_iter().flatten();
-        let listener = listeners.find(|listener| !is_open(address, listener.ip(), &own))?;
+
+    let mut warnings = Vec::new();
+    for (key, address, gossip) in advertised {
+        let mut listeners = gossip.into_iter().chain(server);
+        let closed = listeners.find(|listener| !is_open(address, listener.ip(), &local_ips));
+        let Some(listener) = closed else {
+            continue;
+        };
         let remedy = if listener.ip().is_unspecified() {
             "this machine has no IPv6 address".to_owned()
         } else {
             format!("the agent listens at {listener} only. Set bind_addr to 0.0.0.0")
         };
-        Some(format!(
+        warnings.push(format!(
             "{key} is {address}, where other agents will find no open port: {remedy}"
-        ))
-    };
-    advertised.into_iter().filter_map(warning).collect()
+        ));
+    }
+    warnings
 }
 
-fn is_open(advertised: IpAddr, listener: IpAddr, own: &[IpAddr]) -> bool {
+/// Whether traffic to the advertised address can reach the listener. An address that is not on this
+/// machine may be forwarded by NAT, so it counts as open if it is in the listener's IP family.
+fn is_open(advertised: IpAddr, listener: IpAddr, local_ips: &[IpAddr]) -> bool {
     if listener.is_unspecified() {
-        return advertised.is_ipv4() || own.iter().any(IpAddr::is_ipv6);
+        return advertised.is_ipv4() || local_ips.iter().any(IpAddr::is_ipv6);
     }
-    let is_translated = advertised.is_ipv4() == listener.is_ipv4() && !own.contains(&advertised);
+    let is_translated =
+        advertised.is_ipv4() == listener.is_ipv4() && !local_ips.contains(&advertised);
     advertised == listener || is_translated
 }
 

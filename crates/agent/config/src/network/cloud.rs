@@ -12,7 +12,7 @@ use tribune_api::flags::parse_bool;
 
 use crate::templates::go_string;
 
-/// Each provider with its keys. The value of a key with a `!` is secret.
+/// Each provider's name and the keys that it accepts. A `!` marks a key whose value is secret.
 const PROVIDERS: [(&str, Provider, &str); 4] = [
     (
         "aws",
@@ -38,7 +38,7 @@ const PROVIDERS: [(&str, Provider, &str); 4] = [
     ),
 ];
 
-/// The values of two keys of AWS. As in Consul, any other value stands for the first.
+/// The AWS keys that have a fixed set of values. As in Consul, any other value means the first one.
 const AWS_CHOICES: [(&str, &[&str]); 2] = [
     ("addr_type", &["private_v4", "public_v4", "public_v6"]),
     ("service", &["ec2", "ecs"]),
@@ -72,36 +72,40 @@ pub enum CloudJoinError {
     Choice(&'static str, &'static [&'static str]),
 }
 
+/// A parsed and validated cloud auto-join entry.
 pub struct CloudJoin {
     pub provider: Provider,
+    /// The keys that the provider accepts, in the form that `PROVIDERS` lists them.
     keys: &'static str,
     values: BTreeMap<String, String>,
 }
 
 impl CloudJoin {
-    /// False for an address or a name.
-    pub fn is_meant(entry: &str) -> bool {
+    /// Whether an entry of `retry_join` is a cloud auto-join entry rather than an address or host
+    /// name.
+    pub fn is_cloud_entry(entry: &str) -> bool {
         entry.contains('=')
     }
 
     /// # Errors
-    /// If the entry is malformed or incomplete, or names another provider.
+    /// If the entry is malformed or incomplete, or its provider is not supported.
     pub fn parse(entry: &str) -> Result<CloudJoin, CloudJoinError> {
         let values = pairs(entry)?;
         let name = values
             .get("provider")
             .ok_or(CloudJoinError::Missing("a provider"))?;
-        let unsupported = || {
-            CloudJoinError::Unsupported(
-                name.chars()
-                    .take_while(char::is_ascii_alphanumeric)
-                    .collect(),
-            )
-        };
-        let (_, provider, keys) = PROVIDERS
+        let known = PROVIDERS
             .into_iter()
-            .find(|it| it.0 == name)
-            .ok_or_else(unsupported)?;
+            .find(|(known_name, ..)| known_name == name);
+        let Some((_, provider, keys)) = known else {
+            // Quote only the first word, since the rest of a malformed value may be a secret.
+            let first_word = name
+                .chars()
+                .take_while(char::is_ascii_alphanumeric)
+                .collect();
+            return Err(CloudJoinError::Unsupported(first_word));
+        };
+
         let join = CloudJoin {
             provider,
             keys,
@@ -111,37 +115,40 @@ impl CloudJoin {
         Ok(join)
     }
 
-    /// Any entry of `retry_join`, without its secrets.
+    /// Formats any entry of `retry_join` for display, with its secrets hidden.
     pub fn shown(entry: &str) -> String {
+        if !CloudJoin::is_cloud_entry(entry) {
+            return entry.to_owned();
+        }
         match CloudJoin::parse(entry) {
-            _ if !CloudJoin::is_meant(entry) => entry.to_owned(),
             Ok(join) => join.to_string(),
             Err(_) => "hidden".to_owned(),
         }
     }
 
-    /// None if it is missing or empty.
+    /// Returns the value of a key, or `None` if the key is missing or its value is empty.
     pub fn value(&self, key: &str) -> Option<&str> {
         self.values
             .get(key)
             .map(String::as_str)
-            .filter(|it| !it.is_empty())
+            .filter(|value| !value.is_empty())
     }
 
     pub fn is_true(&self, key: &str) -> bool {
         self.value(key).and_then(parse_bool) == Some(true)
     }
 
-    /// Matches the whole name of each zone to search.
+    /// Compiles `zone_pattern` to a regular expression that must match a zone's whole name.
     ///
     /// # Errors
-    /// If it is not a regular expression.
+    /// If the pattern is not a valid regular expression.
     pub fn zone_pattern(&self) -> Result<Regex, CloudJoinError> {
         let pattern = self.value("zone_pattern").unwrap_or(".*");
         Regex::new(&format!("^(?:{pattern})$")).map_err(|_| CloudJoinError::ZonePattern)
     }
 
-    /// The mistakes with which Consul still searches. Each completes "the entry ...".
+    /// Describes the mistakes in the entry that Consul tolerates too. Each string completes a
+    /// sentence whose subject is the entry, such as "has no tag_value".
     pub(crate) fn warnings(&self) -> Vec<String> {
         let unknown = |name| format!("has no key {name:?}, so it is ignored");
         let mut warnings: Vec<String> = self.unknown_keys().map(unknown).collect();
@@ -188,27 +195,28 @@ impl CloudJoin {
     }
 
     fn unknown_keys(&self) -> impl Iterator<Item = &str> {
-        let is_known = |key: &str| {
-            key == "provider"
-                || self
-                    .keys
-                    .split(' ')
-                    .any(|it| it.trim_start_matches('!') == key)
-        };
-        // A secret without its key may end with `=`.
-        let is_word = |key: &str| {
-            key.bytes()
-                .all(|it| it.is_ascii_lowercase() || b"_-".contains(&it))
-        };
         self.values
             .keys()
-            .filter(move |key| !is_known(key))
-            .map(move |key| if is_word(key) { key } else { "hidden" })
+            .filter(|key| !self.is_known_key(key))
+            .map(|key| key_to_show(key))
+    }
+
+    fn is_known_key(&self, key: &str) -> bool {
+        key == "provider"
+            || self
+                .keys
+                .split(' ')
+                .any(|marked| marked.trim_start_matches('!') == key)
     }
 
     fn check(&self) -> Result<(), CloudJoinError> {
-        // It would be shown as a part of that value.
-        for key in self.keys.split(' ').filter_map(|it| it.strip_prefix('!')) {
+        // Without a space in front of a secret key, the secret becomes part of the previous value,
+        // and would be printed with it.
+        for key in self
+            .keys
+            .split(' ')
+            .filter_map(|marked| marked.strip_prefix('!'))
+        {
             if self
                 .values
                 .values()
@@ -217,29 +225,7 @@ impl CloudJoin {
                 return Err(CloudJoinError::Missing("spaces between its keys"));
             }
         }
-        let has = |keys: &[&str]| self.has_all(keys);
-        // The value of a tag or a label may be empty.
-        let has_pair = |name, value| has(&[name]) && self.values.contains_key(value);
-        let has_label = has_pair("label_key", "label_value");
-        let (is_complete, needed) = match self.provider {
-            Provider::Aws => (has(&["tag_key"]), "tag_key and tag_value"),
-            Provider::Gce if !has_label && (has(&["label_key"]) || has(&["label_value"])) => {
-                (false, "both label_key and label_value, or neither")
-            }
-            Provider::Gce => (
-                has(&["tag_value"]) || has_label,
-                "tag_value, or label_key and label_value",
-            ),
-            Provider::Azure => (
-                if has(&["resource_group", "vm_scale_set"]) {
-                    !has(&["tag_name", "tag_value"])
-                } else {
-                    has_pair("tag_name", "tag_value")
-                },
-                "either tag_name and tag_value, or resource_group and vm_scale_set",
-            ),
-            Provider::Kubernetes => (true, ""),
-        };
+
         if self.provider == Provider::Kubernetes
             && self
                 .value("host_network")
@@ -250,15 +236,52 @@ impl CloudJoin {
         self.zone_pattern()?;
         if self
             .value("page_size")
-            .is_some_and(|it| !matches!(it.parse(), Ok(5..=1000_u16)))
+            .is_some_and(|size| !matches!(size.parse(), Ok(5..=1000_u16)))
         {
             return Err(CloudJoinError::PageSize);
         }
-        if is_complete {
-            Ok(())
-        } else {
-            Err(CloudJoinError::Missing(needed))
+        match self.missing_keys() {
+            Some(missing) => Err(CloudJoinError::Missing(missing)),
+            None => Ok(()),
         }
+    }
+
+    /// Describes the keys that the provider needs to select instances, if the entry lacks them.
+    fn missing_keys(&self) -> Option<&'static str> {
+        let has = |key: &str| self.value(key).is_some();
+        let (is_complete, needed) = match self.provider {
+            Provider::Aws => (has("tag_key"), "tag_key and tag_value"),
+            Provider::Gce => {
+                let has_label = self.has_pair("label_key", "label_value");
+                let has_label_part = has("label_key") || has("label_value");
+                if has_label_part && !has_label {
+                    return Some("both label_key and label_value, or neither");
+                }
+                (
+                    has("tag_value") || has_label,
+                    "tag_value, or label_key and label_value",
+                )
+            }
+            Provider::Azure => {
+                let has_one_selector = if self.has_all(&["resource_group", "vm_scale_set"]) {
+                    !self.has_all(&["tag_name", "tag_value"])
+                } else {
+                    self.has_pair("tag_name", "tag_value")
+                };
+                (
+                    has_one_selector,
+                    "either tag_name and tag_value, or resource_group and vm_scale_set",
+                )
+            }
+            Provider::Kubernetes => return None,
+        };
+        if is_complete { None } else { Some(needed) }
+    }
+
+    /// Whether the entry gives both the name and the value of a tag or label. The value may be
+    /// empty.
+    fn has_pair(&self, name_key: &str, value_key: &str) -> bool {
+        self.value(name_key).is_some() && self.values.contains_key(value_key)
     }
 }
 
@@ -283,6 +306,16 @@ impl fmt::Display for CloudJoin {
     }
 }
 
+/// Hides an unknown key unless it looks like an ordinary word. A secret that was written without
+/// its key may end with `=`, as base64 does, and is then parsed as a key itself.
+fn key_to_show(key: &str) -> &str {
+    let is_word = key
+        .bytes()
+        .all(|byte| byte.is_ascii_lowercase() || b"_-".contains(&byte));
+    if is_word { key } else { "hidden" }
+}
+
+/// Splits an entry into its `key=value` pairs.
 fn pairs(entry: &str) -> Result<BTreeMap<String, String>, CloudJoinError> {
     let mut all = BTreeMap::new();
     let mut rest = entry.trim();
@@ -290,11 +323,13 @@ fn pairs(entry: &str) -> Result<BTreeMap<String, String>, CloudJoinError> {
         let number = all.len() + 1;
         let (key, after) = word(rest, true).ok_or(CloudJoinError::OpenQuote(number))?;
         let is_spaced = !after.starts_with('=');
+        if key.is_empty() {
+            return Err(CloudJoinError::NotAPair(number));
+        }
         let after = after
             .trim_start()
             .strip_prefix('=')
-            .filter(|_| !key.is_empty());
-        let after = after.ok_or(CloudJoinError::NotAPair(number))?;
+            .ok_or(CloudJoinError::NotAPair(number))?;
         // In `a= b`, the value is `b`. In `a= b=c`, it is empty.
         let start = if is_spaced || !starts_with_key(after) {
             after.trim_start()
@@ -302,7 +337,8 @@ fn pairs(entry: &str) -> Result<BTreeMap<String, String>, CloudJoinError> {
             after
         };
         let (value, after) = word(start, false).ok_or(CloudJoinError::OpenQuote(number))?;
-        if all.insert(key, value).is_some() {
+        let previous = all.insert(key, value);
+        if previous.is_some() {
             return Err(CloudJoinError::Repeated(number));
         }
         rest = after.trim_start();
@@ -314,10 +350,11 @@ fn starts_with_key(text: &str) -> bool {
     word(text.trim_start(), true).is_some_and(|(_, after)| after.trim_start().starts_with('='))
 }
 
-/// The first word without its quotes, and what follows it. None if a quote stays open.
+/// Splits off the first word and removes its quotes. Returns `None` if a quote is not closed.
 fn word(text: &str, is_key: bool) -> Option<(String, &str)> {
     let Some(quoted) = text.strip_prefix('"') else {
-        let end = text.find(|it: char| it.is_whitespace() || is_key && it == '=');
+        let is_end_of_key = |symbol: char| is_key && symbol == '=';
+        let end = text.find(|symbol: char| symbol.is_whitespace() || is_end_of_key(symbol));
         return text
             .split_at_checked(end.unwrap_or(text.len()))
             .map(|(word, rest)| (word.to_owned(), rest));
@@ -331,7 +368,7 @@ fn word(text: &str, is_key: bool) -> Option<(String, &str)> {
     loop {
         match rest.next()? {
             '"' => return Some((word, rest.as_str())),
-            '\\' if rest.as_str().starts_with(['"', '\\']) => word.extend(rest.next()),
+            '\\' if rest.as_str().starts_with(['"', '\\']) => word.push(rest.next()?),
             other => word.push(other),
         }
     }

@@ -1,4 +1,4 @@
-//! Where a listener accepts connections, and when two listeners cannot both do so.
+//! The address at which a listener accepts connections, and when two such addresses collide.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -20,8 +20,8 @@ impl ListenAddress {
 
     pub(super) fn collides_with(&self, other: &ListenAddress) -> bool {
         match (self.tcp(), other.tcp()) {
-            (Some(own), Some(other)) => {
-                PortClaim::of_agent(own).collides_with(PortClaim::of_agent(other))
+            (Some(address), Some(other)) => {
+                PortClaim::of_agent(address).collides_with(PortClaim::of_agent(other))
             }
             _ => self == other,
         }
@@ -58,9 +58,14 @@ impl PortClaim {
     }
 
     fn covers(self, other: SocketAddr) -> bool {
-        let own = self.address;
-        let has_family = self.has_both_families || own.is_ipv6() == other.is_ipv6();
-        let has_ip = own.ip() == other.ip() || own.ip().is_unspecified() && has_family;
-        own.port() != 0 && own.port() == other.port() && has_ip
+        // Port 0 lets the system choose a free port, so it never collides.
+        if self.address.port() == 0 || self.address.port() != other.port() {
+            return false;
+        }
+        if self.address.ip() == other.ip() {
+            return true;
+        }
+        let covers_family = self.has_both_families || self.address.is_ipv6() == other.is_ipv6();
+        self.address.ip().is_unspecified() && covers_family
     }
 }

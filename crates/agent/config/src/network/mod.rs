@@ -27,7 +27,7 @@ pub struct NetworkConfig {
     pub client: Vec<IpAddr>,
     pub advertise: IpAddr,
     pub advertise_wan: IpAddr,
-    /// The addresses of the node in each family, by tags such as `lan_ipv6`.
+    /// The node's advertised address in each IP family, under tags such as `lan_ipv6`.
     pub by_family: BTreeMap<String, IpAddr>,
     pub dns: Vec<SocketAddr>,
     /// The DNS servers for other domains.
@@ -39,9 +39,9 @@ pub struct NetworkConfig {
     pub server: SocketAddr,
     pub serf_lan: Option<SocketAddr>,
     pub serf_wan: Option<SocketAddr>,
-    /// `0..=0` means none.
+    /// The ports that can be assigned to sidecars. `0..=0` disables the assignment.
     pub sidecar_ports: RangeInclusive<u16>,
-    /// `0..=0` means none.
+    /// The ports that can be assigned to exposed checks. `0..=0` disables the assignment.
     pub expose_ports: RangeInclusive<u16>,
     pub unix_sockets: UnixSockets,
 }
@@ -54,13 +54,13 @@ pub struct UnixSockets {
     pub mode: Option<u32>,
 }
 
-/// The machine that reads a configuration, which may be for another machine.
+/// The machine on which a configuration is read. With `validate`, the agent may run elsewhere.
 #[derive(Clone, Copy)]
 pub struct Host<'a> {
     pub environment: &'a dyn Environment,
     /// True if the agent runs on this machine.
     pub is_local: bool,
-    /// The addresses of the agent if it runs already. A reload keeps them.
+    /// The addresses of the agent if it is already running. A reload does not change them.
     pub running: Option<&'a NetworkConfig>,
 }
 
@@ -75,10 +75,11 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
     let advertise = match reader.advertised("advertise_addr", "Advertise", bind) {
         None if bind.is_unspecified() => {
             let (chosen, warning) = detected(bind, &reader.addresses);
-            reader
-                .findings
-                .warnings
-                .extend(warning.filter(|_| host.is_local));
+            if host.is_local
+                && let Some(warning) = warning
+            {
+                reader.findings.warnings.push(warning);
+            }
             chosen
         }
         given => given.unwrap_or(bind),
@@ -106,7 +107,7 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
         client,
         advertise,
         advertise_wan,
-        by_family: advertised::by_family(&mut reader, host, (advertise, advertise_wan)),
+        by_family: advertised::by_family(&mut reader, host, advertise, advertise_wan),
         dns,
         recursors,
         http,
@@ -125,10 +126,11 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
         unix_sockets: reader.unix_sockets(),
     };
     if reader.is_start {
-        let warnings = advertised::closed(&network, settings.get("server"), &reader.addresses);
+        let warnings =
+            advertised::closed_port_warnings(&network, settings.get("server"), &reader.addresses);
         reader.findings.warnings.extend(warnings);
     }
-    // Without some of the addresses, others could seem to collide.
+    // If a template found no address, its fallback could cause a collision that is not real.
     if !reader.lacks_address {
         refuse_shared(&network, settings.get("server"), findings);
     }
@@ -141,7 +143,7 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
     }
 }
 
-/// Replaces the templates in the lists of agents to join by the addresses that they find.
+/// Expands the address templates in `retry_join` and `retry_join_wan`.
 pub fn expand_joins(settings: &mut Settings, host: Host, findings: &mut Findings) {
     for key in ["retry_join", "retry_join_wan"] {
         let texts: Vec<String> = settings.get(key);
@@ -152,13 +154,14 @@ pub fn expand_joins(settings: &mut Settings, host: Host, findings: &mut Findings
     }
 }
 
+/// Reads addresses and ports from the settings, and reports their mistakes to `findings`.
 struct Reader<'a> {
     settings: &'a Settings,
     addresses: Vec<InterfaceAddress>,
     findings: &'a mut Findings,
-    /// True if the agent starts now, and needs all its addresses.
+    /// Whether the agent is starting, as opposed to reloading or validating its configuration.
     is_start: bool,
-    /// True if a template found no address, and that is not an error.
+    /// Whether a template found no address on a reload or in `validate`, where that only warns.
     lacks_address: bool,
 }
 
@@ -175,8 +178,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reports a template that finds no address. The interface may have one at the next start, or
-    /// on the machine that the configuration is for.
+    /// Reports a template that finds no address. This is an error only when the agent is starting:
+    /// on a reload or in `validate`, the address may exist at the next start or on the target
+    /// machine.
     fn missing(&mut self, reason: String) {
         if self.is_start {
             return self.findings.rule(reason);
@@ -191,18 +195,19 @@ impl<'a> Reader<'a> {
         self.expand(key, &text)
     }
 
-    /// The addresses of a string, with its templates expanded. A template that finds none is a
-    /// mistake, or its interface is missing: another address in its place would be a surprise.
+    /// Expands the templates in a string and splits it into addresses. A template that finds
+    /// nothing is reported, because silently using another address would surprise the operator.
     fn expand(&mut self, key: &str, text: &str) -> Vec<String> {
-        let words = self.found(key, text);
+        let words = self.try_expand(key, text);
         if words.as_ref().is_some_and(Vec::is_empty) && templates::is_template(text) {
             self.missing(self.finds_nothing(key, text));
         }
         words.unwrap_or_default()
     }
 
-    /// None if the template is not valid.
-    fn found(&mut self, key: &str, text: &str) -> Option<Vec<String>> {
+    /// Expands the templates in a string and splits it into addresses. Reports an invalid template
+    /// and returns `None` for it.
+    fn try_expand(&mut self, key: &str, text: &str) -> Option<Vec<String>> {
         let Expanded {
             text: expanded,
             lacks_word,
@@ -227,18 +232,18 @@ impl<'a> Reader<'a> {
         templates::finds_nothing(&format!("{key}: the template"), text, &self.addresses)
     }
 
-    /// The addresses of a list, each of whose texts may find none or several.
+    /// Reads a list of addresses. Each template in the list may expand to any number of addresses.
     fn list(&mut self, key: &str) -> Vec<String> {
         let texts: Vec<String> = self.settings.get(key);
         let mut words = Vec::new();
-        let mut empty = Vec::new();
+        let mut empty_templates = Vec::new();
         for text in &texts {
             if !templates::is_template(text) {
                 words.push(text.trim().to_owned());
                 continue;
             }
             if text.contains("provider=") {
-                // The usual messages would quote its secrets.
+                // A cloud auto-join entry may contain secrets, which the usual errors would quote.
                 match templates::expand(text, &self.addresses) {
                     Ok(expanded) => words.push(expanded.text),
                     Err(_) => self
@@ -247,23 +252,28 @@ impl<'a> Reader<'a> {
                 }
                 continue;
             }
-            let Some(found) = self.found(key, text) else {
+            let Some(found) = self.try_expand(key, text) else {
                 return Vec::new();
             };
             if found.is_empty() {
-                empty.push(self.finds_nothing(key, text));
+                empty_templates.push(self.finds_nothing(key, text));
             }
             words.extend(found);
         }
+
+        // A template that finds nothing is only a warning as long as the list has another address.
         if words.is_empty() {
-            empty.into_iter().for_each(|reason| self.missing(reason))
+            for reason in empty_templates {
+                self.missing(reason);
+            }
         } else {
-            self.findings.warnings.extend(empty)
+            self.findings.warnings.extend(empty_templates);
         }
         words
     }
 
-    /// An empty address is not the same as none: the default is every address.
+    /// Reads `bind_addr`. An empty value is an error, because falling back to the default would
+    /// make the agent listen on every address.
     fn bind(&mut self) -> Option<IpAddr> {
         let text: String = self.settings.get("bind_addr");
         if text.trim().is_empty() {
@@ -301,7 +311,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The address under a key, or under its variant for the family of another address.
+    /// Reads an advertise address from `key`, or else from `<key>_ipv4` or `<key>_ipv6`, whichever
+    /// matches the IP family of `family_of`.
     fn advertised(&mut self, key: &str, name: &str, family_of: IpAddr) -> Option<IpAddr> {
         let family = if family_of.is_ipv6() { "ipv6" } else { "ipv4" };
         let address = self
@@ -314,23 +325,24 @@ impl<'a> Reader<'a> {
         address
     }
 
-    /// The addresses of a protocol: its own, or else those for clients.
+    /// Returns the listen addresses of a protocol: `addresses.<protocol>`, or else `client_addr`.
     fn listeners(&mut self, protocol: &str, client: &[IpAddr]) -> Vec<ListenAddress> {
         let port = self.port(&format!("ports.{protocol}"));
         let key = format!("addresses.{protocol}");
         let words = self.words(&key);
         if words.is_empty() {
-            let tcp = |port| client.iter().map(move |ip| SocketAddr::new(*ip, port));
-            return port
-                .into_iter()
-                .flat_map(tcp)
-                .map(ListenAddress::Tcp)
+            let Some(port) = port else {
+                return Vec::new();
+            };
+            return client
+                .iter()
+                .map(|ip| ListenAddress::Tcp(SocketAddr::new(*ip, port)))
                 .collect();
         }
         let mut listeners = Vec::new();
         for word in &words {
             if let Some(path) = word.strip_prefix("unix://") {
-                // A unix socket has no port, so no port can disable it.
+                // A unix socket is opened even if the protocol's port is disabled.
                 listeners.push(ListenAddress::Unix(PathBuf::from(path)));
             } else if let (Some(ip), Some(port)) = (self.ip(&key, word), port) {
                 listeners.push(ListenAddress::Tcp(SocketAddr::new(ip, port)));
@@ -352,14 +364,17 @@ impl<'a> Reader<'a> {
         addresses
     }
 
-    /// DNS servers: addresses with a port, or without one for 53.
+    /// Reads the upstream DNS servers. An address without a port gets port 53.
     fn recursors(&mut self, listeners: &[SocketAddr]) -> Vec<SocketAddr> {
-        let found = self.list("recursors");
-        let parsed = found.iter().filter_map(|word| {
-            let with_port = word.parse().ok();
-            with_port.or_else(|| Some(SocketAddr::new(self.ip("recursors", word)?, DNS_PORT)))
-        });
-        let recursors: Vec<SocketAddr> = parsed.collect();
+        let mut recursors: Vec<SocketAddr> = Vec::new();
+        for word in self.list("recursors") {
+            if let Ok(address) = word.parse() {
+                recursors.push(address);
+            } else if let Some(ip) = self.ip("recursors", &word) {
+                recursors.push(SocketAddr::new(ip, DNS_PORT));
+            }
+        }
+
         for recursor in &recursors {
             if recursor.ip().is_unspecified() {
                 self.findings
@@ -379,13 +394,18 @@ impl<'a> Reader<'a> {
 
     /// Whether packets to an address reach a listener of this agent.
     fn reaches(&self, address: SocketAddr, listener: SocketAddr) -> bool {
+        if address.port() != listener.port() {
+            return false;
+        }
         let ip = address.ip();
-        let is_own = ip.is_loopback() || self.addresses.iter().any(|local| local.address == ip);
-        address.port() == listener.port()
-            && (listener.ip() == ip || listener.ip().is_unspecified() && is_own)
+        if listener.ip() == ip {
+            return true;
+        }
+        let is_local = ip.is_loopback() || self.addresses.iter().any(|local| local.address == ip);
+        listener.ip().is_unspecified() && is_local
     }
 
-    /// None if the port is disabled.
+    /// Reads a port. Returns `None` if the port is disabled (-1 or 0) or invalid.
     fn port(&mut self, key: &str) -> Option<u16> {
         let is_default = !self.settings.is_set(key);
         let number: i64 = match key {
@@ -403,7 +423,7 @@ impl<'a> Reader<'a> {
         port
     }
 
-    /// This port cannot be disabled.
+    /// Reads `ports.server`, which, unlike the other ports, cannot be disabled.
     fn server_port(&mut self) -> u16 {
         if matches!(self.settings.get("ports.server"), -1_i64 | 0) {
             self.findings
@@ -435,23 +455,23 @@ impl<'a> Reader<'a> {
                 .value(format!("unix_sockets.mode: invalid mode: {mode}"));
         }
         let text = |key| Some(self.settings.get(key)).filter(|text: &String| !text.is_empty());
-        let [user, group] = ["unix_sockets.user", "unix_sockets.group"].map(text);
         UnixSockets {
-            user,
-            group,
+            user: text("unix_sockets.user"),
+            group: text("unix_sockets.group"),
             mode: bits,
         }
     }
 }
 
-/// The address of an agent that is bound to all addresses: a private IPv4 address of the machine,
-/// or a public IPv6 one. If there is none, any other address; if there is no other, the loopback.
+/// Chooses the address to advertise when the agent is bound to all addresses, with a warning if the
+/// choice is not obvious. A private IPv4 or a public IPv6 address is preferred, then any other
+/// reachable address, and finally the loopback address.
 fn detected(bind: IpAddr, addresses: &[InterfaceAddress]) -> (IpAddr, Option<String>) {
     let (kind, loopback): (_, IpAddr) = match bind {
         IpAddr::V4(_) => ("private IPv4", Ipv4Addr::LOCALHOST.into()),
         IpAddr::V6(_) => ("public IPv6", Ipv6Addr::LOCALHOST.into()),
     };
-    // The interface of the default route comes first, and what is down last.
+    // Prefer an interface that is up, and among those, one that has a default route.
     let mut addresses: Vec<&InterfaceAddress> = addresses.iter().collect();
     addresses.order_by_key(|address| {
         let interface = &address.interface;
@@ -478,11 +498,9 @@ fn detected(bind: IpAddr, addresses: &[InterfaceAddress]) -> (IpAddr, Option<Str
             format!("several {kind} addresses found: {}", several.join(", "))
         }
     };
-    let other = "set advertise_addr to change it";
-    (
-        chosen,
-        Some(format!("{reason}; the agent advertises {chosen}, {other}")),
-    )
+    let advice = "set advertise_addr to change it";
+    let warning = format!("{reason}; the agent advertises {chosen}, {advice}");
+    (chosen, Some(warning))
 }
 
 /// True for an address that is not routed on the internet: RFC 1918, carrier-grade NAT, unique
@@ -497,7 +515,7 @@ fn is_private(address: IpAddr) -> bool {
     }
 }
 
-/// The port of DNS servers.
+/// The standard DNS port, for a recursor that is given without one.
 const DNS_PORT: u16 = 53;
 
 /// Refuses two listeners with one address. Otherwise one of them, at random, would fail at the
@@ -517,23 +535,18 @@ fn refuse_shared(network: &NetworkConfig, server: bool, findings: &mut Findings)
     }
     if server {
         claims.push(("RPC", tcp(&network.server)));
-        claims.extend(
-            network
-                .serf_wan
-                .iter()
-                .map(|address| ("Serf WAN", tcp(address))),
-        );
+        if let Some(address) = &network.serf_wan {
+            claims.push(("Serf WAN", tcp(address)));
+        }
     }
-    claims.extend(
-        network
-            .serf_lan
-            .iter()
-            .map(|address| ("Serf LAN", tcp(address))),
-    );
-    for (at, (name, address)) in claims.iter().enumerate() {
+    if let Some(address) = &network.serf_lan {
+        claims.push(("Serf LAN", tcp(address)));
+    }
+
+    for (index, (name, address)) in claims.iter().enumerate() {
         let earlier = claims
             .iter()
-            .take(at)
+            .take(index)
             .find(|(_, other)| address.collides_with(other));
         if let Some((holder, _)) = earlier {
             findings.rule(format!(

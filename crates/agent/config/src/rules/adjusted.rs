@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::error::Findings;
 use crate::runtime::RuntimeConfig;
 
-/// The most records in an answer by UDP to a client without EDNS.
+/// The maximum number of records in a UDP response to a DNS client without EDNS.
 pub const UDP_ANSWERS_MAX: usize = 8;
 /// The shortest interval and timeout of keepalives on the gRPC ports.
 pub const KEEPALIVE_TIME_MIN: Duration = Duration::from_secs(1);

@@ -1,4 +1,5 @@
-//! The block `audit`. A mistake in it is an error: it would show only when the log is needed.
+//! Reads the `audit` block. Any mistake in it is an error rather than a warning, because it would
+//! otherwise go unnoticed until somebody needs the audit log.
 //!
 //! Source: Consul 2.1 documentation, "Log parameters".
 
@@ -13,8 +14,9 @@ use crate::settings::Settings;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuditConfig {
-    /// Empty if there is no audit log.
+    /// The files that the audit log is written to. Empty if the audit log is disabled.
     pub sinks: Vec<AuditSink>,
+    /// Whether all reads are logged too.
     pub has_reads: bool,
 }
 
@@ -23,9 +25,9 @@ pub struct AuditConfig {
 pub struct AuditSink {
     pub path: PathBuf,
     pub mode: u32,
-    /// True to refuse requests while their lines cannot be written.
+    /// Whether the agent refuses requests while it cannot write to this file.
     pub is_enforced: bool,
-    /// These three are as for the agent's log.
+    /// How often the file is rotated. The `rotate_` fields work as they do for the agent's own log.
     pub rotate_duration: Duration,
     pub rotate_bytes: u64,
     pub rotate_files_max: i64,
@@ -45,22 +47,24 @@ pub fn read(settings: &Settings, findings: &mut Findings) -> AuditConfig {
     if named.is_empty() {
         named.push(default);
     }
-    let data_dir = settings
-        .get::<Option<PathBuf>>("data_dir")
-        .filter(|_| !settings.is_dev());
+    // Dev mode does not use the data directory, so a sink has no default path there.
+    let data_dir: Option<PathBuf> = if settings.is_dev() {
+        None
+    } else {
+        settings.get("data_dir")
+    };
+    let default_path = data_dir.map(|dir| dir.join("audit/audit.json"));
+
     let mut sinks: Vec<AuditSink> = Vec::new();
     for (name, keys) in named {
-        match sink(
-            keys,
-            data_dir.as_ref().map(|dir| dir.join("audit/audit.json")),
-        ) {
+        match sink(keys, default_path.clone()) {
             Ok(sink) if sinks.iter().any(|other| other.path == sink.path) => {
                 findings.rule(format!("audit.sink {name:?}: another sink has its path"));
             }
             Ok(sink) => sinks.push(sink),
-            // Another file or a flag may set the data directory.
+            // The default path needs `data_dir`, which another file or a flag may still set.
             Err(SinkError::NoPath) if !settings.is_dev() => {}
-            Err(why) => findings.rule(format!("audit.sink {name:?}: {why}")),
+            Err(error) => findings.rule(format!("audit.sink {name:?}: {error}")),
         }
     }
     AuditConfig {

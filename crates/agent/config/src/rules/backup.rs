@@ -1,4 +1,5 @@
-//! The rules of the block `backup`. A mistake in it would show only when a backup is needed.
+//! Validates the `backup` block. A mistake in it would otherwise go unnoticed until a backup is
+//! needed.
 
 use std::time::Duration;
 
@@ -12,8 +13,8 @@ const TIME_MIN: Duration = Duration::from_secs(1);
 pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings: &mut Findings) {
     let backup = &mut config.backup;
     let is_set = |name: &str| settings.is_set(&format!("backup.{name}"));
-    let keeps = is_set("keep") || is_set("keep_for");
-    let has_others = ["interval", "timeout", "directory", "command"]
+    let has_retention = is_set("keep") || is_set("keep_for");
+    let has_other_keys = ["interval", "timeout", "directory", "command"]
         .into_iter()
         .any(is_set);
     for key in ["backup.interval", "backup.keep_for"] {
@@ -27,12 +28,15 @@ pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings
     if backup.interval.is_zero() {
         return;
     }
-    match (backup.directory.is_some(), !backup.command.is_empty()) {
+
+    let has_directory = backup.directory.is_some();
+    let has_command = !backup.command.is_empty();
+    match (has_directory, has_command) {
         (true, true) => findings.rule("backup has a directory and a command: choose one"),
-        (false, true) if keeps => findings.rule(
+        (false, true) if has_retention => findings.rule(
             "backup.keep and backup.keep_for need a directory: a command deletes its own files",
         ),
-        (false, false) if keeps || has_others => {
+        (false, false) if has_retention || has_other_keys => {
             findings.rule("backup needs a directory or a command");
         }
         (true, _) | (_, true) if !config.role.server => {
@@ -45,6 +49,7 @@ pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings
     if backup.interval.min(backup.timeout) < TIME_MIN {
         findings.rule("backup.interval and backup.timeout must be at least 1s");
     }
+    // If only an age limit is given, the default limit on the number of backups does not apply.
     if is_set("keep_for") && !is_set("keep") {
         backup.keep = 0;
     }

@@ -11,16 +11,19 @@ use crate::runtime::{CaConfig, RuntimeConfig};
 use crate::settings::Settings;
 use crate::tls::{self, rpc_key};
 
+/// The default lifetimes of the built-in CA's certificates.
+///
 /// Source: Consul 2.1 documentation, "Built-in CA".
 const DEFAULTS: CaConfig = CaConfig {
     leaf_ttl: Duration::from_hours(72),
     root_ttl: Duration::from_hours(87_600),
     cluster_id: None,
 };
-/// An agent needs some time to renew its certificate.
+/// The shortest allowed lifetime of a certificate, since an agent needs time to renew its own.
 const TTL_MIN: Duration = Duration::from_secs(10);
 
-/// Files for Consul's other providers have any settings here, so a mistake is only a warning.
+/// Reads `connect.ca_config`. An unknown or invalid setting is only a warning, because a file
+/// written for one of Consul's other CA providers may contain anything there.
 pub fn lifetimes(settings: &Settings, findings: &mut Findings) -> CaConfig {
     let mut ca = DEFAULTS;
     let given: Map<_, _> = settings
@@ -32,11 +35,10 @@ pub fn lifetimes(settings: &Settings, findings: &mut Findings) -> CaConfig {
         let time = value
             .as_str()
             .and_then(|text| text.parse().ok())
-            .map(GoDuration::to_std);
-        match (
-            name.replace('_', "").to_lowercase().as_str(),
-            time.filter(|it| *it >= TTL_MIN),
-        ) {
+            .map(GoDuration::to_std)
+            .filter(|time| *time >= TTL_MIN);
+        let normalized_name = name.replace('_', "").to_lowercase();
+        match (normalized_name.as_str(), time) {
             ("leafcertttl", Some(time)) => ca.leaf_ttl = time,
             ("rootcertttl", Some(time)) => ca.root_ttl = time,
             ("clusterid", _) => match value.as_str().and_then(|text| text.parse().ok()) {
@@ -52,7 +54,8 @@ pub fn lifetimes(settings: &Settings, findings: &mut Findings) -> CaConfig {
             )),
         }
     }
-    // A root signs for half of its life.
+    // A root signs only during the first half of its lifetime, so a leaf certificate that lasts at
+    // most half as long never outlives its root.
     let leaf_ttl = ca.leaf_ttl.min(ca.root_ttl / 2);
     if leaf_ttl < ca.leaf_ttl && ca.leaf_ttl != DEFAULTS.leaf_ttl {
         findings.warn(format!(
@@ -64,7 +67,8 @@ pub fn lifetimes(settings: &Settings, findings: &mut Findings) -> CaConfig {
     CaConfig { leaf_ttl, ..ca }
 }
 
-/// An agent that needs no others may lack files. It then has no connections with them.
+/// Checks that the files for TLS between agents are configured. A missing file is only a warning if
+/// the agent can run alone (`needs_others` is false); it then does not connect to other agents.
 pub(super) fn between_agents(
     config: &RuntimeConfig,
     settings: &Settings,
@@ -76,31 +80,36 @@ pub(super) fn between_agents(
     let is_server = config.role.server;
     let files = &rpc.files;
     let has_ca = files.ca_file.is_some() || files.ca_path.is_some();
-    let has_own = files.cert_file.is_some();
-    let [incoming, outgoing, name] = [
-        "verify_incoming",
-        "verify_outgoing",
-        "verify_server_hostname",
-    ]
-    .map(|name| rpc_key(settings, name));
+    let has_certificate = files.cert_file.is_some();
+    let incoming = rpc_key(settings, "verify_incoming");
+    let outgoing = rpc_key(settings, "verify_outgoing");
+    let hostname = rpc_key(settings, "verify_server_hostname");
+
+    // Each entry is a setting, the files that it requires, and whether this agent lacks those
+    // files.
     let ca = "ca_file or ca_path";
-    let own = "cert_file and key_file";
-    let needs = [
+    let certificate = "cert_file and key_file";
+    let server_lacks_certificate = is_server && !has_certificate;
+    let requirements = [
         (incoming.as_str(), ca, is_server && !has_ca),
-        (&incoming, own, is_server && !has_own),
+        (&incoming, certificate, server_lacks_certificate),
         (&outgoing, ca, !has_ca),
-        (&name, ca, !has_ca),
-        (&outgoing, own, is_server && !has_own),
-        (&name, own, is_server && !has_own),
+        (&hostname, ca, !has_ca),
+        (&outgoing, certificate, server_lacks_certificate),
+        (&hostname, certificate, server_lacks_certificate),
         ("auto_encrypt.tls", ca, !is_server && !has_ca),
-        ("auto_encrypt.allow_tls", own, is_server && !has_own),
+        (
+            "auto_encrypt.allow_tls",
+            certificate,
+            server_lacks_certificate,
+        ),
     ];
-    if let Some((key, what, _)) = needs
+    let unmet = requirements
         .iter()
-        .find(|(key, _, lacks)| *lacks && settings.get(key))
-    {
+        .find(|(key, _, is_missing)| *is_missing && settings.get(key));
+    if let Some((key, required, _)) = unmet {
         let text = format!(
-            "{} needs {what}, in tls.internal_rpc or in tls.defaults",
+            "{} needs {required}, in tls.internal_rpc or in tls.defaults",
             settings.origin(key)
         );
         if needs_others {
@@ -109,6 +118,7 @@ pub(super) fn between_agents(
             findings.warn(format!("{text}: until then, this agent works alone"))
         }
     }
+
     if rpc.is_required(is_server)
         && let Err(error) = tls::provider(files, "internal_rpc")
     {
@@ -127,11 +137,11 @@ pub(super) fn between_agents(
             findings.warn(format!("{key} has no effect on {role}"));
         }
     }
-    for text in security
-        .certificate_addresses
-        .iter()
-        .filter(|_| security.gets_certificate)
-    {
+
+    if !security.gets_certificate {
+        return;
+    }
+    for text in &security.certificate_addresses {
         if text.parse::<IpAddr>().is_err() {
             findings.rule(format!(
                 "auto_encrypt.ip_san: {text:?} is not an IP address"

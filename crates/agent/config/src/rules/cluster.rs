@@ -1,11 +1,12 @@
 //! Rules about the agent's cluster: bootstrap, data directory, and the agents to join.
 
-use std::cell::LazyCell;
+use std::cell::OnceCell;
 use std::net::IpAddr;
 
 use tribune_api::address::host_and_port;
 
 use super::certificates;
+use crate::environment::{Environment, InterfaceAddress};
 use crate::error::{ConfigError, Findings};
 use crate::network::cloud::CloudJoin;
 use crate::runtime::{Host, JoinConfig, NetworkConfig, RoleConfig, RuntimeConfig};
@@ -16,7 +17,9 @@ pub fn role(role: &mut RoleConfig, settings: &Settings, host: Host, findings: &m
     if role.is_keeper && role.server {
         findings.warn("keeper has no effect on a server: set it on client agents".to_owned());
     }
-    if let Some(dir) = role.data_dir.as_ref().filter(|_| settings.is_dev()) {
+    if settings.is_dev()
+        && let Some(dir) = &role.data_dir
+    {
         findings.warn(format!(
             "-dev keeps all data in memory and does not use data_dir {:?}; for a server that keeps \
              its data, replace -dev with -server -bootstrap-expect=1",
@@ -55,7 +58,8 @@ fn bootstrap(role: &RoleConfig, settings: &Settings, findings: &mut Findings) {
     let expect = role.bootstrap_expect;
     let dev = settings.is_dev();
     let is_client = !role.server && !settings.has_wrong_type("server");
-    // One expected server means the same as `bootstrap`, and a server of -dev is one.
+    // `bootstrap_expect = 1` means the same as `bootstrap`, so both dev mode and `bootstrap` allow
+    // it.
     if expect > 1 && dev {
         findings.rule("'bootstrap_expect > 0' not allowed in dev mode");
     } else if expect > 0 && is_client {
@@ -86,15 +90,16 @@ fn bootstrap(role: &RoleConfig, settings: &Settings, findings: &mut Findings) {
     }
 }
 
-/// True for a line among the warnings that describes a correct setting. `validate` prints it, as
-/// Consul does, but it asks nothing of the reader of a log.
+/// Whether a warning merely describes a correct setting. `validate` prints such a line, as Consul
+/// does, but the agent does not log it as a warning because the operator has nothing to fix.
 pub fn is_remark(warning: &str) -> bool {
     warning.starts_with(EXPECTING)
 }
 
 const EXPECTING: &str = "bootstrap_expect > 0: expecting";
 
-/// Refuses settings with which gossip would never pause, or take every node for failed.
+/// Refuses gossip settings of zero, with which gossip would never pause or every node would seem
+/// failed.
 pub fn gossip(join: &JoinConfig, findings: &mut Findings) {
     for (key, is_zero) in [
         ("lan.gossip_interval", join.gossip_interval.is_zero()),
@@ -116,8 +121,9 @@ pub fn gossip(join: &JoinConfig, findings: &mut Findings) {
     }
 }
 
-/// Warns if the agent is outside of its own networks: others with the same list ignore it.
-pub fn own_networks(config: &RuntimeConfig, host: Host, findings: &mut Findings) {
+/// Warns if the agent's own address is outside its allowed gossip networks, because other agents
+/// with the same list would ignore it.
+pub fn check_allowed_networks(config: &RuntimeConfig, host: Host, findings: &mut Findings) {
     let join = &config.join;
     let network = &config.network;
     for (key, networks, address, is_used) in [
@@ -147,7 +153,8 @@ pub fn own_networks(config: &RuntimeConfig, host: Host, findings: &mut Findings)
     }
 }
 
-/// Refuses what clusters cannot do yet. Other errors come first.
+/// Refuses configurations with which the agent could not take part in its cluster. These checks run
+/// only if no other error has been found.
 pub fn refuse_unsupported(
     config: &RuntimeConfig,
     settings: &Settings,
@@ -171,115 +178,168 @@ pub fn refuse_unsupported(
         );
     }
     if config.role.server {
-        // To find out, the names of `retry_join` may have to be looked up.
+        // Skip the search if other servers are expected anyway, because it may need DNS lookups.
         let other = if expect > 1 {
             None
         } else {
-            other_server(config, settings, host)
+            find_other_server(config, settings, host)
         };
-        let begins = [
-            ("bootstrap", config.role.bootstrap),
-            ("bootstrap_expect", expect == 1),
-        ];
-        let begins = begins
-            .into_iter()
-            .filter(|(_, is_set)| *is_set)
-            .map(|(key, _)| key);
-        let begins = begins.collect::<Vec<_>>().join(" and ");
-        if let Some(Other { target, .. }) = other.as_ref().filter(|_| !begins.is_empty()) {
+        let mut bootstrap_keys = Vec::new();
+        if config.role.bootstrap {
+            bootstrap_keys.push("bootstrap");
+        }
+        if expect == 1 {
+            bootstrap_keys.push("bootstrap_expect");
+        }
+        if !bootstrap_keys.is_empty()
+            && let Some(OtherServer { target, .. }) = &other
+        {
+            let keys = bootstrap_keys.join(" and ");
             findings.warn(format!(
                 "retry_join = {target:?}: this server starts a cluster of its own if it has no \
-                 data yet; to join one, remove {begins}"
+                 data yet; to join one, remove {keys}"
             ));
         }
+
         let is_single = config.dev || config.role.bootstrap || expect == 1;
-        // Another file, or a flag, may say how many there are.
         let has_other = other.is_some_and(|other| other.is_known);
-        let needs_others = has_other || expect > 1 || (host.is_local && !is_single);
+        // A server that does not bootstrap itself waits for others. `validate` cannot conclude
+        // that, because another file or a flag may still set `bootstrap_expect`.
+        let waits_for_others = host.is_local && !is_single;
+        let needs_others = has_other || expect > 1 || waits_for_others;
         certificates::between_agents(config, settings, needs_others, findings);
     }
 }
 
-/// An address to join that is not one of this server.
-struct Other {
+/// An entry of `retry_join` that does not refer to this server.
+struct OtherServer {
     target: String,
-    /// False for a name that has no address yet. The name server may start after this one.
+    /// False for a host name that does not resolve yet. The DNS server may start after this agent.
     is_known: bool,
 }
 
-/// The first address to join that is not one of this server.
-fn other_server(config: &RuntimeConfig, settings: &Settings, host: Host) -> Option<Other> {
-    let network = &config.network;
+/// Finds an entry of `retry_join` that refers to another machine. Entries that need no DNS lookup
+/// are tried first.
+fn find_other_server(
+    config: &RuntimeConfig,
+    settings: &Settings,
+    host: Host,
+) -> Option<OtherServer> {
     let environment = host.environment;
-    let addresses = LazyCell::new(|| environment.addresses());
-    let is_own_address = |address: IpAddr| {
-        address.is_loopback()
-            || address.is_unspecified()
-            || [network.bind, network.advertise, network.advertise_wan].contains(&address)
-            || addresses.iter().any(|local| local.address == address)
-    };
-    let first_label = |name: &str| name.split('.').next().unwrap_or(name).to_lowercase();
-    let own_names = [
-        config.node.name.clone(),
-        environment.hostname().unwrap_or_default(),
-    ];
-    let own_names = own_names.map(|name| first_label(&name));
-    // None if only its name server can tell.
-    let is_own = |target: &str| {
-        let (name, _) = split_port(target);
-        match name.parse() {
-            Ok(address) => Some(is_own_address(address)),
-            Err(_) if own_names.contains(&first_label(name)) => Some(true),
-            Err(_) => CloudJoin::is_meant(target).then_some(false),
-        }
+    let this_server = ThisServer {
+        network: &config.network,
+        environment,
+        names: [
+            first_label(&config.node.name),
+            first_label(&environment.hostname().unwrap_or_default()),
+        ],
+        interfaces: OnceCell::new(),
     };
     let targets: Vec<String> = settings.get("retry_join");
-    let other = targets.iter().find(|target| is_own(target) == Some(false));
-    let other = other.map(|target| Other {
-        target: CloudJoin::shown(target),
-        is_known: true,
-    });
-    let names = targets.iter().filter(|target| is_own(target).is_none());
-    let look_up = |target: &String| {
-        let found = environment.resolve(split_port(target).0);
-        let is_known = !found.is_empty();
-        let is_own = is_known && found.into_iter().all(is_own_address);
-        (!is_own).then(|| Other {
-            target: target.clone(),
-            is_known,
-        })
-    };
-    other.or_else(|| names.into_iter().find_map(look_up))
+
+    let mut host_names = Vec::new();
+    for target in &targets {
+        match this_server.is_target(target) {
+            Some(true) => {}
+            Some(false) => {
+                return Some(OtherServer {
+                    target: CloudJoin::shown(target),
+                    is_known: true,
+                });
+            }
+            None => host_names.push(target),
+        }
+    }
+
+    for target in host_names {
+        let (name, _) = split_port(target);
+        let addresses = environment.resolve(name);
+        let is_known = !addresses.is_empty();
+        let is_this_server = is_known
+            && addresses
+                .into_iter()
+                .all(|address| this_server.has_address(address));
+        if !is_this_server {
+            return Some(OtherServer {
+                target: target.clone(),
+                is_known,
+            });
+        }
+    }
+    None
 }
 
-/// Checks the entries that ask a cloud.
+/// The names and addresses by which `retry_join` may refer to this server.
+struct ThisServer<'a> {
+    network: &'a NetworkConfig,
+    environment: &'a dyn Environment,
+    /// The first labels of the node name and the host name, in lower case.
+    names: [String; 2],
+    /// The machine's addresses. They are listed only when needed, because that is slow.
+    interfaces: OnceCell<Vec<InterfaceAddress>>,
+}
+
+impl ThisServer<'_> {
+    /// Whether an entry of `retry_join` refers to this server. Returns `None` if only a DNS lookup
+    /// can tell.
+    fn is_target(&self, target: &str) -> Option<bool> {
+        let (name, _) = split_port(target);
+        match name.parse() {
+            Ok(address) => Some(self.has_address(address)),
+            Err(_) if self.names.contains(&first_label(name)) => Some(true),
+            Err(_) if CloudJoin::is_cloud_entry(target) => Some(false),
+            Err(_) => None,
+        }
+    }
+
+    fn has_address(&self, address: IpAddr) -> bool {
+        let configured = [
+            self.network.bind,
+            self.network.advertise,
+            self.network.advertise_wan,
+        ];
+        if address.is_loopback() || address.is_unspecified() || configured.contains(&address) {
+            return true;
+        }
+        let interfaces = self.interfaces.get_or_init(|| self.environment.addresses());
+        interfaces.iter().any(|local| local.address == address)
+    }
+}
+
+fn first_label(name: &str) -> String {
+    name.split('.').next().unwrap_or(name).to_lowercase()
+}
+
+/// Validates the cloud auto-join entries of `retry_join` and `retry_join_wan`.
 fn check_clouds(settings: &Settings, findings: &mut Findings) {
     for key in ["retry_join", "retry_join_wan"] {
         let entries: Vec<String> = settings.get(key);
-        for (number, entry) in (1..)
-            .zip(&entries)
-            .filter(|(_, it)| CloudJoin::is_meant(it))
-        {
+        for (number, entry) in (1..).zip(&entries) {
+            if !CloudJoin::is_cloud_entry(entry) {
+                continue;
+            }
             match CloudJoin::parse(entry) {
                 Ok(join) => {
                     for warning in join.warnings() {
                         findings.warn(format!("{key}: {join} {warning}"));
                     }
                 }
-                Err(why) => findings.rule(format!("{key}, entry {number}: {why}")),
+                Err(error) => findings.rule(format!("{key}, entry {number}: {error}")),
             }
         }
     }
 }
 
-/// The address of an agent to join, with a port. The default is that of this agent.
+/// Adds a port to the address of an agent to join. The default is this agent's own LAN gossip port.
 pub fn gossip_address(target: &str, network: &NetworkConfig) -> String {
-    if CloudJoin::is_meant(target) {
+    if CloudJoin::is_cloud_entry(target) {
         return target.to_owned();
     }
     let (host, port) = split_port(target);
-    let own_port = network.serf_lan.map_or(0, |address| address.port());
-    let port: u16 = port.and_then(|port| port.parse().ok()).unwrap_or(own_port);
+    let default_port = network.serf_lan.map_or(0, |address| address.port());
+    let port: u16 = port
+        .and_then(|port| port.parse().ok())
+        .unwrap_or(default_port);
     host_and_port(host, port)
 }
 

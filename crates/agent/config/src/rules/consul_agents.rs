@@ -1,4 +1,5 @@
-//! `serve_consul_agents`: it sets what Consul's agents need, and says what it leaves open.
+//! The rules of `serve_consul_agents`: they adjust the settings that Consul's agents need in order
+//! to join, and warn about the access that this leaves open.
 
 use crate::error::Findings;
 use crate::runtime::RuntimeConfig;
@@ -6,7 +7,8 @@ use crate::settings::Settings;
 
 pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings: &mut Findings) {
     let has_label = !config.join.serves_consul_agents && !config.join.label.is_empty();
-    if config.join.starts_in_standby && (has_label || !config.role.server) {
+    let supports_standby = config.role.server && !has_label;
+    if config.join.starts_in_standby && !supports_standby {
         findings.warn(
             "start_in_standby has no effect: it is for servers with serve_consul_agents or an \
              empty gossip_label",

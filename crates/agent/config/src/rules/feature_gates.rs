@@ -1,4 +1,4 @@
-//! Rules about `feature_gates.bootstrap`: the gates that a new cluster has set.
+//! Rules about `feature_gates.bootstrap`, the initial feature gates of a new cluster.
 //! Source: Consul 2.1 documentation, "Feature gates".
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use crate::settings::Settings;
 
 const KEY: &str = "feature_gates.bootstrap";
 
-/// The gates by name.
+/// Validates the configured feature gates, and returns whether each is enabled, by name.
 pub fn read(settings: &Settings, findings: &mut Findings) -> BTreeMap<String, bool> {
     let gates: BTreeMap<String, Json> = settings.get(KEY);
     let is_server = settings.is_dev() || settings.get("server");

@@ -1,4 +1,4 @@
-//! `hardened`: it turns on the settings that close an agent, and refuses those that open it.
+//! The `hardened` mode: it turns on the settings that secure an agent, and refuses insecure ones.
 
 use serde_json::{Value as Json, json};
 
@@ -7,7 +7,7 @@ use crate::runtime::{ListenAddress, RuntimeConfig};
 use crate::settings::Settings;
 use crate::tls::rpc_key;
 
-/// Sets the values that `hardened` stands for.
+/// Sets the values that `hardened` implies, and reports each setting that contradicts them.
 pub fn require(settings: &mut Settings, findings: &mut Findings) {
     if !settings.get::<bool>("hardened") {
         return;
@@ -22,11 +22,13 @@ pub fn require(settings: &mut Settings, findings: &mut Findings) {
         ("tls.internal_rpc.verify_outgoing", json!(true)),
         ("tls.internal_rpc.verify_server_hostname", json!(true)),
     ] {
-        let name = key.strip_prefix("tls.internal_rpc.");
-        // The default of `verify_incoming` may be meant for HTTPS.
-        let deciding = name
-            .filter(|name| *name == "verify_outgoing")
-            .map_or(key.to_owned(), |name| rpc_key(settings, name));
+        // `tls.defaults.verify_outgoing` counts as a choice for traffic between agents too.
+        // `tls.defaults.verify_incoming` does not, because it may be meant for HTTPS.
+        let deciding = if key == "tls.internal_rpc.verify_outgoing" {
+            rpc_key(settings, "verify_outgoing")
+        } else {
+            key.to_owned()
+        };
         if !settings.is_set(&deciding) {
             settings.set_from(key, value, origin.clone());
         } else if settings.get::<Json>(&deciding) != value {
@@ -46,7 +48,8 @@ pub fn require(settings: &mut Settings, findings: &mut Findings) {
     }
 }
 
-/// Refuses what no other value can close.
+/// Enforces the parts of `hardened` that no default can supply, such as the gossip key. Also
+/// removes the plain gRPC listeners that other hosts could reach.
 pub(super) fn complete(config: &mut RuntimeConfig, findings: &mut Findings) {
     if !config.security.is_hardened {
         return;
@@ -84,7 +87,8 @@ fn is_public(address: &ListenAddress) -> bool {
     matches!(address, ListenAddress::Tcp(address) if !address.ip().is_loopback())
 }
 
-/// What `hardened` would close, in a few words each. `has_gossip_key` includes saved keys.
+/// Lists, in a few words each, the insecure access that the agent allows and `hardened` would
+/// prevent. `has_gossip_key` is also true if the key comes from a saved keyring.
 pub fn open_parts(config: &RuntimeConfig, has_gossip_key: bool) -> Vec<&'static str> {
     let security = &config.security;
     let rpc = &config.rpc_tls;

@@ -1,4 +1,4 @@
-//! The prefixes of keys that servers copy from other datacenters.
+//! Validates `kv_replication`, the KV prefixes that servers copy from other datacenters.
 
 use tribune_state::copies::KEY_ORIGINS;
 
@@ -28,14 +28,16 @@ pub(super) fn complete(
             "kv_replication names several sources for {prefix:?}, and only the last one, \
              {last:?}, counts: remove the others"
         );
-        // A server that has run with such a file must still start.
+        // An agent only warns, so that a server that has already run with such a file still starts.
         if host.is_local {
             findings.warn(reason)
         } else {
             findings.rule(reason)
         }
     }
-    let mut outer = None::<&str>;
+
+    // The prefixes are sorted, so a nested prefix comes after the prefix that contains it.
+    let mut outer: Option<&str> = None;
     for (prefix, source) in sources {
         datacenter(&format!("kv_replication[{prefix:?}]"), source, findings);
         if !prefix.ends_with('/') || prefix.starts_with('/') {
@@ -46,7 +48,9 @@ pub(super) fn complete(
             findings.rule(format!(
                 "kv_replication: each datacenter has its own {KEY_ORIGINS:?}"
             ));
-        } else if let Some(outer) = outer.filter(|outer| prefix.starts_with(outer)) {
+        } else if let Some(outer) = outer
+            && prefix.starts_with(outer)
+        {
             findings.rule(format!(
                 "kv_replication: {prefix:?} is already a part of {outer:?}"
             ));
@@ -56,5 +60,6 @@ pub(super) fn complete(
     }
 }
 
-/// Each costs every server a blocking query, and a row in its report.
+/// The limit on replicated prefixes. Each prefix costs every server a blocking query and a row in
+/// its status report.
 const COPIED_PREFIXES_MAX: usize = 64;

@@ -1,5 +1,6 @@
 //! Reads `load_balancer` blocks, for an agent and for `tribune lb`.
-//! Invariant: a block without a setting of a front door yields a plain balancer.
+//! Invariant: a block yields a plain balancer unless it has a setting that only front doors
+//! support.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -27,7 +28,7 @@ pub enum BalancerConfig {
 #[derive(Clone, Debug, PartialEq)]
 pub struct FrontDoorConfig {
     pub settings: Arc<front_door::Settings>,
-    /// The policies, timeouts and limits, which all its listeners and backends share.
+    /// The policies, timeouts and limits that the front door's listeners and backends share.
     pub balancer: LoadBalancer,
 }
 
@@ -50,14 +51,18 @@ impl BalancerConfig {
             front_door,
             mut rest,
         } = front_door::Settings::split(block)?;
-        // The balancer accepts `instance_ca_file` and its relatives only with `instance_tls`.
+        // `LoadBalancer::parse` accepts `instance_ca_file` and related keys only with
+        // `instance_tls`. If only individual routes use TLS, turn `instance_tls` on for parsing and
+        // off again afterwards.
         let only_routes_have_tls = front_door.as_ref().is_some_and(may_choose_instance_tls)
             && matches!(rest.get("instance_tls"), None | Some(Json::Bool(false)));
         if only_routes_have_tls && let Some(keys) = rest.as_object_mut() {
             keys.insert("instance_tls".to_owned(), true.into());
         }
         let mut balancer = LoadBalancer::parse(&rest)?;
-        balancer.instance_tls &= !only_routes_have_tls;
+        if only_routes_have_tls {
+            balancer.instance_tls = false;
+        }
         check_filter(&balancer.filter)?;
         let Some(settings) = front_door else {
             return Ok(BalancerConfig::Plain(balancer));
@@ -86,7 +91,7 @@ impl BalancerConfig {
         }
     }
 
-    /// The addresses that it listens on.
+    /// Returns the addresses that the load balancer listens on.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         match self {
             BalancerConfig::Plain(balancer) => balancer.check().into_iter().collect(),
@@ -100,15 +105,18 @@ impl BalancerConfig {
     }
 }
 
-/// A block as JSON. Inner blocks of a front door may repeat; elsewhere the last value counts.
+/// Converts a `load_balancer` block to JSON. In a front door, repeated inner blocks become a list;
+/// in a plain balancer, the last value of a repeated key wins.
 pub(crate) fn to_json(block: &Value) -> Json {
-    let forms = [block.to_json(), block.to_json_with_blocks()];
-    let is_front_door = forms.iter().any(front_door::Settings::is_used_by);
-    let [plain, with_blocks] = forms;
+    let plain = block.to_json();
+    let with_blocks = block.to_json_with_blocks();
+    let is_front_door =
+        front_door::Settings::is_used_by(&plain) || front_door::Settings::is_used_by(&with_blocks);
     if is_front_door { with_blocks } else { plain }
 }
 
-/// Reads the blocks of an agent. A server runs no load balancer by accident.
+/// Reads an agent's `load_balancer` blocks. On a server, each block must set `allow_on_server`, so
+/// that a server never runs a load balancer by accident.
 pub(crate) fn read(
     settings: &Settings,
     findings: &mut Findings,
@@ -116,12 +124,9 @@ pub(crate) fn read(
     let is_server = settings.get("server") && !settings.is_dev();
     let mut plain = Vec::new();
     let mut front_doors = Vec::new();
-    let mut addresses = HashSet::new();
-    for (at, block) in settings
-        .get::<Vec<Json>>("load_balancer")
-        .iter()
-        .enumerate()
-    {
+    let mut used_addresses = HashSet::new();
+    let blocks: Vec<Json> = settings.get("load_balancer");
+    for (at, block) in blocks.iter().enumerate() {
         let config = match BalancerConfig::parse(block) {
             Ok(config) => config,
             Err(error) => {
@@ -135,18 +140,19 @@ pub(crate) fn read(
                  and memory from the cluster. Use a client agent, or set allow_on_server = true"
             ));
         }
-        let mut own_addresses = Vec::from_iter(config.addresses());
-        own_addresses.order();
-        own_addresses.dedup();
-        for address in own_addresses {
-            if !addresses.insert(address) {
+        let mut addresses = config.addresses();
+        addresses.order();
+        addresses.dedup();
+        for address in addresses {
+            let is_free = used_addresses.insert(address);
+            if !is_free {
                 findings.rule(format!(
                     "load_balancer[{at}]: another load balancer already listens on {address}"
                 ));
             }
         }
-        if let Some(why) = config.balancer().limits.warning() {
-            findings.warn(format!("load_balancer[{at}]: {why}"));
+        if let Some(warning) = config.balancer().limits.warning() {
+            findings.warn(format!("load_balancer[{at}]: {warning}"));
         }
         match config {
             BalancerConfig::Plain(balancer) => plain.push(balancer),

@@ -1,6 +1,6 @@
 //! The rules of a valid configuration, key by key. Rules about servers are in `cluster`, rules
-//! about listeners in `network`. All rules run, so that one run names all mistakes. Texts are
-//! Consul's where a recording shows them.
+//! about listeners in `network`. All rules run, so that one run reports all mistakes. The messages
+//! match Consul's wherever we have a recording.
 //! Source: transcripts/config/validate.txt, transcripts/cli/watch.txt.
 
 pub(crate) mod adjusted;
@@ -36,7 +36,7 @@ use super::table::values::LogLevel;
 use super::table::{Guard, KeyType, Row};
 use super::{local_services, tls};
 
-/// The rules that follow from the kind of each key.
+/// Checks each value on its own against the type of its key, such as duration or CIDR.
 pub fn values(settings: &Settings, findings: &mut Findings) {
     for (row, value) in settings.rows() {
         let key = row.key;
@@ -60,7 +60,7 @@ pub fn values(settings: &Settings, findings: &mut Findings) {
             }
             KeyType::Level => {
                 let name = value.as_str().unwrap_or_default();
-                // An empty one is the default.
+                // An empty log level selects the default.
                 if !name.is_empty() && LogLevel::parse(name).is_none() {
                     findings.rule(format!(
                         "Invalid log level: {name}. Valid log levels are: [TRACE DEBUG INFO WARN \
@@ -101,12 +101,12 @@ fn count(row: &Row, value: &Json, findings: &mut Findings) {
 fn choice(row: &Row, value: &Json, findings: &mut Findings) {
     let key = row.key;
     let choices = row.choices;
-    let Some(text) = value
-        .as_str()
-        .filter(|text| !choices.is_empty() && *text != row.default)
-    else {
+    let Some(text) = value.as_str() else {
         return;
     };
+    if choices.is_empty() || text == row.default {
+        return;
+    }
     if !choices.split(", ").any(|choice| choice == text) {
         findings.rule(format!(
             "{key} cannot be {text:?}. Must be one of: {choices}"
@@ -114,52 +114,64 @@ fn choice(row: &Row, value: &Json, findings: &mut Findings) {
     }
 }
 
-/// Refuses settings that are to keep others out, and that this release does not have.
+/// Reports security settings that would not protect anything, either because they are incomplete or
+/// because this release does not implement them.
 fn guards(settings: &Settings, findings: &mut Findings) {
-    let ui = format!(
-        "/{}/",
-        settings
-            .get::<String>("ui_config.content_path")
-            .trim_matches('/')
-    );
+    let content_path: String = settings.get("ui_config.content_path");
+    let ui_path = format!("/{}/", content_path.trim_matches('/'));
     for path in settings.get::<Vec<String>>("http_config.block_endpoints") {
-        let overlaps = |start: &str| path.starts_with(start) || start.starts_with(&path);
-        let advice = match path.as_str() {
-            "" => continue,
-            _ if !path.starts_with('/') => "start it with a slash",
-            _ if path.ends_with('*') => "it is a prefix, so leave out the *",
-            _ if !["/v1/", "/debug/", "/ui/", &ui].into_iter().any(overlaps) => {
-                "API paths start with /v1/"
-            }
-            _ => continue,
-        };
-        findings.rule(format!(
-            "block_endpoints: {path:?} blocks nothing: {advice}"
-        ));
+        if let Some(advice) = blocked_path_advice(&path, &ui_path) {
+            findings.rule(format!(
+                "block_endpoints: {path:?} blocks nothing: {advice}"
+            ));
+        }
     }
+
     for (key, switch) in [
         ("audit.sink", "audit.enabled"),
         ("acl.tokens.initial_management", "acl.enabled"),
         ("acl.enable_key_list_policy", "acl.enabled"),
     ] {
-        let is_asked = settings
+        let is_configured = settings
             .rows()
-            .any(|(row, value)| row.key == key && asks(value));
-        if is_asked && !settings.is_set(switch) && !settings.get::<bool>(switch) {
+            .any(|(row, value)| row.key == key && is_turned_on(value));
+        if is_configured && !settings.is_set(switch) && !settings.get::<bool>(switch) {
             findings.warn(format!("{key} has no effect, since {switch} is not set"));
         }
     }
+
     for (row, value) in settings.rows() {
         if let Guard::Refused(advice) = row.guard
-            && asks(value)
+            && is_turned_on(value)
         {
             findings.rule(format!("{}: {advice}", settings.origin(row.key)));
         }
     }
 }
 
-/// Whether a setting asks for anything: it is not off, and not empty.
-fn asks(value: &Json) -> bool {
+/// Says how to fix an entry of `block_endpoints` that matches no request. Returns `None` if the
+/// entry is fine.
+fn blocked_path_advice(path: &str, ui_path: &str) -> Option<&'static str> {
+    if path.is_empty() {
+        return None;
+    }
+    if !path.starts_with('/') {
+        return Some("start it with a slash");
+    }
+    if path.ends_with('*') {
+        return Some("it is a prefix, so leave out the *");
+    }
+    let matches_served_path = ["/v1/", "/debug/", "/ui/", ui_path]
+        .into_iter()
+        .any(|prefix| path.starts_with(prefix) || prefix.starts_with(path));
+    if !matches_served_path {
+        return Some("API paths start with /v1/");
+    }
+    None
+}
+
+/// Whether a value is `true`, a non-empty string or a non-empty list.
+fn is_turned_on(value: &Json) -> bool {
     match value {
         Json::Bool(truth) => *truth,
         Json::String(text) => !text.is_empty(),
@@ -182,12 +194,15 @@ pub fn complete(
     cluster::role(&mut config.role, settings, host, findings);
     cluster::gossip(&config.join, findings);
     consul_agents::complete(config, settings, findings);
-    cluster::own_networks(config, host, findings);
+    cluster::check_allowed_networks(config, host, findings);
     for agent in &mut config.join.agents {
         *agent = cluster::gossip_address(agent, &config.network);
     }
+
     dns(&mut config.dns, &config.node.datacenter, findings);
-    config.ui.enabled |= !config.ui.dir.is_empty() && !config.settings.is_set("ui_config.enabled");
+    if !config.ui.dir.is_empty() && !config.settings.is_set("ui_config.enabled") {
+        config.ui.enabled = true;
+    }
     ui(&mut config.ui, findings);
     flap(&config.flap, findings);
     rates(&config.limits, settings, findings);
@@ -199,7 +214,10 @@ pub fn complete(
         findings,
     );
     watches(config.watches.expose(), findings);
-    config.load_balancers.extend(entrance(config, settings));
+    if let Some(balancer) = entrance(config, settings) {
+        config.load_balancers.push(balancer);
+    }
+
     if config.http.header_bytes_max == 0 {
         config.http.header_bytes_max = HEADER_BYTES_DEFAULT;
     }
@@ -219,7 +237,7 @@ pub fn complete(
     cluster::refuse_unsupported(config, settings, host, findings);
 }
 
-/// Refuses the services and checks that the agent would refuse.
+/// Reports the configured services and checks that the agent would refuse to register.
 fn definitions(config: &mut RuntimeConfig, host: Host, findings: &mut Findings) {
     let mut refusals = local_services::refusals(config);
     if !host.is_local
@@ -227,27 +245,31 @@ fn definitions(config: &mut RuntimeConfig, host: Host, findings: &mut Findings) 
             .iter()
             .any(|error| matches!(error, RequestError::Refused(_)))
     {
-        // The flags of the agent may allow scripts.
-        let allowed = std::mem::replace(&mut config.checks.enable_local_scripts, true);
-        let others = local_services::refusals(config);
-        config.checks.enable_local_scripts = allowed;
-        if others != refusals {
+        // `validate` cannot see the flags that the agent will get, and they may allow script
+        // checks. So try again with scripts enabled, and only warn about the refusals that
+        // disappear.
+        let was_enabled = std::mem::replace(&mut config.checks.enable_local_scripts, true);
+        let refusals_with_scripts = local_services::refusals(config);
+        config.checks.enable_local_scripts = was_enabled;
+        if refusals_with_scripts != refusals {
             findings.warn(
                 "there are checks that run programs: the agent needs -enable-local-script-checks, \
                  or enable_local_script_checks = true",
             );
         }
-        refusals = others;
+        refusals = refusals_with_scripts;
     }
     for refusal in refusals {
-        // A request may have registered the service of such a check. Only the running agent knows.
+        // A check may refer to a service that was registered through the API rather than in a file.
+        // An agent finds that out once it runs, so only `validate` reports `NotFound` here.
         if !host.is_local || !matches!(refusal, RequestError::NotFound(_)) {
             findings.rule(refusal.to_string());
         }
     }
 }
 
-/// Keys of the Enterprise edition. Segments would change the cluster, so they are refused.
+/// Reports the keys of Consul Enterprise. Most only cause a warning, but network segments are
+/// refused because they would change the layout of the cluster.
 fn editions(settings: &Settings, findings: &mut Findings) {
     if !settings.get::<String>("segment").is_empty()
         || !settings.get::<Vec<Json>>("segments").is_empty()
@@ -306,7 +328,8 @@ fn dns(dns: &mut DnsConfig, datacenter: &str, findings: &mut Findings) {
         return;
     }
     dns.alt_domain = dotted(&dns.alt_domain);
-    // The second domain must not begin with a label that names in a domain have.
+    // `alt_domain` must not start with a label that has a meaning in DNS queries, such as
+    // `service`.
     let labels = ["service", "connect", "node", "query", "addr", datacenter];
     if labels.contains(&dns.alt_domain.split('.').next().unwrap_or("")) {
         let labels = labels.join(",");
@@ -344,7 +367,8 @@ fn flap(flap: &FlapConfig, findings: &mut Findings) {
     }
 }
 
-/// Refuses rates that would stop every request. Warns of those that nothing switches on.
+/// Refuses a rate limit of zero, which would stop every request. Warns about a rate limit that has
+/// no effect because `limits.request_limits.mode` is not set.
 fn rates(limits: &LimitsConfig, settings: &Settings, findings: &mut Findings) {
     let mode = "limits.request_limits.mode";
     for (key, rate) in [
@@ -407,7 +431,8 @@ fn acls(settings: &Settings, findings: &mut Findings) {
     }
 }
 
-/// Where the agent serves the services that ask for it. Servers do not.
+/// Returns the built-in load balancer on `ports.load_balancer`, for services that opt in through
+/// their metadata. Servers do not run it, except in dev mode.
 fn entrance(config: &RuntimeConfig, settings: &Settings) -> Option<LoadBalancer> {
     let port = u16::try_from(settings.get::<i64>("ports.load_balancer")).ok()?;
     if port == 0 || (config.role.server && !config.dev) {
@@ -419,31 +444,33 @@ fn entrance(config: &RuntimeConfig, settings: &Settings) -> Option<LoadBalancer>
 }
 
 fn watches(watches: &[Json], findings: &mut Findings) {
-    for (at, watch) in watches.iter().enumerate() {
+    for (index, watch) in watches.iter().enumerate() {
         if let Err(complaint) = Watching::parse(watch) {
-            findings.rule(format!("watches[{at}]: {complaint}"));
+            findings.rule(format!("watches[{index}]: {complaint}"));
         }
     }
 }
 
 fn entries(entries: &[Json], findings: &mut Findings) {
-    for (at, entry) in entries.iter().enumerate() {
+    for (index, entry) in entries.iter().enumerate() {
         let mut members = entry.as_object().into_iter().flatten();
         let kind = members.find(|(key, _)| key.eq_ignore_ascii_case("kind"));
-        let why = match kind.and_then(|(_, kind)| kind.as_str()) {
+        let problem = match kind.and_then(|(_, kind)| kind.as_str()) {
             Some(kind) if ENTRY_KINDS.contains(&kind) => continue,
             Some(kind) => &format!("invalid config entry kind: {kind}"),
             None => "Payload does not contain a kind/Kind key at the top level",
         };
-        findings.rule(format!("config_entries.bootstrap[{at}]: {why}"));
+        findings.rule(format!("config_entries.bootstrap[{index}]: {problem}"));
     }
 }
 
-/// The key of gossip. Unlike Consul, this release has no AES-192.
+/// Decodes the gossip encryption key. Unlike Consul, Tribune does not support 24-byte keys
+/// (AES-192).
 pub fn encryption_key(settings: &Settings, findings: &mut Findings) -> Vec<u8> {
     let complaint = match decode_base64(&settings.get::<String>("encrypt")) {
         Ok(key) if key.is_empty() => {
-            // A script may have lost it.
+            // An empty key often comes from an unset variable in a script, so it deserves a
+            // warning.
             if settings.is_set("encrypt") && !settings.has_wrong_type("encrypt") {
                 findings.warn(format!(
                     "{}: the key is empty, so everybody who reaches this agent can join its \
@@ -455,15 +482,15 @@ pub fn encryption_key(settings: &Settings, findings: &mut Findings) -> Vec<u8> {
         }
         Ok(key) if matches!(key.len(), 16 | 32) => return key.into(),
         Ok(_) => "key size must be 16 or 32 bytes".to_owned(),
-        Err(why) => why,
+        Err(error) => error,
     };
     findings.rule(format!("encrypt has invalid key: {complaint}"));
     Vec::new()
 }
 
-/// A UUID in its usual form, with hyphens.
+/// The length of a UUID in its usual form, with hyphens.
 const UUID_CHARS: usize = 36;
 
-/// The default limit of a request's head: 64 KiB for the target, which is its maximum, and 64 KiB
-/// for headers. Many proxies pass less.
+/// The default size limit of an HTTP request head: 64 KiB for the longest allowed request target,
+/// plus 64 KiB for the headers. Many proxies allow less than that.
 pub const HEADER_BYTES_DEFAULT: usize = 128 << 10;

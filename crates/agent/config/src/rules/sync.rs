@@ -6,7 +6,7 @@ use tribune_file_sync::SyncSettings;
 use crate::error::Findings;
 use crate::settings::Settings;
 
-/// All blocks share one report.
+/// The number of `sync` blocks is limited because the agent reports on all of them in one message.
 const BLOCKS_MAX: usize = 64;
 
 pub(crate) fn read(settings: &Settings, findings: &mut Findings) -> Vec<SyncSettings> {
@@ -27,7 +27,7 @@ pub(crate) fn read(settings: &Settings, findings: &mut Findings) -> Vec<SyncSett
                 findings.rule(format!("sync[{at}]: another block already writes {path}"));
             }
             Ok(new) => blocks.push(new),
-            Err(why) => findings.rule(format!("sync[{at}]: {why}")),
+            Err(error) => findings.rule(format!("sync[{at}]: {error}")),
         }
     }
     if blocks.len() > BLOCKS_MAX {

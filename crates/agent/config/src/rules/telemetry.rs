@@ -11,7 +11,7 @@ use crate::settings::Settings;
 pub enum CollectorAddress {
     Network {
         host: String,
-        /// None if the text has none: then it is [`COLLECTOR_PORT`].
+        /// `None` if the address has no port, in which case [`COLLECTOR_PORT`] is used.
         port: Option<u16>,
     },
     /// A unix socket.
@@ -22,16 +22,19 @@ pub enum CollectorAddress {
 pub const COLLECTOR_PORT: u16 = 8125;
 
 impl CollectorAddress {
-    /// Reads `host:port`, `host`, or `unix://` and a path. None for any other text. Without a host,
-    /// it is this machine.
+    /// Parses `host:port`, `host`, `:port` (on localhost), or `unix://` followed by an absolute
+    /// path. Returns `None` for anything else.
     pub fn parse(text: &str) -> Option<CollectorAddress> {
         if let Some(path) = text.strip_prefix("unix://") {
-            return Some(CollectorAddress::Path(path.into())).filter(|_| path.starts_with('/'));
+            if !path.starts_with('/') {
+                return None;
+            }
+            return Some(CollectorAddress::Path(path.into()));
         }
-        let is_ip = |text: &str| text.parse::<std::net::Ipv6Addr>().is_ok();
+
         let (host, port) = match text.rsplit_once(':') {
-            // A plain IPv6 address has colons too.
-            Some((host, port)) if !is_ip(text) => {
+            // In an IPv6 address without brackets, the last colon does not introduce a port.
+            Some((host, port)) if !is_ipv6(text) => {
                 (host, Some(port.parse().ok().filter(|port| *port != 0)?))
             }
             _ => (text, None),
@@ -39,14 +42,10 @@ impl CollectorAddress {
         let inner = host
             .strip_prefix('[')
             .and_then(|rest| rest.strip_suffix(']'));
-        let is_name = |host: &str| {
-            host.chars()
-                .all(|symbol| symbol.is_alphanumeric() || "-_.".contains(symbol))
-        };
         let host = match inner {
-            Some(inner) if is_ip(inner) => inner,
+            Some(inner) if is_ipv6(inner) => inner,
             None if host.is_empty() && port.is_some() => "localhost",
-            None if !host.is_empty() && (is_name(host) || is_ip(host)) => host,
+            None if is_host_name(host) || is_ipv6(host) => host,
             _ => return None,
         };
         Some(CollectorAddress::Network {
@@ -56,7 +55,20 @@ impl CollectorAddress {
     }
 }
 
-/// Reports addresses to which no metrics can be sent. The agent starts nevertheless.
+fn is_ipv6(text: &str) -> bool {
+    text.parse::<std::net::Ipv6Addr>().is_ok()
+}
+
+/// Whether the string looks like a host name or an IPv4 address.
+fn is_host_name(text: &str) -> bool {
+    !text.is_empty()
+        && text
+            .chars()
+            .all(|symbol| symbol.is_alphanumeric() || "-_.".contains(symbol))
+}
+
+/// Reports collector addresses to which no metrics can be sent. An agent only warns and starts
+/// anyway, while `validate` fails.
 pub fn collectors(
     config: &TelemetryConfig,
     settings: &Settings,
@@ -68,9 +80,11 @@ pub fn collectors(
         ("telemetry.statsite_address", &config.statsite_address),
         ("telemetry.dogstatsd_addr", &config.dogstatsd_addr),
     ] {
+        if address.is_empty() {
+            continue;
+        }
         let origin = settings.origin(key);
         match CollectorAddress::parse(address) {
-            _ if address.is_empty() => {}
             None => {
                 let reason = format!(
                     "{origin}: no metrics can be sent to {address:?}. Specify a host and a port, \

@@ -1,6 +1,6 @@
-//! What to do about a key that the table lacks: which known key a person means by it, or that
-//! Consul had it once. People write flags as keys, forget the block, shorten words and mistype.
-//! Invariant: never names an old key, since the next advice would be to replace it.
+//! Advice for an unknown configuration key: the known key that was probably meant, or that Consul
+//! has removed the key. People write flags as keys, forget the block, shorten words and mistype.
+//! Invariant: never suggests a deprecated key, since the next warning would be to replace it.
 
 use tribune_api::suggestions::edit_distance;
 
@@ -8,7 +8,7 @@ use crate::table::{self, Row};
 
 /// The advice for an unknown key, as the end of a sentence. The key is in lower case.
 pub fn unknown_key(unknown: &str) -> String {
-    if let Some((_, instead)) = GONE.iter().find(|(key, _)| *key == unknown) {
+    if let Some((_, instead)) = REMOVED_KEYS.iter().find(|(key, _)| *key == unknown) {
         return format!("Consul dropped it long ago: {instead}");
     }
     match nearest(unknown) {
@@ -17,10 +17,10 @@ pub fn unknown_key(unknown: &str) -> String {
     }
 }
 
-/// The advice if no key is like the unknown one.
+/// The advice when no known key is similar to the unknown one.
 pub const NONE: &str = "no known key is similar";
 
-/// The name that is most like an unknown one, if any is like it.
+/// Returns the name that is most similar to `unknown`, if any is similar enough.
 pub fn most_like(unknown: &str, names: impl Iterator<Item = String>) -> Option<String> {
     let rated = names.map(|name| (difference(unknown, &name), name));
     rated
@@ -29,57 +29,81 @@ pub fn most_like(unknown: &str, names: impl Iterator<Item = String>) -> Option<S
         .map(|(_, name)| name)
 }
 
-/// The known key that is most like an unknown one, if any is like it.
+/// Returns the known key that is most similar to `unknown`, if any is similar enough.
 fn nearest(unknown: &str) -> Option<&'static str> {
-    if let Some((_, key)) = MEANT.iter().find(|(name, _)| *name == unknown) {
+    if let Some((_, key)) = SYNONYMS.iter().find(|(name, _)| *name == unknown) {
         return Some(key);
     }
-    let rated = table::rows().map(|row| {
-        let flag = row
-            .flag
-            .map_or(usize::MAX, |flag| difference(unknown, flag));
-        let is_elsewhere = block(unknown) != block(row.key);
+
+    // Among equally similar keys, prefer one in the same block, and then one that is not
+    // deprecated.
+    let row = table::rows().min_by_key(|row| {
+        let is_in_other_block = block(unknown) != block(row.key);
         (
-            difference(unknown, row.key).min(flag),
-            is_elsewhere,
+            row_difference(unknown, row),
+            is_in_other_block,
             row.alias_of.is_some(),
-            row,
         )
-    });
-    let (difference, _, _, row): (_, _, _, &Row) =
-        rated.min_by_key(|(difference, elsewhere, old, _)| (*difference, *elsewhere, *old))?;
-    (difference <= DIFFERENCE_MAX).then_some(row.alias_of.unwrap_or(row.key))
+    })?;
+    if row_difference(unknown, row) > DIFFERENCE_MAX {
+        return None;
+    }
+    Some(row.alias_of.unwrap_or(row.key))
+}
+
+/// How much `unknown` differs from a row's key or from its flag, whichever is closer.
+fn row_difference(unknown: &str, row: &Row) -> usize {
+    let from_flag = row
+        .flag
+        .map_or(usize::MAX, |flag| difference(unknown, flag));
+    difference(unknown, row.key).min(from_flag)
 }
 
 fn block(key: &str) -> &str {
     key.rsplit_once('.').map_or("", |(block, _)| block)
 }
 
-/// How much two names differ, up to [`ALL`]: by their words in any order, or by their letters.
+/// How much two names differ, from 0 to [`DIFFERENCE_SCALE`]. This is the best of three
+/// comparisons: of their words in any order, of all their letters, and of the letters after the
+/// last dot.
 fn difference(unknown: &str, key: &str) -> usize {
-    let [from, to] = [unknown, key].map(words);
-    let rest = |words: &[&str], others: &[&str]| -> usize {
-        let nearest = |word: &&str| {
-            others
-                .iter()
-                .map(|other| word_difference(word, other))
-                .min()
-        };
-        words.iter().map(|word| nearest(word).unwrap_or(ALL)).sum()
-    };
-    // What the person wrote counts more than what is missing.
-    let weight = (2 * from.len() + to.len()).max(1);
-    let by_words = (2 * rest(&from, &to) + rest(&to, &from)) / weight;
-    let last = |name: &str| name.rsplit('.').next().unwrap_or(name).to_owned();
-    let elsewhere = if block(unknown) == block(key) {
+    let unknown_words = words(unknown);
+    let key_words = words(key);
+
+    // A word that the user wrote and the key lacks counts twice as much as a word the user left
+    // out.
+    let extra = unmatched_difference(&unknown_words, &key_words);
+    let missing = unmatched_difference(&key_words, &unknown_words);
+    let weight = (2 * unknown_words.len() + key_words.len()).max(1);
+    let by_words = (2 * extra + missing) / weight;
+
+    let by_letters = letter_difference(&unknown_words.concat(), &key_words.concat());
+
+    let other_block_penalty = if block(unknown) == block(key) {
         0
     } else {
-        ALL / 10
+        DIFFERENCE_SCALE / 10
     };
-    let by_letters = letter_difference(&from.concat(), &to.concat());
-    by_words
-        .min(by_letters)
-        .min(letter_difference(&last(unknown), &last(key)) + elsewhere)
+    let by_last_part = letter_difference(last_part(unknown), last_part(key)) + other_block_penalty;
+
+    by_words.min(by_letters).min(by_last_part)
+}
+
+/// Sums up how much each of `words` differs from its closest match among `others`.
+fn unmatched_difference(words: &[&str], others: &[&str]) -> usize {
+    let mut sum = 0;
+    for word in words {
+        let closest = others
+            .iter()
+            .map(|other| word_difference(word, other))
+            .min();
+        sum += closest.unwrap_or(DIFFERENCE_SCALE);
+    }
+    sum
+}
+
+fn last_part(key: &str) -> &str {
+    key.rsplit('.').next().unwrap_or(key)
 }
 
 fn words(name: &str) -> Vec<&str> {
@@ -88,33 +112,35 @@ fn words(name: &str) -> Vec<&str> {
         .collect()
 }
 
-/// `addr` stands for `address`.
+/// How much two words differ. An abbreviation, such as `addr` for `address`, counts as similar.
 fn word_difference(one: &str, other: &str) -> usize {
     let is_short = one.len().min(other.len()) < SHORT_WORD_BYTES_MIN;
+    let is_prefix = one.starts_with(other) || other.starts_with(one);
     match letter_difference(one, other) {
         0 => 0,
-        _ if !is_short && (one.starts_with(other) || other.starts_with(one)) => ALL / 5,
-        wrong if 2 * wrong <= ALL => wrong,
-        _ => ALL,
+        _ if is_prefix && !is_short => DIFFERENCE_SCALE / 5,
+        difference if 2 * difference <= DIFFERENCE_SCALE => difference,
+        _ => DIFFERENCE_SCALE,
     }
 }
 
 fn letter_difference(one: &str, other: &str) -> usize {
     let longest = one.chars().count().max(other.chars().count()).max(1);
-    ALL * edit_distance(one, other) / longest
+    DIFFERENCE_SCALE * edit_distance(one, other) / longest
 }
 
 /// The difference of names that have nothing in common.
-const ALL: usize = 10_000;
+const DIFFERENCE_SCALE: usize = 10_000;
 
-/// Above this, a suggestion would mislead more often than it helps.
+/// A key that differs by more than this is not suggested, as it would mislead more often than help.
 const DIFFERENCE_MAX: usize = 3_000;
 
-/// Shorter words, such as `ca`, begin too many others.
+/// A shorter word, such as `ca`, is not treated as an abbreviation: too many words start with it.
 const SHORT_WORD_BYTES_MIN: usize = 3;
 
-/// What people mean by names that are spelled otherwise.
-const MEANT: &[(&str, &str)] = &[
+/// Names that people commonly write, each with the real key, which comparing spellings would not
+/// find.
+const SYNONYMS: &[(&str, &str)] = &[
     ("dc", "datacenter"),
     ("primary_dc", "primary_datacenter"),
     ("encryption_key", "encrypt"),
@@ -122,12 +148,12 @@ const MEANT: &[(&str, &str)] = &[
     ("domain_name", "domain"),
     ("retry_join_lan", "retry_join"),
     ("hostname", "node_name"),
-    // Some pages of Consul's documentation name it so.
+    // Some pages of Consul's documentation call this key `limits.rate_limit`.
     ("limits.rate_limit", "limits.request_limits.mode"),
 ];
 
-/// Keys that versions of Consul before 1.4 had, and what to do.
-const GONE: &[(&str, &str)] = &[
+/// Keys that only Consul versions before 1.4 accepted, each with advice on what to do instead.
+const REMOVED_KEYS: &[(&str, &str)] = &[
     ("addresses.rpc", "remove it"),
     (
         "advertise_addrs",
@@ -205,7 +231,7 @@ mod tests {
 
     #[test]
     fn keys_of_old_versions_are_not_known_and_lead_to_known_ones() {
-        for (key, instead) in GONE {
+        for (key, instead) in REMOVED_KEYS {
             assert!(table::find(key).is_none(), "{key}");
             let named = instead
                 .strip_prefix("use ")
@@ -213,7 +239,7 @@ mod tests {
             let is_known = |key: &str| table::find(key).is_some_and(|row| row.alias_of.is_none());
             assert!(named.is_none_or(is_known), "{instead}");
         }
-        for (name, meant) in MEANT {
+        for (name, meant) in SYNONYMS {
             assert!(
                 table::find(name).is_none() && table::find(meant).is_some(),
                 "{name}"

@@ -17,10 +17,9 @@ use super::value::{Data, Member, Position, Value};
 
 /// Adds the settings of one file to `settings`, and its mistakes to `findings`.
 pub fn read(file: &str, root: &Value, settings: &mut Settings, findings: &mut Findings) {
-    let earlier = findings.unknown_keys;
     let complaints = Complaints {
         file: file.into(),
-        earlier,
+        earlier_unknown_keys: findings.unknown_keys,
         ..Complaints::default()
     };
     let mut reader = Reader {
@@ -33,11 +32,11 @@ pub fn read(file: &str, root: &Value, settings: &mut Settings, findings: &mut Fi
     }
     let Complaints {
         file,
-        earlier,
+        earlier_unknown_keys,
         unknown,
         wrong,
     } = reader.complaints;
-    findings.unknown_keys = earlier + unknown.len();
+    findings.unknown_keys = earlier_unknown_keys + unknown.len();
     let file = visible::line(&file);
     let errors = &mut findings.errors;
     if !unknown.is_empty() {
@@ -59,13 +58,14 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// `shown` is the path as the file spells it, `path` the same in lower case.
+    /// Reads the members of a block. `shown` is the block's path as the file spells it, and `path`
+    /// is that path in lower case.
     fn members(&mut self, shown: &str, path: &str, members: &[Member]) {
         for member in members {
             let shown = join(shown, &member.key);
             let path = join(path, &member.key.to_lowercase());
             if let Some(row) = table::find(&path) {
-                self.key(row, (&shown, &path), member);
+                self.key(row, &shown, &path, member);
             } else if table::is_block(&path) {
                 self.block(&shown, &path, &member.value);
             } else {
@@ -80,27 +80,32 @@ impl Reader<'_> {
             Data::Null => {}
             Data::Object(members) => self.members(shown, path, members),
             // JSON writes a repeated block as a list.
-            Data::List(items) => items.iter().for_each(|item| self.block(shown, path, item)),
+            Data::List(items) => {
+                for item in items {
+                    self.block(shown, path, item);
+                }
+            }
             other => self
                 .complaints
                 .wrong(value.position, not_a_map(path, other)),
         }
     }
 
-    fn key(&mut self, row: &'static Row, (shown, path): (&str, &str), member: &Member) {
+    fn key(&mut self, row: &'static Row, shown: &str, path: &str, member: &Member) {
         let value = &member.value;
         if value.data == Data::Null {
             return;
         }
-        // A value with mistakes becomes null, so that no rule reports it again.
-        let complaints =
-            |reader: &Self| reader.complaints.wrong.len() + reader.complaints.unknown.len();
-        let before = complaints(self);
-        let read = self
-            .setting(row.kind, path, value)
-            .filter(|_| complaints(self) == before);
+
+        let complaints_before = self.complaints.count();
+        let mut read = self.setting(row.kind, path, value);
+        if self.complaints.count() != complaints_before {
+            // A value with mistakes is stored as null, so that no rule reports it again.
+            read = None;
+        }
+
         if row.kind == KeyType::Map && read.is_some() {
-            // One by one, so that the settings notice a repeated name.
+            // Set the map's entries one at a time, so that `Settings` notices a repeated name.
             for Member { key, value, .. } in self
                 .complaints
                 .object_members(path, value)
@@ -117,7 +122,7 @@ impl Reader<'_> {
             .set_from(row.key, read.unwrap_or_default(), origin);
     }
 
-    /// None if the value is of another type.
+    /// Converts a value to the JSON form of its key's type. Returns `None` if it has another type.
     fn setting(&mut self, kind: KeyType, path: &str, value: &Value) -> Option<Json> {
         let complaints = &mut self.complaints;
         Some(match kind {
@@ -137,24 +142,16 @@ impl Reader<'_> {
             KeyType::Objects => complaints
                 .objects(path, value)?
                 .iter()
-                .map(|(_, object)| {
-                    if path.starts_with("config_entries") {
-                        object.to_json_with_blocks()
-                    } else if path == "load_balancer" {
-                        load_balancers::to_json(object)
-                    } else {
-                        object.to_json()
-                    }
-                })
+                .map(|(_, object)| object_to_json(path, object))
                 .collect(),
             KeyType::Services => {
-                let objects = complaints.objects(path, value)?.into_iter();
-                let service = |(path, value): (String, &Value)| {
+                let mut services = Vec::new();
+                for (path, value) in complaints.objects(path, value)? {
                     let source = format!("{}:{}", complaints.file, value.position);
-                    json!({ "source": source,
-                            "definition": definitions::service(&path, value, complaints) })
-                };
-                objects.map(service).collect()
+                    let definition = definitions::service(&path, value, complaints);
+                    services.push(json!({ "source": source, "definition": definition }));
+                }
+                Json::Array(services)
             }
             KeyType::Checks => {
                 let objects = complaints.objects(path, value)?.into_iter();
@@ -166,12 +163,25 @@ impl Reader<'_> {
     }
 }
 
-/// The mistakes of one file, and the functions that read values and find them.
+/// Converts one object under a key of type `Objects`. Only configuration entries and front doors
+/// keep their repeated blocks.
+fn object_to_json(path: &str, object: &Value) -> Json {
+    if path.starts_with("config_entries") {
+        object.to_json_with_blocks()
+    } else if path == "load_balancer" {
+        load_balancers::to_json(object)
+    } else {
+        object.to_json()
+    }
+}
+
+/// Collects the mistakes in one file. Its methods convert values, and record those of the wrong
+/// type.
 #[derive(Default)]
 pub struct Complaints {
     file: String,
-    /// Unknown keys of earlier files.
-    earlier: usize,
+    /// The number of unknown keys in the files that were read before this one.
+    earlier_unknown_keys: usize,
     unknown: Vec<String>,
     wrong: Vec<String>,
 }
@@ -183,13 +193,18 @@ impl Complaints {
         [self.unknown.as_slice(), &self.wrong].concat()
     }
 
-    /// `advice` compares the key with all known ones, which takes milliseconds. So it runs only for
-    /// the first keys of all files, and not for long ones.
+    fn count(&self) -> usize {
+        self.unknown.len() + self.wrong.len()
+    }
+
+    /// Records an unknown key. `advice` compares the key with all known keys, which takes
+    /// milliseconds, so it is called only for the first `COMPLAINTS_MAX` keys of all files, and not
+    /// for long keys.
     pub fn unknown(&mut self, key: String, position: Position, advice: impl FnOnce() -> String) {
         if self.unknown.len() >= COMPLAINTS_MAX {
             return;
         }
-        let advice = match self.earlier + self.unknown.len() {
+        let advice = match self.earlier_unknown_keys + self.unknown.len() {
             COMPLAINTS_MAX.. => String::new(),
             _ if key.chars().count() > KEY_CHARS_MAX => format!("; {}", advice::NONE),
             _ => format!("; {}", advice()),
@@ -209,7 +224,8 @@ impl Complaints {
         }
     }
 
-    /// A value of a type, as JSON.
+    /// Converts a scalar to JSON. If it is not of type `go_type`, records a mistake and returns
+    /// `None`.
     pub fn scalar(&mut self, go_type: GoType, path: &str, value: &Value) -> Option<Json> {
         match (go_type, &value.data) {
             (GoType::Bool, Data::Bool(_))
@@ -246,35 +262,43 @@ impl Complaints {
             );
             return None;
         };
-        let item = |(at, item)| self.scalar(GoType::Text, &format!("{path}[{at}]"), item);
-        Some(items.iter().enumerate().filter_map(item).collect())
+        let mut strings = Vec::new();
+        for (index, item) in items.iter().enumerate() {
+            if let Some(string) = self.scalar(GoType::Text, &format!("{path}[{index}]"), item) {
+                strings.push(string);
+            }
+        }
+        Some(Json::Array(strings))
     }
 
-    /// Texts by name.
+    /// Converts an object whose values must be strings. Null values are skipped.
     pub fn map(&mut self, path: &str, value: &Value) -> Option<Json> {
-        let members = self.object_members(path, value)?.into_iter();
-        let members = members.filter(|member| member.value.data != Data::Null);
-        let pair = |member: &Member| {
+        let mut strings = serde_json::Map::new();
+        for member in self.object_members(path, value)? {
+            if member.value.data == Data::Null {
+                continue;
+            }
             let path = format!("{path}[{}]", member.key);
-            Some((
-                member.key.clone(),
-                self.scalar(GoType::Text, &path, &member.value)?,
-            ))
-        };
-        Some(members.filter_map(pair).collect())
+            if let Some(string) = self.scalar(GoType::Text, &path, &member.value) {
+                strings.insert(member.key.clone(), string);
+            }
+        }
+        Some(Json::Object(strings))
     }
 
-    /// The members of an object, or of all objects of a list: blocks that were repeated.
+    /// Returns the members of an object. For a list, which is how JSON writes a repeated block,
+    /// returns the members of all its objects.
     pub fn object_members<'v>(&mut self, path: &str, value: &'v Value) -> Option<Vec<&'v Member>> {
-        let objects = self.objects(path, value)?;
-        let members = |(_, object): &(String, &'v Value)| match &object.data {
-            Data::Object(members) => members.as_slice(),
-            _ => &[],
-        };
-        Some(objects.iter().flat_map(members).collect())
+        let mut all_members = Vec::new();
+        for (_, object) in self.objects(path, value)? {
+            if let Data::Object(members) = &object.data {
+                all_members.extend(members);
+            }
+        }
+        Some(all_members)
     }
 
-    /// One object, or a list of them, with their paths.
+    /// Accepts a single object or a list of objects, and returns each object with its path.
     pub fn objects<'v>(
         &mut self,
         path: &str,
@@ -289,13 +313,10 @@ impl Complaints {
             }
         };
         let mut objects = Vec::new();
-        for (at, item) in items
-            .iter()
-            .enumerate()
-            .filter(|(_, item)| item.data != Data::Null)
-        {
-            let path = format!("{path}[{at}]");
+        for (index, item) in items.iter().enumerate() {
+            let path = format!("{path}[{index}]");
             match &item.data {
+                Data::Null => {}
                 Data::Object(_) => objects.push((path, item)),
                 other => self.wrong(item.position, not_a_map(&path, other)),
             }
@@ -304,7 +325,7 @@ impl Complaints {
     }
 }
 
-/// The types of Go in messages about a wrong type.
+/// The expected type of a scalar. Error messages use Go's name for it, as Consul's do.
 #[derive(Clone, Copy)]
 pub enum GoType {
     Bool,
@@ -313,10 +334,12 @@ pub enum GoType {
     Text,
 }
 
-/// The most mistakes of each kind in one file. A file for another program has only unknown keys.
+/// The number of mistakes of each kind that are reported per file. Without a limit, a file that is
+/// meant for another program would cause an error for every key.
 const COMPLAINTS_MAX: usize = 100;
 
-/// All known keys are shorter, with their blocks.
+/// An unknown key above this length is shortened and gets no suggestion. Every known key is
+/// shorter, even with its full path.
 const KEY_CHARS_MAX: usize = 100;
 
 fn not_a_map(path: &str, got: &Data) -> String {

@@ -1,5 +1,5 @@
-//! Rows: names that keys had in earlier versions. A value under an old name counts if the new name
-//! has none, and causes a warning.
+//! The rows of deprecated key names. A value under a deprecated name causes a warning, and is used
+//! if the new name has no value.
 
 use super::row::{KeyType, Row, keys};
 

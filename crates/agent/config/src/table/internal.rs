@@ -1,4 +1,4 @@
-//! Rows: keys that files may have but users should not set. Test helpers set some; others are
+//! The rows of keys that are accepted but not meant for users. Test helpers set some; others are
 //! Enterprise edition keys, which have no effect here.
 
 use super::row::{KeyType, Row, keys};

@@ -3,8 +3,8 @@
 //!
 //! A row is `field "key" Kind "default" marks : "documentation";`. The field may be missing: then
 //! the key is accepted, and the agent warns that it has no effect. Marks are functions of [`Row`]:
-//! `flag("name")`, `dev("default under -dev")`, `reload`, `one_of("a, b")` and others. A key that
-//! keeps others out says so with `guards`, `refused("advice")` or `idle("reason")`: see [`Guard`].
+//! `flag("name")`, `dev("default under -dev")`, `reload`, `one_of("a, b")` and others. A security
+//! setting is marked with `guards`, `refused("advice")` or `idle("reason")`: see [`Guard`].
 //! Invariant: keys are lower case, unique, and each default is a valid value of its row's kind.
 
 mod aliases;
@@ -55,12 +55,12 @@ pub fn rows() -> impl Iterator<Item = &'static Row> {
     GROUPS.iter().flat_map(|group| group.iter())
 }
 
-/// The row of a key in lower case.
+/// Looks up the row of a key, which must be in lower case.
 pub fn find(key: &str) -> Option<&'static Row> {
     BY_KEY.get(key).copied()
 }
 
-/// Whether there are keys below this one: `ports` is a block.
+/// Whether the name is a block that contains other keys, as `ports` contains `ports.http`.
 pub fn is_block(key: &str) -> bool {
     let prefix = format!("{key}.");
     let first = BY_KEY.iter_from(Bound::Included(prefix.as_str())).next();

@@ -1,4 +1,4 @@
-//! Rows: the node, its addresses, and the agents that it joins.
+//! The configuration keys for the node, its addresses, and the agents that it joins.
 
 use super::row::{KeyType, Row, keys, settings};
 use super::values;

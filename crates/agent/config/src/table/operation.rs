@@ -1,4 +1,4 @@
-//! Rows: how the agent runs: server or client, disk, Raft, logs, telemetry.
+//! The configuration keys for how the agent runs: server or client, disk, Raft, logs, telemetry.
 
 use super::row::{KeyType, Row, keys, settings};
 use super::values;

@@ -4,14 +4,14 @@ use serde_json::{Value as Json, json};
 use tribune_api::duration;
 use tribune_api::flags::parse_bool;
 
-/// The kind of a key's value. The types of fields are in `values`.
+/// The type of a key's value. The `values` module maps these to the Rust types of struct fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyType {
     Bool,
     Int,
     /// A whole number from zero to 2^32 - 1.
     Count,
-    /// A whole number from zero.
+    /// A size in bytes, which must not be negative.
     Bytes,
     Float,
     Text,
@@ -22,58 +22,60 @@ pub enum KeyType {
     Secret,
     /// A string such as `10s`.
     Duration,
-    /// Texts; lists of several sources are appended.
+    /// A list of strings. The lists from several sources are concatenated.
     List,
-    /// Networks such as `10.0.0.0/8`; appended as `List` is.
+    /// A list of networks such as `10.0.0.0/8`. The lists from several sources are concatenated.
     Cidrs,
-    /// Texts by name; maps of several sources are merged by name.
+    /// A map from names to strings. The maps from several sources are merged by name.
     Map,
-    /// Durations by name; merged as `Map` is.
+    /// A map from names to durations. The maps from several sources are merged by name.
     Durations,
     /// Any JSON object, kept as it is.
     Object,
     /// Any JSON objects, kept as they are; each source appends its own.
     Objects,
-    /// Definitions of services or checks, one or several; appended as `Objects` are.
+    /// One or more service definitions. Each source appends its own.
     Services,
+    /// One or more check definitions. Each source appends its own.
     Checks,
 }
 
-/// Whether people rely on a key to keep others out of the agent or its data. Such a key does what
-/// it says, or the agent does not start with it.
+/// Whether operators rely on a key to protect the agent or its data. The agent either enforces such
+/// a key or refuses to start with it, unless ignoring the key is safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
-    /// It keeps nobody out.
+    /// The key is not a security setting.
     None,
-    /// The agent does what it says. Rules refuse the cases in which it cannot.
+    /// The agent enforces the key. Validation refuses the cases in which it could not.
     Obeyed,
-    /// A value that asks for protection is refused. The text says why, and what to do.
+    /// The agent cannot provide this protection, so it refuses a value that turns it on. The string
+    /// tells the operator why, and what to do.
     Refused(&'static str),
-    /// Nothing is left open without it, for this reason.
+    /// The key has no effect, but ignoring it exposes nothing. The string gives the reason.
     Idle(&'static str),
 }
 
 /// One key of the configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
-    /// With the names of the blocks around it: `ports.http`.
+    /// The full name of the key, including the blocks around it, such as `ports.http`.
     pub key: &'static str,
     pub kind: KeyType,
-    /// As in a file; empty if there is none, or if the agent computes it.
+    /// The default value as a string. Empty if there is no default, or if the agent computes it.
     pub default: &'static str,
     /// The default under `-dev`, where it differs.
     pub dev_default: Option<&'static str>,
-    /// The flag of `agent` that sets it, without its dash.
+    /// The flag of the `agent` command that sets this key, without its dash.
     pub flag: Option<&'static str>,
-    /// False: the key is accepted and has no effect. The agent warns if it is set.
+    /// Whether the key has an effect. An unused key is accepted, but the agent warns if it is set.
     pub used: bool,
     pub reloadable: bool,
-    /// The new name of an old key, if there is one.
+    /// For a deprecated key, the key that replaces it.
     pub alias_of: Option<&'static str>,
-    /// A key that an old one switches on, unless that key has a value of its own.
+    /// A boolean key that setting this deprecated key turns on, unless that key is set explicitly.
     pub implies: Option<&'static str>,
     pub guard: Guard,
-    /// The allowed values of a string, separated by commas; empty for any.
+    /// The allowed values of a string, separated by commas. Empty if any value is allowed.
     pub choices: &'static str,
     pub doc: &'static str,
 }
@@ -101,17 +103,18 @@ impl Row {
         }
     }
 
-    /// Whether a value of a key without effect asks for something that the agent does not do. The
-    /// default does not, nor does anything that switches a feature off.
+    /// Whether the value of an unused key asks for behaviour that the agent lacks, and so deserves
+    /// a warning. The default value, an empty value and a value that turns a feature off do not.
     pub fn asks_for_change(&self, value: &Json) -> bool {
         let default = parse(self.kind, self.default)
             .ok()
             .flatten()
             .unwrap_or_default();
-        let is_default = *value == default
-            || value.as_f64().is_some_and(|number| {
-                Some(number) == default.as_f64() || (number < 0.0 && self.key.starts_with("ports."))
-            });
+        let number = value.as_f64();
+        let is_default_number = number.is_some() && number == default.as_f64();
+        let is_default = *value == default || is_default_number;
+        let is_disabled_port =
+            self.key.starts_with("ports.") && number.is_some_and(|port| port < 0.0);
         let is_empty = match value {
             Json::Null => true,
             Json::Bool(is_on) => !is_on && self.default.is_empty(),
@@ -120,7 +123,7 @@ impl Row {
             Json::Object(members) => members.is_empty(),
             Json::Number(_) => false,
         };
-        !is_default && !is_empty
+        !is_default && !is_disabled_port && !is_empty
     }
 
     pub(super) const fn dev(self, default: &'static str) -> Row {
@@ -137,17 +140,18 @@ impl Row {
         }
     }
 
-    /// For keys without a field that have an effect: rules or other values depend on them.
+    /// Marks a key that has an effect although it has no struct field, because code reads it by
+    /// name.
     pub(super) const fn used(self) -> Row {
         Row { used: true, ..self }
     }
 
-    /// For keys with a field.
+    /// Marks a key as used. The `keys!` macro calls this for every row that has a struct field.
     pub(super) const fn field(self, _name: &str) -> Row {
         self.used()
     }
 
-    /// For fields that are only shown.
+    /// Marks a key as unused although it has a struct field, because the field is only displayed.
     pub(super) const fn no_effect(self) -> Row {
         Row {
             used: false,
@@ -162,6 +166,7 @@ impl Row {
         }
     }
 
+    /// Marks this key as a deprecated name of `key`.
     pub(super) const fn now(self, key: &'static str) -> Row {
         Row {
             alias_of: Some(key),
@@ -176,6 +181,7 @@ impl Row {
         }
     }
 
+    /// Marks a security setting that the agent enforces.
     pub(super) const fn guards(self) -> Row {
         Row {
             guard: Guard::Obeyed,
@@ -202,7 +208,7 @@ impl Row {
     }
 }
 
-/// Rows, as the documentation of `table` describes them.
+/// Builds a slice of `Row`s from the row syntax that the `table` module documents.
 macro_rules! keys {
     ($(
         $($field:ident)? $key:literal $kind:ident $default:literal
@@ -215,7 +221,7 @@ macro_rules! keys {
     };
 }
 
-/// Rows, and a struct of those that have a field.
+/// Declares a configuration struct with a field for each row that names one, along with its rows.
 macro_rules! settings {
     ($group:ident $about:literal $(
         $($field:ident)? $key:literal $kind:ident $default:literal
@@ -242,10 +248,10 @@ macro_rules! settings {
 pub(super) use keys;
 pub(super) use settings;
 
-/// The value of a flag or a default; None for an empty text, list or map.
+/// Parses the value of a flag or a default. Returns `None` for an empty string, list or map.
 ///
 /// # Errors
-/// The text is not a value of that kind. The error is that of Go's flags.
+/// If the string is not a value of that type. The message matches that of Go's `flag` package.
 pub fn parse(kind: KeyType, text: &str) -> Result<Option<Json>, ValueError> {
     Ok(Some(match kind {
         KeyType::Bool => parse_bool(text).ok_or(ValueError::Malformed)?.into(),
@@ -277,7 +283,7 @@ pub fn parse(kind: KeyType, text: &str) -> Result<Option<Json>, ValueError> {
 /// Why a string is not a value of a key's type.
 #[derive(Debug, thiserror::Error)]
 pub enum ValueError {
-    /// It is not a boolean or a number.
+    /// The string is not a valid boolean or number.
     #[error("parse error")]
     Malformed,
     #[error(transparent)]

@@ -1,4 +1,4 @@
-//! Rows: access control, TLS, the mesh's certificates and peers.
+//! The configuration keys for access control, TLS, the mesh's certificates and peers.
 
 use super::row::{KeyType, Row, keys, settings};
 use super::values;

@@ -1,4 +1,4 @@
-//! Rows: HTTP, DNS, limits, the UI, services and checks.
+//! The configuration keys for HTTP, DNS, limits, the UI, services and checks.
 
 use super::row::{KeyType, Row, keys, settings};
 use super::values;

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 use tribune_api::duration::GoDuration;
 use tribune_ordering::CollectOrdered as _;
 
-// The type of a field of each kind in the table.
+// The `settings!` macro finds a field's Rust type here, under the name of the row's `KeyType`.
 
 pub type Bool = bool;
 pub type Int = i64;
@@ -25,14 +25,14 @@ pub type Cidrs = Vec<IpNet>;
 pub type Map = BTreeMap<String, String>;
 pub type Durations = BTreeMap<String, Duration>;
 
-/// The field for a setting; empty, zero or false for null.
+/// Converts a setting to the type of its struct field. Null becomes empty, zero or false.
 pub fn read<T: FromSetting + Default>(value: &Json) -> T {
     T::from_setting(value).unwrap_or_default()
 }
 
-/// A type that fields have.
+/// A type that can be read from the JSON value of a setting.
 pub trait FromSetting: Sized {
-    /// None if the setting is of another type.
+    /// Converts the value, or returns `None` if it has another type.
     fn from_setting(value: &Json) -> Option<Self>;
 }
 
@@ -90,7 +90,7 @@ pub enum LogLevel {
 }
 
 impl LogLevel {
-    /// The level of a name as files and requests give it, in any case.
+    /// Parses the name of a log level from a file or a request, ignoring case.
     pub fn parse(name: &str) -> Option<LogLevel> {
         Some(match name.to_ascii_uppercase().as_str() {
             "TRACE" => LogLevel::Trace,

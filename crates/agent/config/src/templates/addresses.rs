@@ -14,106 +14,138 @@ use crate::environment::{InterfaceAddress, InterfaceFlags, to_bits};
 
 type Addresses = Vec<InterfaceAddress>;
 
-/// None if the function is not one of these, or its arguments have the wrong types.
+/// Calls an address function by name. Returns `None` if there is no such address function, or if
+/// the arguments have the wrong types.
 pub fn call(
     name: &str,
     arguments: &[Value],
     machine: Machine<'_>,
 ) -> Option<Result<Value, EvaluationError>> {
     use Value::{Address, Addresses, Integer, Text};
-    let returned =
-        |result: Result<Value, AddressError>| Some(result.map_err(EvaluationError::from));
-    let list =
-        |result: Result<Vec<InterfaceAddress>, AddressError>| returned(result.map(Addresses));
-    let text = |result: Result<String, AddressError>| returned(result.map(Text));
-    match (name, arguments) {
-        (_, []) => source(name, machine).and_then(returned),
-        ("GetInterfaceIP", [Text(pattern)]) => {
-            let found = select("name", pattern, machine, true).and_then(|mut found| {
-                found.retain(is_forwardable);
-                sorted(found, "type,size")
-            });
-            text(found.map(|found| first(&found)))
-        }
-        ("GetInterfaceIPs", [Text(pattern)]) => {
-            let found = select("name", pattern, machine, true);
-            text(
-                found
-                    .and_then(|found| sorted(found, "type,size"))
-                    .map(|found| all(&found)),
-            )
-        }
+    let result = match (name, arguments) {
+        (_, []) => source(name, machine)?,
+        ("GetInterfaceIP", [Text(pattern)]) => interface_ip(pattern, machine).map(Text),
+        ("GetInterfaceIPs", [Text(pattern)]) => interface_ips(pattern, machine).map(Text),
         ("include" | "exclude", [Text(property), Text(value), Addresses(addresses)]) => {
-            list(select(property, value, addresses, name == "include"))
+            select(property, value, addresses, name == "include").map(Addresses)
         }
-        ("sort", [Text(keys), Addresses(addresses)]) => list(sorted(addresses.clone(), keys)),
-        ("unique", [Text(property), Addresses(addresses)]) => list(unique(property, addresses)),
-        ("limit", [Integer(most), Addresses(addresses)]) => {
-            let most = usize::try_from(*most).map_err(|_| AddressError::InvalidLimit(*most));
-            list(most.map(|most| addresses.iter().take(most).cloned().collect()))
+        ("sort", [Text(keys), Addresses(addresses)]) => {
+            sorted(addresses.clone(), keys).map(Addresses)
         }
-        ("offset", [Integer(offset), Addresses(addresses)]) => list(after(*offset, addresses)),
-        ("math", [Text(property), Text(value), Addresses(addresses)]) => list(
-            addresses
-                .iter()
-                .map(|address| math(property, value, address))
-                .collect(),
-        ),
-        ("attr", [Text(name), Addresses(addresses)]) => text(
-            addresses
-                .first()
-                .map_or(Ok(String::new()), |address| property(address, name)),
-        ),
-        ("attr", [Text(name), Address(address)]) => text(property(address, name)),
-        ("join", [Text(_), Text(separator), Addresses(addresses)])
-            if separator.len().saturating_mul(addresses.len()) > VALUE_BYTES_MAX =>
-        {
-            Some(Err(EvaluationError::ValuesTooLarge {
-                bytes_max: VALUE_BYTES_MAX,
-            }))
+        ("unique", [Text(property), Addresses(addresses)]) => {
+            unique(property, addresses).map(Addresses)
         }
+        ("limit", [Integer(count), Addresses(addresses)]) => {
+            limit(*count, addresses).map(Addresses)
+        }
+        ("offset", [Integer(offset), Addresses(addresses)]) => {
+            after(*offset, addresses).map(Addresses)
+        }
+        ("math", [Text(property), Text(value), Addresses(addresses)]) => addresses
+            .iter()
+            .map(|address| math(property, value, address))
+            .collect::<Result<_, _>>()
+            .map(Addresses),
+        ("attr", [Text(name), Addresses(addresses)]) => match addresses.first() {
+            Some(address) => property(address, name).map(Text),
+            None => Ok(Text(String::new())),
+        },
+        ("attr", [Text(name), Address(address)]) => property(address, name).map(Text),
         ("join", [Text(name), Text(separator), Addresses(addresses)]) => {
-            let texts = addresses.iter().map(|address| property(address, name));
-            text(
-                texts
-                    .collect::<Result<Vec<String>, AddressError>>()
-                    .map(|texts| texts.join(separator)),
-            )
+            if separator.len().saturating_mul(addresses.len()) > VALUE_BYTES_MAX {
+                return Some(Err(EvaluationError::ValuesTooLarge {
+                    bytes_max: VALUE_BYTES_MAX,
+                }));
+            }
+            join(name, separator, addresses).map(Text)
         }
-        _ => None,
-    }
+        _ => return None,
+    };
+    Some(result.map_err(EvaluationError::from))
 }
 
-/// The functions without arguments.
+/// Calls one of the functions without arguments, which list the machine's addresses.
 fn source(name: &str, machine: Machine<'_>) -> Option<Result<Value, AddressError>> {
-    // One address is that of a network in use, if possible of the one with the default route. A
-    // list has every address.
-    let of = |wants_private: bool, for_one: bool| {
-        let found = machine.iter().filter(|address| {
-            let is_up = address.interface.has(InterfaceFlags::IFF_UP);
-            is_private(address) == wants_private && is_forwardable(address) && (is_up || !for_one)
-        });
-        let keys = if for_one {
-            "default,type,size"
-        } else {
-            "type,size"
-        };
-        sorted(found.cloned().collect(), keys)
-    };
+    let is_public = |address: &InterfaceAddress| !is_private(address);
     Some(match name {
         "GetAllInterfaces" => Ok(Value::Addresses(machine.to_vec())),
         "GetDefaultInterfaces" => Ok(Value::Addresses(default_interfaces(machine))),
-        "GetPrivateInterfaces" => of(true, true).map(Value::Addresses),
-        "GetPublicInterfaces" => of(false, true).map(Value::Addresses),
-        "GetPrivateIP" => of(true, true).map(|found| Value::Text(first(&found))),
-        "GetPublicIP" => of(false, true).map(|found| Value::Text(first(&found))),
-        "GetPrivateIPs" => of(true, false).map(|found| Value::Text(all(&found))),
-        "GetPublicIPs" => of(false, false).map(|found| Value::Text(all(&found))),
+        "GetPrivateInterfaces" => active_addresses(machine, is_private).map(Value::Addresses),
+        "GetPublicInterfaces" => active_addresses(machine, is_public).map(Value::Addresses),
+        "GetPrivateIP" => {
+            active_addresses(machine, is_private).map(|found| Value::Text(first(&found)))
+        }
+        "GetPublicIP" => {
+            active_addresses(machine, is_public).map(|found| Value::Text(first(&found)))
+        }
+        "GetPrivateIPs" => {
+            forwardable_addresses(machine, is_private).map(|found| Value::Text(all(&found)))
+        }
+        "GetPublicIPs" => {
+            forwardable_addresses(machine, is_public).map(|found| Value::Text(all(&found)))
+        }
         _ => return None,
     })
 }
 
-/// The addresses on the interface of the default route: that to a gateway for IPv4 if there is one.
+/// Returns the wanted forwardable addresses of interfaces that are up. Those on the interface with
+/// the default route come first.
+fn active_addresses(
+    machine: Machine<'_>,
+    is_wanted: fn(&InterfaceAddress) -> bool,
+) -> Result<Addresses, AddressError> {
+    let found = machine.iter().filter(|address| {
+        is_wanted(address)
+            && is_forwardable(address)
+            && address.interface.has(InterfaceFlags::IFF_UP)
+    });
+    sorted(found.cloned().collect(), "default,type,size")
+}
+
+/// Returns the wanted forwardable addresses, including those of interfaces that are down.
+fn forwardable_addresses(
+    machine: Machine<'_>,
+    is_wanted: fn(&InterfaceAddress) -> bool,
+) -> Result<Addresses, AddressError> {
+    let found = machine
+        .iter()
+        .filter(|address| is_wanted(address) && is_forwardable(address));
+    sorted(found.cloned().collect(), "type,size")
+}
+
+/// Returns one forwardable address of the interfaces whose names match `pattern`.
+fn interface_ip(pattern: &str, machine: Machine<'_>) -> Result<String, AddressError> {
+    let mut found = select("name", pattern, machine, true)?;
+    found.retain(is_forwardable);
+    Ok(first(&sorted(found, "type,size")?))
+}
+
+/// Returns all addresses of the interfaces whose names match `pattern`, separated by spaces.
+fn interface_ips(pattern: &str, machine: Machine<'_>) -> Result<String, AddressError> {
+    let found = select("name", pattern, machine, true)?;
+    Ok(all(&sorted(found, "type,size")?))
+}
+
+fn limit(count: i64, addresses: &[InterfaceAddress]) -> Result<Addresses, AddressError> {
+    let count = usize::try_from(count).map_err(|_| AddressError::InvalidLimit(count))?;
+    Ok(addresses.iter().take(count).cloned().collect())
+}
+
+/// Joins the property `name` of every address into one string.
+fn join(
+    name: &str,
+    separator: &str,
+    addresses: &[InterfaceAddress],
+) -> Result<String, AddressError> {
+    let values: Vec<String> = addresses
+        .iter()
+        .map(|address| property(address, name))
+        .collect::<Result<_, _>>()?;
+    Ok(values.join(separator))
+}
+
+/// Returns the addresses of the interface with the default route. An IPv4 default route through a
+/// gateway takes precedence over any other default route.
 fn default_interfaces(machine: Machine<'_>) -> Addresses {
     let has_gateway = machine
         .iter()
@@ -143,7 +175,7 @@ fn all(found: &[InterfaceAddress]) -> String {
     texts.join(" ")
 }
 
-/// Without addresses whose property equals that of the one before.
+/// Removes each address whose property equals that of the address before it.
 fn unique(property: &str, addresses: &[InterfaceAddress]) -> Result<Addresses, AddressError> {
     let mut addresses = addresses.to_vec();
     match property.to_lowercase().as_str() {
@@ -154,7 +186,7 @@ fn unique(property: &str, addresses: &[InterfaceAddress]) -> Result<Addresses, A
     Ok(addresses)
 }
 
-/// Without the first addresses; a negative offset counts from the end.
+/// Skips the first `offset` addresses. A negative offset keeps that many addresses from the end.
 fn after(offset: i64, addresses: &[InterfaceAddress]) -> Result<Addresses, AddressError> {
     let count = usize::try_from(offset.unsigned_abs())
         .ok()
@@ -171,8 +203,8 @@ fn after(offset: i64, addresses: &[InterfaceAddress]) -> Result<Addresses, Addre
     Ok(addresses.iter().skip(skipped).cloned().collect())
 }
 
-/// An address with another one computed from it: `address` adds to it; `network` counts within its
-/// network, from the beginning (`+`) or the end (`-`); `mask` keeps the first bits.
+/// Computes a new address from `entry`. `address` adds an offset to it; `network` counts from the
+/// start (`+`) or the end (`-`) of its network; `mask` keeps only its leading bits.
 fn math(
     property: &str,
     value: &str,
@@ -193,14 +225,17 @@ fn math(
     if !matches!(lower.as_str(), "address" | "network") {
         return Err(AddressError::UnknownMathProperty(property.to_owned()));
     }
-    let number = value
-        .parse::<i64>()
-        .ok()
-        .filter(|_| value.starts_with(['+', '-']));
-    let number =
-        number.filter(|number| entry.address.is_ipv6() || (-(1 << 32)..1 << 32).contains(number));
-    let number = number.ok_or_else(|| AddressError::InvalidMathOperand(value.to_owned()))?;
-    // What overflows wraps round.
+
+    let invalid_operand = || AddressError::InvalidMathOperand(value.to_owned());
+    if !value.starts_with(['+', '-']) {
+        return Err(invalid_operand());
+    }
+    let number: i64 = value.parse().map_err(|_| invalid_operand())?;
+    if entry.address.is_ipv4() && !(-(1 << 32)..1 << 32).contains(&number) {
+        return Err(invalid_operand());
+    }
+
+    // The result wraps around on overflow.
     let added = i128::from(number).cast_unsigned();
     let bits = to_bits(entry.address);
     let hosts = entry.host_mask(entry.prefix_bits);

@@ -66,7 +66,7 @@ const BLOCKS: &[(u32, &[&str])] = &[
     (u32::MAX, NOT_FORWARDABLE),
 ];
 
-/// What is not routed on the internet. It decides what is private.
+/// The blocks that are not routed on the internet (RFC 6890). Templates treat these as private.
 const SPECIAL_PURPOSE: &[&str] = &[
     "0.0.0.0/8",
     "10.0.0.0/8",
@@ -87,7 +87,7 @@ const SPECIAL_PURPOSE: &[&str] = &[
     "::ffff:0:0/96",
     "64:ff9b::/96",
     "100::/64",
-    // Wider than the 2001::/23 of the RFC: Consul counts all of it as private, and a
+    // The RFC reserves only 2001::/23, but Consul treats all of 2001::/16 as private, and a
     // template must find the same address here.
     "2001::/16",
     "2002::/16",
@@ -95,7 +95,7 @@ const SPECIAL_PURPOSE: &[&str] = &[
     "fe80::/10",
 ];
 
-/// What routers do not forward.
+/// The blocks whose addresses routers do not forward.
 const NOT_FORWARDABLE: &[&str] = &[
     "0.0.0.0/8",
     "127.0.0.0/8",
@@ -113,27 +113,30 @@ const NOT_FORWARDABLE: &[&str] = &[
     "fe80::/10",
 ];
 
+/// Returns the address blocks that the RFC with this number reserves.
+///
 /// # Errors
-/// No blocks are known for the RFC.
+/// If no blocks are known for the RFC.
 pub fn of_rfc(number: &str) -> Result<&'static [&'static str], AddressError> {
-    let wanted = number.parse::<u32>();
-    let found = BLOCKS
+    if let Ok(wanted) = number.parse::<u32>()
+        && let Some((_, blocks)) = BLOCKS.iter().find(|(rfc, _)| *rfc == wanted)
+    {
+        return Ok(blocks);
+    }
+
+    // The entry under `u32::MAX` is not a real RFC, so the error does not offer it.
+    let known = BLOCKS
         .iter()
-        .find(|(known, _)| wanted.as_ref() == Ok(known));
-    found.map(|(_, blocks)| *blocks).ok_or_else(|| {
-        let known = BLOCKS
-            .iter()
-            .map(|(known, _)| known)
-            .filter(|known| **known != u32::MAX);
-        let known = known.map(ToString::to_string).collect();
-        AddressError::UnknownRfc {
-            number: number.to_owned(),
-            known,
-        }
+        .filter(|(rfc, _)| *rfc != u32::MAX)
+        .map(|(rfc, _)| rfc.to_string())
+        .collect();
+    Err(AddressError::UnknownRfc {
+        number: number.to_owned(),
+        known,
     })
 }
 
-/// Whether one of the blocks has the address, with all of its network.
+/// Whether one of the blocks contains the address and its whole subnet.
 pub fn contain(blocks: &[&str], entry: &InterfaceAddress) -> bool {
     blocks
         .iter()
@@ -141,7 +144,7 @@ pub fn contain(blocks: &[&str], entry: &InterfaceAddress) -> bool {
         .any(|block| contains(block, entry))
 }
 
-/// Whether a network has the address, with all of the address's own network.
+/// Whether the network contains the address and its whole subnet.
 pub fn contains(network: IpNet, entry: &InterfaceAddress) -> bool {
     network.contains(&entry.address) && network.prefix_len() <= entry.prefix_bits
 }
@@ -154,7 +157,7 @@ pub fn is_forwardable(entry: &InterfaceAddress) -> bool {
     !contain(NOT_FORWARDABLE, entry)
 }
 
-/// An address of one host that is valid beyond its network.
+/// Whether the address is a unicast address that is valid beyond its own link.
 pub fn is_global(address: IpAddr) -> bool {
     let is_local = match address {
         IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast(),

@@ -71,7 +71,7 @@ pub enum SyntaxError {
     },
 }
 
-/// The template fails while it runs. Values are held as they print.
+/// An error while a template runs. Template values are stored here in their printed form.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvaluationError {
     #[error(transparent)]
@@ -129,7 +129,7 @@ pub enum EvaluationError {
     SliceInsideCharacter,
 }
 
-/// A function that selects, orders, changes or prints addresses refuses an argument.
+/// An invalid argument to a function that selects, sorts, changes or prints addresses.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     #[error("addresses have no property {name:?}; choose from {known}")]

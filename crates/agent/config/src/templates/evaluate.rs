@@ -1,5 +1,5 @@
-//! Evaluates a parsed template. Its work and its output are limited, since parts may call
-//! themselves.
+//! Evaluates a parsed template. The number of steps and the size of the output are limited, because
+//! named templates can call themselves recursively.
 
 use super::NOTHING;
 use super::error::EvaluationError;
@@ -7,12 +7,12 @@ use super::functions::{self, Machine};
 use super::parser::{Base, Branch, BranchKind, Command, Node, Operand, Pipeline, Template};
 use super::value::Value;
 
-/// What the template prints, with [`NOTHING`] for each command that prints nothing.
+/// Runs the template and returns its output, with [`NOTHING`] for each action that prints nothing.
 ///
 /// # Errors
-/// A function refuses its arguments, or the limits are reached.
+/// If a function refuses its arguments, or a limit is reached.
 pub fn evaluate(template: &Template, machine: Machine<'_>) -> Result<String, EvaluationError> {
-    // `.` and `$` are all addresses at the beginning.
+    // Both `.` and `$` start out as the list of all addresses.
     let all = Value::Addresses(machine.to_vec());
     let mut run = Run {
         template,
@@ -27,27 +27,28 @@ pub fn evaluate(template: &Template, machine: Machine<'_>) -> Result<String, Eva
     Ok(run.output)
 }
 
-/// Commands and passes of `range`.
+/// The limit on evaluation steps. Each command and each iteration of `range` is one step.
 const STEPS_MAX: usize = 100_000;
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
-/// The texts and lists of all steps together, with their copies: a text can double at each step.
+/// The limit on the total size of all values and their copies, since a string can double at each
+/// step.
 pub(super) const VALUE_BYTES_MAX: usize = 64 << 20;
-/// Blocks and parts within each other.
+/// The nesting limit for blocks and for calls of named templates.
 const DEPTH_MAX: usize = 100;
 
 struct Run<'a> {
     template: &'a Template,
     machine: Machine<'a>,
-    /// The newest is last; a block removes its own.
+    /// The variables in scope, with the newest last. A block removes its variables when it ends.
     variables: Vec<(String, Value)>,
     output: String,
-    /// Of all values so far.
+    /// The total size of all values that have been created or copied so far.
     value_bytes: usize,
     steps: usize,
     depth: usize,
 }
 
-/// How a list of nodes ended.
+/// Whether evaluation goes on with the next node, or has reached a `break` or `continue`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Flow {
     Next,
@@ -71,13 +72,16 @@ impl Run<'_> {
                 Node::Print(pipeline) => {
                     let value = self.pipeline(pipeline, dot)?;
                     if pipeline.variables.is_empty() {
-                        let text = Some(value.to_string()).filter(|text| !text.is_empty());
-                        self.print(&text.unwrap_or_else(|| NOTHING.into()))?;
+                        let mut text = value.to_string();
+                        if text.is_empty() {
+                            text.push(NOTHING);
+                        }
+                        self.print(&text)?;
                     }
                     Flow::Next
                 }
                 Node::Branch(branch) => self.branch(branch, dot)?,
-                Node::Template(name, value) => self.part(name, value.as_ref(), dot)?,
+                Node::Template(name, value) => self.call_template(name, value.as_ref(), dot)?,
                 Node::Break => Flow::Break,
                 Node::Continue => Flow::Continue,
             };
@@ -131,10 +135,10 @@ impl Run<'_> {
             let address = Value::Address(Box::new(address));
             match branch.condition.variables.as_slice() {
                 [] => {}
-                [each] => self.assign(each, address.clone())?,
-                [at, each, ..] => {
-                    self.assign(at, index)?;
-                    self.assign(each, address.clone())?;
+                [element] => self.assign(element, address.clone())?,
+                [position, element, ..] => {
+                    self.assign(position, index)?;
+                    self.assign(element, address.clone())?;
                 }
             }
             if self.nodes(&branch.nodes, &address)? == Flow::Break {
@@ -144,13 +148,18 @@ impl Run<'_> {
         Ok(Flow::Next)
     }
 
-    fn part(
+    /// Runs a named template with `argument` as its `.` and `$`. The caller's variables are not
+    /// visible.
+    fn call_template(
         &mut self,
         name: &str,
-        at: Option<&Pipeline>,
+        argument: Option<&Pipeline>,
         dot: &Value,
     ) -> Result<Flow, EvaluationError> {
-        let value = at.map_or(Ok(Value::Nil), |pipeline| self.pipeline(pipeline, dot))?;
+        let value = match argument {
+            Some(pipeline) => self.pipeline(pipeline, dot)?,
+            None => Value::Nil,
+        };
         let template = self.template;
         let nodes = template.named.get(name);
         let nodes = nodes.ok_or_else(|| EvaluationError::UndefinedPart(name.to_owned()))?;
@@ -187,7 +196,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Counts a new value, or a copy of one.
+    /// Adds the size of a new or copied value to the total, and fails if that exceeds the limit.
     fn counted(&mut self, value: Value) -> Result<Value, EvaluationError> {
         self.value_bytes = self.value_bytes.saturating_add(value.bytes());
         if self.value_bytes > VALUE_BYTES_MAX {
@@ -204,18 +213,20 @@ impl Run<'_> {
             .iter_mut()
             .rev()
             .find(|(variable, _)| variable == name);
-        found
-            .ok_or_else(|| EvaluationError::UndeclaredAssignment(name.to_owned()))?
-            .1 = value;
+        let Some((_, current)) = found else {
+            return Err(EvaluationError::UndeclaredAssignment(name.to_owned()));
+        };
+        *current = value;
         Ok(())
     }
 
-    /// The value of a command whose last argument is the result of the one before.
+    /// Evaluates one command of a pipeline. `piped` is the result of the previous command, and
+    /// becomes the last argument.
     fn command(
         &mut self,
         command: &Command,
         dot: &Value,
-        last: Option<Value>,
+        piped: Option<Value>,
     ) -> Result<Value, EvaluationError> {
         let Command { first, arguments } = command;
         let function = match &first.base {
@@ -225,7 +236,7 @@ impl Run<'_> {
         let mut values = Vec::new();
         for argument in arguments {
             let value = self.operand(argument, dot, Vec::new())?;
-            // These two stop at the argument that decides.
+            // `and` and `or` short-circuit: they return the first argument that decides the result.
             if matches!(
                 (function, value.is_true()),
                 (Some("and"), false) | (Some("or"), true)
@@ -234,7 +245,9 @@ impl Run<'_> {
             }
             values.push(value);
         }
-        values.extend(last);
+        if let Some(piped) = piped {
+            values.push(piped);
+        }
         let Some(name) = function else {
             return self.operand(first, dot, values);
         };
@@ -257,10 +270,10 @@ impl Run<'_> {
                     .iter()
                     .rev()
                     .find(|(variable, _)| variable == name);
-                found
-                    .ok_or_else(|| EvaluationError::UndefinedVariable(name.clone()))?
-                    .1
-                    .clone()
+                let Some((_, value)) = found else {
+                    return Err(EvaluationError::UndefinedVariable(name.clone()));
+                };
+                value.clone()
             }
             Base::Function(name) => functions::call(name, Vec::new(), self.machine)?,
             Base::Pipeline(pipeline) => {

@@ -66,7 +66,8 @@ pub fn unknown(name: String) -> SyntaxError {
     if let Some((known, _)) = similar {
         return SyntaxError::MisspelledFunction { name, known };
     }
-    // Those that find addresses have capitals.
+    // Suggest only functions of the same kind: those that find addresses are capitalised
+    // (`Get...`).
     let is_source = name.starts_with(char::is_uppercase);
     let known = FUNCTIONS.iter().map(|(known, _)| *known);
     let known = known.filter(|known| known.starts_with("Get") == is_source);
@@ -76,8 +77,10 @@ pub fn unknown(name: String) -> SyntaxError {
     }
 }
 
+/// Calls a template function by name.
+///
 /// # Errors
-/// The arguments do not fit.
+/// If the function does not accept these arguments.
 pub fn call(
     name: &str,
     arguments: Vec<Value>,
@@ -90,14 +93,12 @@ pub fn call(
         ("and" | "or", [_, ..]) => arguments.into_iter().next_back().unwrap_or(Value::Nil),
         ("not", [value]) => Value::Bool(!value.is_true()),
         ("eq", [first, others @ ..]) if !others.is_empty() => {
-            let equals = others
-                .iter()
-                .map(|other| Ok(compare(first, other)?.is_eq()));
-            Value::Bool(
-                equals
-                    .collect::<Result<Vec<bool>, EvaluationError>>()?
-                    .contains(&true),
-            )
+            // Keep comparing after a match, because a later argument of another type is an error.
+            let mut is_equal = false;
+            for other in others {
+                is_equal |= compare(first, other)?.is_eq();
+            }
+            Value::Bool(is_equal)
         }
         ("ne", [a, b]) => Value::Bool(compare(a, b)?.is_ne()),
         ("lt", [a, b]) => Value::Bool(compare(a, b)?.is_lt()),
@@ -133,26 +134,14 @@ pub fn call(
         ("printf", [Value::Text(format), values @ ..]) => {
             Value::Text(printf::printf(format, values)?)
         }
-        ("html", values) => {
-            let replaced = [
-                ('&', "&amp;"),
-                ('<', "&lt;"),
-                ('>', "&gt;"),
-                ('"', "&#34;"),
-                ('\'', "&#39;"),
-            ];
-            let text = printf::print(values);
-            let text = replaced
-                .iter()
-                .fold(text, |text, (from, to)| text.replace(*from, to));
-            Value::Text(text)
-        }
+        ("html", values) => Value::Text(escape_html(&printf::print(values))),
         ("urlquery", values) => Value::Text(escape_query(&printf::print(values))),
         _ => return Err(misuse(name, &arguments)),
     })
 }
 
-/// The arguments of a function do not fit: names them, and shows how to use it.
+/// Builds the error for a call with wrong arguments. It lists them, and shows an example of correct
+/// use.
 fn misuse(name: &str, arguments: &[Value]) -> EvaluationError {
     let example = FUNCTIONS.iter().find(|(known, _)| *known == name);
     let example = example.map_or("", |(_, example)| example);
@@ -176,10 +165,10 @@ fn misuse(name: &str, arguments: &[Value]) -> EvaluationError {
     }
 }
 
-/// A field or method of a value.
+/// Reads a field of a value, or calls one of its methods.
 ///
 /// # Errors
-/// The value has no such field.
+/// If the value has no such field or method.
 pub fn field(value: &Value, name: &str, arguments: &[Value]) -> Result<Value, EvaluationError> {
     Ok(match (value, name, arguments) {
         (Value::Addresses(all), "Len", []) => count(all.len()),
@@ -206,7 +195,7 @@ pub fn field(value: &Value, name: &str, arguments: &[Value]) -> Result<Value, Ev
     })
 }
 
-/// Only values of one type have an order.
+/// Compares two values. Values of different types cannot be compared, and neither can addresses.
 fn compare(a: &Value, b: &Value) -> Result<Ordering, EvaluationError> {
     match (a, b) {
         (Value::Integer(a), Value::Integer(b)) => Ok(a.cmp(b)),
@@ -226,25 +215,39 @@ fn count(length: usize) -> Value {
     Value::Integer(i64::try_from(length).unwrap_or(i64::MAX))
 }
 
-/// The bounds that the arguments of `slice` give.
+/// Converts the arguments of the `slice` function to a range within `length`.
 fn slice(bounds: &[Value], length: usize) -> Result<std::ops::Range<usize>, EvaluationError> {
-    let bound = |value: Option<&Value>, default: usize| match value {
-        None => Ok(default),
-        Some(Value::Integer(at)) => {
-            let bound = usize::try_from(*at).ok().filter(|at| *at <= length);
-            bound.ok_or(EvaluationError::IndexOutOfRange { index: *at, length })
-        }
-        Some(other) => Err(EvaluationError::SliceWithoutNumbers(other.to_string())),
-    };
-    let start = bound(bounds.first(), 0)?;
-    let end = bound(bounds.get(1), length)?;
+    let start = slice_bound(bounds.first(), length)?.unwrap_or(0);
+    let end = slice_bound(bounds.get(1), length)?.unwrap_or(length);
     if start > end {
         return Err(EvaluationError::SliceReversed { start, end });
     }
     Ok(start..end)
 }
 
-/// As in the query of a URL.
+fn slice_bound(argument: Option<&Value>, length: usize) -> Result<Option<usize>, EvaluationError> {
+    match argument {
+        None => Ok(None),
+        Some(Value::Integer(index)) => match usize::try_from(*index) {
+            Ok(bound) if bound <= length => Ok(Some(bound)),
+            _ => Err(EvaluationError::IndexOutOfRange {
+                index: *index,
+                length,
+            }),
+        },
+        Some(other) => Err(EvaluationError::SliceWithoutNumbers(other.to_string())),
+    }
+}
+
+fn escape_html(text: &str) -> String {
+    text.replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;")
+        .replace('"', "&#34;")
+        .replace('\'', "&#39;")
+}
+
+/// Escapes a string for use in the query of a URL.
 fn escape_query(text: &str) -> String {
     let escape = |byte: &u8| match byte {
         b' ' => "+".to_owned(),

@@ -10,24 +10,24 @@ use crate::value::unescape;
 #[derive(Debug, PartialEq)]
 pub enum Piece {
     Text(String),
-    /// What is between two pairs of braces.
+    /// The tokens between `{{` and `}}`.
     Action(Vec<Token>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Token {
     pub kind: TokenKind,
-    /// True if white space is before it: `a.Name` is one operand, `a .Name` are two.
-    pub is_apart: bool,
+    /// Whether white space precedes the token: `a.Name` is one operand, but `a .Name` is two.
+    pub follows_space: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum TokenKind {
     /// A keyword or the name of a function.
     Word(String),
-    /// `.Name`, without the dot.
+    /// A field access such as `.Name`. The string does not include the dot.
     Field(String),
-    /// `$name`, or `$` alone, with the dollar sign.
+    /// A variable such as `$name`, or `$` alone. The string includes the dollar sign.
     Variable(String),
     Literal(Value),
     /// A dot alone, or one of [`SIGNS`].
@@ -36,20 +36,21 @@ pub enum TokenKind {
 
 const SIGNS: [&str; 6] = ["(", ")", "|", ",", ":=", "="];
 
-/// The pieces of a template, without comments and without the white space that actions trim.
+/// Splits a template into text and actions. Comments are dropped, and so is the white space that
+/// the markers `{{-` and `-}}` trim.
 ///
 /// # Errors
-/// An action that does not end, or has a character or a number that is not valid there.
+/// If an action is not closed, or contains an invalid character or number.
 pub fn split(template: &str) -> Result<Vec<Piece>, SyntaxError> {
     let mut pieces = Vec::new();
     let mut rest = template;
-    let mut trims = false;
+    let mut trims_start = false;
     loop {
         let (text, action) = match rest.split_once("{{") {
             Some((text, action)) => (text, Some(action)),
             None => (rest, None),
         };
-        let mut text = if trims { text.trim_start() } else { text };
+        let mut text = if trims_start { text.trim_start() } else { text };
         let trimmed = action.and_then(|action| action.strip_prefix('-'));
         let trimmed = trimmed.filter(|after| after.starts_with(char::is_whitespace));
         if trimmed.is_some() {
@@ -63,7 +64,7 @@ pub fn split(template: &str) -> Result<Vec<Piece>, SyntaxError> {
         };
         let (action, is_comment) = without_comment(action)?;
         let tokens;
-        (tokens, rest, trims) = tokens_of(action)?;
+        (tokens, rest, trims_start) = tokens_of(action)?;
         match (tokens.is_empty(), is_comment) {
             (true, true) => {}
             (true, false) => return Err(SyntaxError::EmptyAction),
@@ -73,7 +74,7 @@ pub fn split(template: &str) -> Result<Vec<Piece>, SyntaxError> {
     }
 }
 
-/// An action after its comment, and whether it has one.
+/// Skips the comment at the start of an action. Returns the rest, and whether there was a comment.
 fn without_comment(action: &str) -> Result<(&str, bool), SyntaxError> {
     let Some(comment) = action.trim_start().strip_prefix("/*") else {
         return Ok((action, false));
@@ -84,31 +85,37 @@ fn without_comment(action: &str) -> Result<(&str, bool), SyntaxError> {
     Ok((after, true))
 }
 
-/// The tokens of an action, the text after it, and whether white space there is trimmed.
+/// Returns the tokens of an action, the text after it, and whether it ends with the trim marker
+/// `-}}`.
 fn tokens_of(action: &str) -> Result<(Vec<Token>, &str, bool), SyntaxError> {
     let mut tokens = Vec::new();
     let mut rest = action;
     loop {
         let next = rest.trim_start();
-        let is_apart = next.len() < rest.len();
+        let follows_space = next.len() < rest.len();
         if let Some(after) = next.strip_prefix("}}") {
             return Ok((tokens, after, false));
         }
-        if let Some(after) = next.strip_prefix("-}}").filter(|_| is_apart) {
+        if follows_space && let Some(after) = next.strip_prefix("-}}") {
             return Ok((tokens, after, true));
         }
         let kind;
         (kind, rest) = token(next)?;
-        tokens.push(Token { kind, is_apart });
+        tokens.push(Token {
+            kind,
+            follows_space,
+        });
     }
 }
 
 /// The first token of a string, and the text after it.
 fn token(text: &str) -> Result<(TokenKind, &str), SyntaxError> {
-    let sign = |sign| Some((TokenKind::Sign(sign), text.strip_prefix(sign)?));
-    if let Some(found) = SIGNS.into_iter().find_map(sign) {
-        return Ok(found);
+    for sign in SIGNS {
+        if let Some(after) = text.strip_prefix(sign) {
+            return Ok((TokenKind::Sign(sign), after));
+        }
     }
+
     let mut after = text.chars();
     let first = after.next().ok_or(SyntaxError::UnclosedAction)?;
     let after = after.as_str();
@@ -119,16 +126,16 @@ fn token(text: &str) -> Result<(TokenKind, &str), SyntaxError> {
             (TokenKind::Literal(Value::Text(raw.to_owned())), after)
         }
         '$' => {
-            let (name, after) = split_while(after, is_of_word);
+            let (name, after) = split_while(after, is_word_character);
             (TokenKind::Variable(format!("${name}")), after)
         }
-        '.' => match split_while(after, is_of_word) {
+        '.' => match split_while(after, is_word_character) {
             ("", after) => (TokenKind::Sign("."), after),
             (name, after) => (TokenKind::Field(name.to_owned()), after),
         },
         '+' | '-' | '0'..='9' => number(text)?,
-        first if is_of_word(first) => {
-            let (word, after) = split_while(text, is_of_word);
+        first if is_word_character(first) => {
+            let (word, after) = split_while(text, is_word_character);
             let kind = match word {
                 "true" | "false" => TokenKind::Literal(Value::Bool(word == "true")),
                 "nil" => TokenKind::Literal(Value::Nil),
@@ -141,7 +148,7 @@ fn token(text: &str) -> Result<(TokenKind, &str), SyntaxError> {
     })
 }
 
-fn is_of_word(character: char) -> bool {
+fn is_word_character(character: char) -> bool {
     character.is_alphanumeric() || character == '_'
 }
 
@@ -155,7 +162,7 @@ pub fn split_while(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
 /// A whole number, as Go writes it: `12`, `-3`, `0x1f`, `0o17`, `017`, `0b11`, `1_000`.
 fn number(text: &str) -> Result<(TokenKind, &str), SyntaxError> {
     let (digits, after) = split_while(text, |character| {
-        is_of_word(character) || "+-.".contains(character)
+        is_word_character(character) || "+-.".contains(character)
     });
     let unsigned = digits.strip_prefix(['+', '-']).unwrap_or(digits);
     let unsigned = unsigned.replace('_', "").to_lowercase();
@@ -173,7 +180,8 @@ fn number(text: &str) -> Result<(TokenKind, &str), SyntaxError> {
     Ok((TokenKind::Literal(Value::Integer(number)), after))
 }
 
-/// Text after its opening quote, and what follows its closing one.
+/// Reads a string literal whose opening quote has been consumed. Also returns the text that follows
+/// it.
 fn quoted(text: &str) -> Result<(TokenKind, &str), SyntaxError> {
     let (text, rest) = go_string(text)?;
     Ok((TokenKind::Literal(Value::Text(text)), rest))
@@ -195,7 +203,7 @@ pub(crate) fn go_string(text: &str) -> Result<(String, &str), SyntaxError> {
     Ok((text, rest.as_str()))
 }
 
-/// Adds the character that an escape stands for; the backslash has been read.
+/// Appends the bytes that an escape sequence stands for. The backslash has already been consumed.
 fn escaped(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Result<(), SyntaxError> {
     let kind = rest.next().unwrap_or(' ');
     let (length, base) = match kind {

@@ -1,4 +1,4 @@
-//! Address templates such as `{{ GetPrivateIP }}`, as go-sockaddr has them: the functions find
+//! Address templates such as `{{ GetPrivateIP }}`, compatible with go-sockaddr: the functions find
 //! addresses of the machine, and Go's template language connects them.
 //!
 //! The lexer and the parser read a template, `evaluate` runs it with the functions, and the other
@@ -21,27 +21,28 @@ use self::error::{SyntaxError, TemplateError};
 pub(crate) use self::lexer::go_string;
 use super::environment::{InterfaceAddress, InterfaceFlags};
 
-/// The longest text with a template.
+/// The length limit of a string that contains a template.
 const TEMPLATE_BYTES_MAX: usize = 64 << 10;
 
-/// Whether a text has anything to expand.
+/// Whether a string contains a template to expand.
 pub fn is_template(text: &str) -> bool {
     text.contains("{{")
 }
 
-/// A string without its templates.
+/// The result of expanding the templates in a string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expanded {
     pub text: String,
-    /// True if a `{{ .. }}` that stands alone between blanks prints nothing.
+    /// Whether a `{{ .. }}` that stands alone between spaces printed nothing, so an address is
+    /// missing.
     pub lacks_word: bool,
 }
 
-/// The text with each `{{ .. }}` replaced by what it prints. The addresses come from the machine,
-/// in the order of its interfaces.
+/// Replaces each `{{ .. }}` in a string by its output. `machine` lists the machine's addresses, in
+/// the order of its interfaces.
 ///
 /// # Errors
-/// The template is not valid, or does not fit the machine.
+/// If the template is invalid, or its evaluation fails for these addresses.
 pub fn expand(text: &str, machine: &[InterfaceAddress]) -> Result<Expanded, TemplateError> {
     if !is_template(text) {
         return Ok(Expanded {
@@ -64,30 +65,28 @@ pub fn expand(text: &str, machine: &[InterfaceAddress]) -> Result<Expanded, Temp
     })
 }
 
-/// Stands in the output where a `{{ .. }}` prints nothing. No address has this character.
+/// A placeholder in the output for a `{{ .. }}` that prints nothing. No address contains this
+/// character.
 const NOTHING: char = '\0';
 
-/// Says that a template, or a part of it, finds no address, and what there is to find.
+/// Builds the message for a template, or a part of one, that finds no address. The message lists
+/// the addresses that the machine does have.
 pub fn finds_nothing(what: &str, text: &str, machine: &[InterfaceAddress]) -> String {
-    let shown = machine.iter().take(SHOWN_MAX).map(|address| {
+    let mut shown = Vec::new();
+    for address in machine.iter().take(SHOWN_MAX) {
         let state = if address.interface.has(InterfaceFlags::IFF_UP) {
             ""
         } else {
             " (down)"
         };
-        format!(
+        shown.push(format!(
             "{} {}{state}",
             address.interface.name,
             address.with_prefix()
-        )
-    });
-    let mut shown: Vec<String> = shown.collect();
-    if let Some(more) = machine
-        .len()
-        .checked_sub(SHOWN_MAX)
-        .filter(|more| *more > 0)
-    {
-        shown.push(format!("and {more} more"));
+        ));
+    }
+    if machine.len() > SHOWN_MAX {
+        shown.push(format!("and {} more", machine.len() - SHOWN_MAX));
     }
     let is_default = |address: &InterfaceAddress| {
         address.interface.has_default_route || address.interface.has_other_default_route
@@ -106,7 +105,7 @@ pub fn finds_nothing(what: &str, text: &str, machine: &[InterfaceAddress]) -> St
     )
 }
 
-/// The addresses that a message lists.
+/// The maximum number of addresses that an error message lists.
 const SHOWN_MAX: usize = 20;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Puts addresses in order: `sort`.
+//! The template function `sort`, which orders addresses.
 
 use std::cmp::Ordering;
 
@@ -6,37 +6,26 @@ use super::blocks::is_private;
 use super::error::AddressError;
 use crate::environment::InterfaceAddress;
 
-/// The addresses in the order of some keys with commas between; `-` before a key turns it round.
+/// Sorts addresses by a comma-separated list of keys. A `-` in front of a key reverses its order.
 ///
-/// Addresses that cannot be compared, such as addresses from two families, stay where they are.
-/// Sorting functions of the standard library do not allow that; the lists are short.
+/// Addresses that cannot be compared, such as those of different IP families, keep their positions.
+/// That is not a total order, which the standard library's sorts require, so this is an insertion
+/// sort. The lists are short.
 ///
 /// # Errors
-/// A key is not known.
+/// If a key is unknown.
 pub fn sorted(
     mut addresses: Vec<InterfaceAddress>,
     keys: &str,
 ) -> Result<Vec<InterfaceAddress>, AddressError> {
-    let keys = keys.split(',').map(|key| {
-        let key = key.trim().to_lowercase();
-        let (key, is_reversed) = match key.strip_prefix('-') {
-            Some(key) => (key, true),
-            None => (key.strip_prefix('+').unwrap_or(&key), false),
-        };
-        Ok((order(key)?, is_reversed))
-    });
-    let keys = keys.collect::<Result<Vec<(Order, bool)>, AddressError>>()?;
-    let compare = |a: &InterfaceAddress, b: &InterfaceAddress| {
-        let orders = keys.iter().map(|(order, is_reversed)| {
-            let order = order(a, b);
-            if *is_reversed { order.reverse() } else { order }
-        });
-        orders.fold(Ordering::Equal, Ordering::then)
-    };
+    let keys: Vec<SortKey> = keys
+        .split(',')
+        .map(SortKey::parse)
+        .collect::<Result<_, _>>()?;
     for from in 1..addresses.len() {
         for at in (1..=from).rev() {
             match addresses.get(at - 1..=at) {
-                Some([before, moving]) if compare(moving, before).is_lt() => {
+                Some([before, moving]) if compare(&keys, moving, before).is_lt() => {
                     addresses.swap(at - 1, at)
                 }
                 _ => break,
@@ -44,6 +33,37 @@ pub fn sorted(
         }
     }
     Ok(addresses)
+}
+
+struct SortKey {
+    order: Order,
+    is_reversed: bool,
+}
+
+impl SortKey {
+    fn parse(key: &str) -> Result<SortKey, AddressError> {
+        let key = key.trim().to_lowercase();
+        let name = key.strip_prefix(['-', '+']).unwrap_or(&key);
+        Ok(SortKey {
+            order: order(name)?,
+            is_reversed: key.starts_with('-'),
+        })
+    }
+}
+
+/// Compares two addresses by the first key on which they differ.
+fn compare(keys: &[SortKey], a: &InterfaceAddress, b: &InterfaceAddress) -> Ordering {
+    for key in keys {
+        let ordering = (key.order)(a, b);
+        if ordering.is_ne() {
+            return if key.is_reversed {
+                ordering.reverse()
+            } else {
+                ordering
+            };
+        }
+    }
+    Ordering::Equal
 }
 
 type Order = fn(&InterfaceAddress, &InterfaceAddress) -> Ordering;
@@ -57,7 +77,7 @@ fn order(key: &str) -> Result<Order, AddressError> {
                 Ordering::Equal
             }
         },
-        // Larger networks first.
+        // Sorting by size puts larger networks, which have shorter prefixes, first.
         "size" => |a, b| {
             if is_same_type(a, b) {
                 a.prefix_bits.cmp(&b.prefix_bits)
@@ -73,7 +93,7 @@ fn order(key: &str) -> Result<Order, AddressError> {
                 .cmp(&a.interface.has_default_route)
         },
         "private" => |a, b| (is_private(b) && is_same_type(a, b)).cmp(&is_private(a)),
-        // An interface's address has none.
+        // The address of an interface has no port, so all addresses are equal by this key.
         "port" => |_, _| Ordering::Equal,
         _ => return Err(AddressError::UnknownSortKey(key.to_owned())),
     })

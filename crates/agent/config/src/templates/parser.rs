@@ -1,5 +1,4 @@
-//! Parses a template into nodes. Whether a value has the right type shows only when it is
-//! evaluated.
+//! Parses a template into nodes. The types of values are not checked until evaluation.
 
 use std::collections::HashMap;
 use std::vec::IntoIter;
@@ -13,7 +12,7 @@ use super::value::Value;
 #[derive(Debug, Default)]
 pub struct Template {
     pub nodes: Vec<Node>,
-    /// The parts that `define` and `block` name.
+    /// The named templates that `define` and `block` declare.
     pub named: HashMap<String, Vec<Node>>,
 }
 
@@ -22,19 +21,19 @@ pub enum Node {
     Text(String),
     Print(Pipeline),
     Branch(Branch),
-    /// The named part, with the value that `.` has in it.
+    /// A call of a named template, with the pipeline that gives `.` its value inside that template.
     Template(String, Option<Pipeline>),
     Break,
     Continue,
 }
 
-/// `if`, `with` or `range`.
+/// An `if`, `with` or `range` block.
 #[derive(Debug)]
 pub struct Branch {
     pub kind: BranchKind,
     pub condition: Pipeline,
     pub nodes: Vec<Node>,
-    /// What follows `else`.
+    /// The nodes after `else`.
     pub otherwise: Vec<Node>,
 }
 
@@ -45,12 +44,12 @@ pub enum BranchKind {
     Range,
 }
 
-/// Commands, each of which gets the result of the one before as its last argument.
+/// A chain of commands, each of which gets the previous command's result as its last argument.
 #[derive(Debug)]
 pub struct Pipeline {
-    /// The variables that get the result.
+    /// The variables to which the pipeline's result is assigned.
     pub variables: Vec<String>,
-    /// True for `:=`, false for `=`.
+    /// Whether the variables are declared with `:=`, rather than assigned with `=`.
     pub declares: bool,
     pub commands: Vec<Command>,
 }
@@ -65,7 +64,7 @@ pub struct Command {
 #[derive(Debug)]
 pub struct Operand {
     pub base: Base,
-    /// The fields that follow: `.A.B` has two.
+    /// The field names that follow the base, such as `A` and `B` in `.A.B`.
     pub fields: Vec<String>,
 }
 
@@ -79,7 +78,7 @@ pub enum Base {
 }
 
 /// # Errors
-/// The template is not valid, or deeper than any that people write.
+/// If the template is invalid, or nested deeper than `DEPTH_MAX`.
 pub fn parse(template: &str) -> Result<Template, SyntaxError> {
     let mut parser = Parser {
         pieces: split(template)?.into_iter(),
@@ -87,7 +86,7 @@ pub fn parse(template: &str) -> Result<Template, SyntaxError> {
         depth: 0,
     };
     match parser.nodes()? {
-        (nodes, Ending::Text) => Ok(Template {
+        (nodes, Ending::EndOfInput) => Ok(Template {
             nodes,
             named: parser.named,
         }),
@@ -96,7 +95,7 @@ pub fn parse(template: &str) -> Result<Template, SyntaxError> {
     }
 }
 
-/// Blocks and parentheses within each other.
+/// The nesting limit for blocks, and for parentheses.
 const DEPTH_MAX: usize = 40;
 
 struct Parser {
@@ -105,11 +104,12 @@ struct Parser {
     depth: usize,
 }
 
-/// What ends a list of nodes.
+/// The reason why a list of nodes ended.
 enum Ending {
-    Text,
+    /// The template has no more input.
+    EndOfInput,
     End,
-    /// With the tokens that follow `else`.
+    /// An `else` action, with the tokens that follow the keyword.
     Else(Tokens),
 }
 
@@ -124,7 +124,7 @@ impl Parser {
         let mut nodes = Vec::new();
         let ending = loop {
             let Some(piece) = self.pieces.next() else {
-                break Ending::Text;
+                break Ending::EndOfInput;
             };
             let mut tokens = match piece {
                 Piece::Text(text) => {
@@ -180,10 +180,11 @@ impl Parser {
         let (nodes, ending) = self.nodes()?;
         let otherwise = match ending {
             Ending::End => Vec::new(),
-            Ending::Else(mut tokens) => match (tokens.rest.peek().is_some(), tokens.keyword()) {
-                (false, _) => self.until_end()?,
-                // The branch within ends both.
-                (true, Some(word @ ("if" | "with"))) => {
+            Ending::Else(mut tokens) => match tokens.keyword() {
+                None if tokens.rest.peek().is_none() => self.until_end()?,
+                // In `else if` and `else with`, a single `end` closes both the inner and outer
+                // block.
+                Some(word @ ("if" | "with")) => {
                     self.depth += 1;
                     let within = self.branch(word, tokens)?;
                     self.depth -= 1;
@@ -191,7 +192,7 @@ impl Parser {
                 }
                 _ => return Err(SyntaxError::TokenAfterElse),
             },
-            Ending::Text => return Err(SyntaxError::UnclosedBlock),
+            Ending::EndOfInput => return Err(SyntaxError::UnclosedBlock),
         };
         Ok(Node::Branch(Branch {
             kind,
@@ -211,7 +212,7 @@ impl Parser {
         match self.nodes()? {
             (nodes, Ending::End) => Ok(nodes),
             (_, Ending::Else(_)) => Err(SyntaxError::SecondElse),
-            (_, Ending::Text) => Err(SyntaxError::UnclosedBlock),
+            (_, Ending::EndOfInput) => Err(SyntaxError::UnclosedBlock),
         }
     }
 }
@@ -223,7 +224,7 @@ const KEYWORDS: [&str; 10] = [
 /// The tokens of an action that are still to be parsed.
 struct Tokens {
     rest: std::iter::Peekable<IntoIter<Token>>,
-    /// The parentheses that are open.
+    /// The number of parentheses that are currently open.
     depth: usize,
 }
 
@@ -240,7 +241,7 @@ impl Tokens {
         Some(keyword)
     }
 
-    /// The name of a part.
+    /// Takes the quoted name that follows `define`, `block` or `template`.
     fn name(&mut self) -> Result<String, SyntaxError> {
         match self.rest.next().map(|token| token.kind) {
             Some(TokenKind::Literal(Value::Text(name))) => Ok(name),
@@ -261,7 +262,7 @@ impl Tokens {
         Ok(pipeline)
     }
 
-    /// A pipeline up to the end or a closing parenthesis.
+    /// Parses a pipeline, up to the end of the action or a closing parenthesis.
     fn pipeline(&mut self) -> Result<Pipeline, SyntaxError> {
         let (variables, declares) = self.variables();
         let mut commands = Vec::new();
@@ -273,11 +274,10 @@ impl Tokens {
                 arguments.push(argument);
             }
             commands.push(Command { first, arguments });
-            if self
+            let pipe = self
                 .rest
-                .next_if(|token| token.kind == TokenKind::Sign("|"))
-                .is_none()
-            {
+                .next_if(|token| token.kind == TokenKind::Sign("|"));
+            if pipe.is_none() {
                 return Ok(Pipeline {
                     variables,
                     declares,
@@ -287,7 +287,7 @@ impl Tokens {
         }
     }
 
-    /// The variables before `:=` or `=`, and whether they are new.
+    /// Takes the variables in front of `:=` or `=`, and returns whether the operator was `:=`.
     fn variables(&mut self) -> (Vec<String>, bool) {
         let mut ahead = self.rest.clone();
         let mut variables = Vec::new();
@@ -309,7 +309,7 @@ impl Tokens {
         (Vec::new(), false)
     }
 
-    /// None if something else follows.
+    /// Parses the next operand, or returns `None` if the next token cannot start one.
     fn operand(&mut self) -> Result<Option<Operand>, SyntaxError> {
         let is_operand =
             |token: &Token| !matches!(token.kind, TokenKind::Sign(")" | "|" | "," | ":=" | "="));
@@ -348,7 +348,7 @@ impl Tokens {
             ..
         }) = self
             .rest
-            .next_if(|token| !token.is_apart && matches!(token.kind, TokenKind::Field(_)))
+            .next_if(|token| !token.follows_space && matches!(token.kind, TokenKind::Field(_)))
         {
             fields.push(name);
         }
@@ -356,7 +356,7 @@ impl Tokens {
     }
 }
 
-/// A token as a template has it, without quotes.
+/// Formats a token as it is written in a template, but without the quotes of a string.
 fn written(token: TokenKind) -> String {
     match token {
         TokenKind::Word(text) | TokenKind::Variable(text) => text,

@@ -1,11 +1,11 @@
-//! `print` and `printf`, as Go's package fmt has them: a value that does not fit its verb shows so
-//! in the text. Only what serves text, numbers and addresses is known.
+//! `print` and `printf` as in Go's `fmt` package, where a mismatched verb is reported in the output
+//! itself. Only the verbs for strings, numbers, booleans and addresses are supported.
 
 use super::error::EvaluationError;
 use super::lexer::split_while;
 use super::value::Value;
 
-/// The values in one text, with a space between two that are both no text.
+/// Concatenates the values, with a space between two neighbours if neither of them is a string.
 pub fn print(values: &[Value]) -> String {
     let mut text = String::new();
     let mut was_text = true;
@@ -20,19 +20,19 @@ pub fn print(values: &[Value]) -> String {
     text
 }
 
-/// What a `%` asks for.
+/// The formatting options between a `%` and its verb.
 struct Directive<'a> {
-    /// `+-# 0`, each at most once.
+    /// The flag characters, out of `+`, `-`, `#`, space and `0`.
     flags: &'a str,
     width: usize,
     precision: usize,
 }
 
-/// The widest field.
+/// The largest width or precision that a directive may ask for.
 const WIDTH_MAX: usize = 1_000;
 
 /// # Errors
-/// A directive is wider than any that people write.
+/// If the width or precision of a directive exceeds `WIDTH_MAX`.
 pub fn printf(format: &str, values: &[Value]) -> Result<String, EvaluationError> {
     let mut text = String::new();
     let mut rest = format;
@@ -44,14 +44,13 @@ pub fn printf(format: &str, values: &[Value]) -> Result<String, EvaluationError>
         let mut characters = rest.chars();
         let verb = characters.next();
         rest = characters.as_str();
-        match (
-            verb,
-            verb.filter(|verb| *verb != '%').and_then(|_| values.next()),
-        ) {
-            (None, _) => text.push_str("%!(NOVERB)"),
-            (Some('%'), _) => text.push('%'),
-            (Some(verb), None) => text.push_str(&format!("%!{verb}(MISSING)")),
-            (Some(verb), Some(value)) => text.push_str(&parsed.apply(verb, value)),
+        match verb {
+            None => text.push_str("%!(NOVERB)"),
+            Some('%') => text.push('%'),
+            Some(verb) => match values.next() {
+                Some(value) => text.push_str(&parsed.apply(verb, value)),
+                None => text.push_str(&format!("%!{verb}(MISSING)")),
+            },
         }
     }
     text.push_str(rest);
@@ -64,7 +63,7 @@ pub fn printf(format: &str, values: &[Value]) -> Result<String, EvaluationError>
     Ok(text)
 }
 
-/// The flags, width and precision before a verb, and the text from the verb on.
+/// Parses the flags, width and precision after a `%`. The returned text starts at the verb.
 fn parse(text: &str) -> Result<(Directive<'_>, &str), EvaluationError> {
     let (flags, rest) = split_while(text, |flag| "+-# 0".contains(flag));
     let (width, rest) = leading_number(rest)?;
@@ -127,11 +126,15 @@ impl Directive<'_> {
             (verb, value) => return format!("%!{verb}({}={value})", value.type_name()),
         };
         let is_number = matches!(value, Value::Integer(_)) && verb != 'T';
-        let shown = match is_number && !shown.starts_with('-') {
-            true if has('+') => format!("+{shown}"),
-            true if has(' ') => format!(" {shown}"),
-            _ => shown,
+        let is_non_negative = is_number && !shown.starts_with('-');
+        let shown = if is_non_negative && has('+') {
+            format!("+{shown}")
+        } else if is_non_negative && has(' ') {
+            format!(" {shown}")
+        } else {
+            shown
         };
+
         let missing = self.width.saturating_sub(shown.chars().count());
         if has('-') {
             return shown + &" ".repeat(missing);

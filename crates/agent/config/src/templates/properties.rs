@@ -8,17 +8,17 @@ use crate::environment::{InterfaceAddress, to_bits};
 const NAMES: &str = "name, flags, address, host, port, type, string, network, netmask, \
     mask_bits, size, first_usable, last_usable, broadcast, octets, hex, binary, uint32, uint128";
 
-/// A property by its name, in any case.
+/// Returns the property of an address with the given name, ignoring case.
 ///
 /// # Errors
-/// No address, or none of this family, has the property.
+/// If the property is unknown, or exists only for addresses of the other IP family.
 pub fn property(entry: &InterfaceAddress, name: &str) -> Result<String, AddressError> {
     let lower = name.to_lowercase();
     Ok(match (lower.as_str(), entry.address) {
         ("name", _) => entry.interface.name.clone(),
         ("flags", _) => entry.interface.flags(),
         ("address" | "host", address) => address.to_string(),
-        // An interface's address has none.
+        // The address of an interface has no port.
         ("port", _) => "0".to_owned(),
         ("type", address) => (if address.is_ipv4() { "IPv4" } else { "IPv6" }).to_owned(),
         ("string", _) => entry.with_prefix(),
@@ -51,8 +51,8 @@ fn octets(octets: &[u8]) -> String {
     texts.join(" ")
 }
 
-/// A property of the network. In IPv4, its first and last address are not usable for hosts, except
-/// in networks of one or two.
+/// Returns a property of the address's network. In IPv4, hosts cannot use the first and last
+/// address of a network, unless it has only one or two addresses.
 fn of_network(name: &str, entry: &InterfaceAddress) -> Option<String> {
     let hosts = entry.host_mask(entry.prefix_bits);
     let is_ipv4 = entry.address.is_ipv4();
@@ -60,7 +60,7 @@ fn of_network(name: &str, entry: &InterfaceAddress) -> Option<String> {
     let last = to_bits(entry.address) | hosts;
     let reserved = u128::from(is_ipv4 && entry.prefix_bits < 31);
     let bits = match name {
-        // 2^128 is one more than fits.
+        // The size of `::/0` is 2^128, which does not fit in a `u128`.
         "size" if hosts == u128::MAX => {
             return Some("340282366920938463463374607431768211456".into());
         }

@@ -11,13 +11,13 @@ use crate::environment::{InterfaceAddress, InterfaceFlags};
 
 type Test = Box<dyn Fn(&InterfaceAddress) -> bool>;
 
-/// The addresses whose property has the value (`include`), or has not (`exclude`).
+/// Returns the addresses whose property matches `values` (`include`) or does not match (`exclude`).
 ///
-/// Several values, with bars between, mean different things: flags must all be set; each network
-/// and each RFC adds what it selects, so that an address may be there twice.
+/// Several values are separated by `|`. For flags, all of them must be set. For networks and RFCs,
+/// each value adds its own matches, so an address may appear twice in the result.
 ///
 /// # Errors
-/// The property or its value is not known.
+/// If the property or one of the values is unknown.
 pub fn select(
     property: &str,
     values: &str,
@@ -27,7 +27,7 @@ pub fn select(
     let tests: Vec<Test> = match property.to_lowercase().as_str() {
         "name" => vec![pattern(values, |entry| entry.interface.name.clone())?],
         "address" => vec![pattern(values, InterfaceAddress::with_prefix)?],
-        // An interface's address has none.
+        // The address of an interface has no port, so the pattern is matched against "0".
         "port" => vec![pattern(values, |_| "0".to_owned())?],
         "flag" | "flags" => vec![flags(values)?],
         "type" => vec![types(values, includes)?],
@@ -42,7 +42,7 @@ pub fn select(
     Ok(selected.cloned().collect())
 }
 
-/// The memory of a compiled pattern.
+/// The memory limit for a compiled regular expression.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 fn pattern(values: &str, shown: fn(&InterfaceAddress) -> String) -> Result<Test, AddressError> {
@@ -50,7 +50,7 @@ fn pattern(values: &str, shown: fn(&InterfaceAddress) -> String) -> Result<Test,
         .size_limit(PATTERN_BYTES_MAX)
         .build();
     let pattern = pattern.map_err(|error| {
-        // The last line says what is wrong; those before show where.
+        // The last line of the regex crate's message says what is wrong; the others show where.
         let message = error.to_string();
         let reason = message
             .lines()
@@ -77,7 +77,7 @@ fn flag(name: &str) -> Result<fn(&InterfaceAddress) -> bool, AddressError> {
         "loopback" => |entry| entry.interface.has(InterfaceFlags::IFF_LOOPBACK),
         "point-to-point" => |entry| entry.interface.has(InterfaceFlags::IFF_POINTOPOINT),
         "multicast" => |entry| entry.interface.has(InterfaceFlags::IFF_MULTICAST),
-        // Consul takes it as true for every address, whatever its interface does.
+        // Consul treats `down` as true for every address, whatever the state of its interface.
         "down" => |_| true,
         "forwardable" => blocks::is_forwardable,
         "global unicast" => |entry| blocks::is_global(entry.address),
@@ -98,20 +98,12 @@ fn flag(name: &str) -> Result<fn(&InterfaceAddress) -> bool, AddressError> {
     })
 }
 
-/// `include` needs one of the types; `exclude` drops only what has all of them.
+/// Builds the test for the `type` selector. `include` keeps an address that has any of the types,
+/// but `exclude` drops only an address that has all of them.
 fn types(values: &str, includes: bool) -> Result<Test, AddressError> {
-    let parse = |name: &str| -> Result<fn(&IpAddr) -> bool, AddressError> {
-        Ok(match name.to_lowercase().as_str() {
-            "ip" => |_| true,
-            "ipv4" => IpAddr::is_ipv4,
-            "ipv6" => IpAddr::is_ipv6,
-            "unix" => |_| false,
-            _ => return Err(AddressError::UnknownType(name.to_owned())),
-        })
-    };
     let types = values
         .split('|')
-        .map(parse)
+        .map(address_type)
         .collect::<Result<Vec<_>, _>>()?;
     Ok(Box::new(move |entry| {
         if includes {
@@ -120,6 +112,16 @@ fn types(values: &str, includes: bool) -> Result<Test, AddressError> {
             types.iter().all(|has| has(&entry.address))
         }
     }))
+}
+
+fn address_type(name: &str) -> Result<fn(&IpAddr) -> bool, AddressError> {
+    Ok(match name.to_lowercase().as_str() {
+        "ip" => |_| true,
+        "ipv4" => IpAddr::is_ipv4,
+        "ipv6" => IpAddr::is_ipv6,
+        "unix" => |_| false,
+        _ => return Err(AddressError::UnknownType(name.to_owned())),
+    })
 }
 
 fn size(value: &str, addresses: &[InterfaceAddress]) -> Result<Test, AddressError> {

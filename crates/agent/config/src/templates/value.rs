@@ -1,4 +1,4 @@
-//! The values of a template: text, numbers and addresses.
+//! The values that a template computes with: strings, numbers, booleans and addresses.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ pub enum Value {
 }
 
 impl Value {
-    /// What `if` and `with` decide by: nothing, zero and what is empty are false.
+    /// Whether `if` and `with` treat the value as true. Nil, zero and empty values are false.
     pub fn is_true(&self) -> bool {
         match self {
             Value::Nil => false,
@@ -27,7 +27,7 @@ impl Value {
         }
     }
 
-    /// The memory of a string or a list, about.
+    /// The approximate size of a string or a list in memory. Other values count as zero.
     pub fn bytes(&self) -> usize {
         match self {
             Value::Text(text) => text.len(),
@@ -36,7 +36,7 @@ impl Value {
         }
     }
 
-    /// The type as messages and `%T` name it.
+    /// The Go name of the value's type, for error messages and `%T`.
     pub fn type_name(&self) -> &'static str {
         match self {
             Value::Nil => "nil",
@@ -49,7 +49,7 @@ impl Value {
     }
 }
 
-/// As an action without a function prints it.
+/// Formats the value as a plain action such as `{{ . }}` prints it.
 impl fmt::Display for Value {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

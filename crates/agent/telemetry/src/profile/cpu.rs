@@ -9,13 +9,13 @@ use tribune_os::profile::Sampler;
 
 use super::Profile;
 
-/// How often the samples are counted.
+/// How often the stack samples that the sampler has recorded are added up.
 const COUNT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Samples for a time.
+/// Samples the call stacks of this process for `duration`, and returns the CPU profile.
 ///
 /// # Errors
-/// If another profile is being made.
+/// If another CPU profile is already being recorded.
 pub async fn profile(duration: Duration) -> io::Result<Profile> {
     let mut sampler = Sampler::start()?;
     let end = Instant::now() + duration;

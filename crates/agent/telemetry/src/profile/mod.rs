@@ -16,50 +16,68 @@ use protobuf::{CodedOutputStream, ProtobufResult};
 use tribune_os::clock::unix_time;
 use tribune_os::profile::Name;
 
-/// Amounts of one kind, by their place.
+/// A profile of one quantity, such as CPU time, broken down by call stack.
 pub struct Profile {
-    /// What is counted, and its unit.
+    /// The name and the unit of the measured quantity, such as `("cpu", "nanoseconds")`.
     pub kind: (&'static str, &'static str),
     pub duration: Duration,
-    /// Each has its stack of names, the innermost first.
+    /// Each sample is a stack of function names, innermost first, and the amount measured for it.
     pub samples: Vec<(Vec<Name>, u64)>,
 }
 
 impl Profile {
-    /// The compressed protocol buffer. The numbers are the field numbers from the specification.
+    /// Encodes the profile as a gzip-compressed protocol buffer.
     pub fn encode(&self) -> io::Result<Bytes> {
-        let mut texts = vec!["", self.kind.0, self.kind.1];
-        // The position of a name in the texts is also the id of its function and its location.
-        let mut ids = BTreeMap::new();
-        let profile = message(|out| {
-            out.write_bytes(1, &numbers([(1, 1), (2, 2)])?)?;
-            for (stack, amount) in &self.samples {
-                let locations = stack.iter().map(|name| {
-                    let id = ids.entry(name).or_insert_with(|| {
-                        texts.push(name);
-                        texts.len() as u64 - 1
-                    });
-                    (1, *id)
-                });
-                out.write_bytes(2, &numbers(locations.chain([(2, *amount)]))?)?;
-            }
-            // One mapping says that the functions have their names.
-            out.write_bytes(3, &numbers([(1, 1), (7, 1)])?)?;
-            for &id in ids.values() {
-                let line = message(|out| out.write_bytes(4, &numbers([(1, id)])?))?;
-                out.write_bytes(4, &[numbers([(1, id), (2, 1)])?, line].concat())?;
-                out.write_bytes(5, &numbers([(1, id), (2, id)])?)?;
-            }
-            texts
-                .iter()
-                .try_for_each(|text| out.write_string(6, text))?;
-            out.write_uint64(9, nanos(unix_time().saturating_sub(self.duration)))?;
-            out.write_uint64(10, nanos(self.duration))
-        });
-        gzip(&profile?)
+        let profile = message(|out| self.write_fields(out))?;
+        gzip(&profile)
     }
 
-    /// The same for people: one line for each sample.
+    /// Writes the fields of a `Profile` message. The literal numbers are field numbers from pprof's
+    /// `profile.proto`.
+    fn write_fields(&self, out: &mut CodedOutputStream<'_>) -> ProtobufResult<()> {
+        let mut strings = vec!["", self.kind.0, self.kind.1];
+        // A name's index in the string table also serves as the id of its function and of its
+        // location.
+        let mut ids = BTreeMap::new();
+
+        // Field 1 is the sample type, whose name and unit are entries 1 and 2 of the string table.
+        out.write_bytes(1, &numbers([(1, 1), (2, 2)])?)?;
+
+        // Field 2 repeats for each sample, which consists of its location ids and its value.
+        for (stack, amount) in &self.samples {
+            let mut fields = Vec::new();
+            for name in stack {
+                let id = ids.entry(name).or_insert_with(|| {
+                    strings.push(name);
+                    strings.len() as u64 - 1
+                });
+                fields.push((1, *id));
+            }
+            fields.push((2, *amount));
+            out.write_bytes(2, &numbers(fields)?)?;
+        }
+
+        // Field 3 is a single mapping with `has_functions` set, which tells pprof that the profile
+        // already contains the function names.
+        out.write_bytes(3, &numbers([(1, 1), (7, 1)])?)?;
+
+        // Each name gets a location (field 4) and a function (field 5).
+        for &id in ids.values() {
+            let line = message(|out| out.write_bytes(4, &numbers([(1, id)])?))?;
+            out.write_bytes(4, &[numbers([(1, id), (2, 1)])?, line].concat())?;
+            out.write_bytes(5, &numbers([(1, id), (2, id)])?)?;
+        }
+
+        // Field 6 is the string table, and fields 9 and 10 are the profile's start time and
+        // duration.
+        for string in &strings {
+            out.write_string(6, string)?;
+        }
+        out.write_uint64(9, nanos(unix_time().saturating_sub(self.duration)))?;
+        out.write_uint64(10, nanos(self.duration))
+    }
+
+    /// Renders the profile as readable text, with one line per sample.
     pub fn text(&self) -> String {
         let unit = self.kind.1;
         let line = |(stack, amount): &(Vec<Name>, u64)| {
@@ -68,6 +86,7 @@ impl Profile {
         self.samples.iter().map(line).collect()
     }
 }
+
 fn gzip(bytes: &[u8]) -> io::Result<Bytes> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(bytes)?;
@@ -90,11 +109,13 @@ fn message(
     Ok(bytes)
 }
 
-/// A message of fields and their values.
+/// Encodes a protobuf message that consists only of integer fields, given as field number and
+/// value.
 fn numbers(fields: impl IntoIterator<Item = (u32, u64)>) -> ProtobufResult<Vec<u8>> {
     message(|out| {
-        fields
-            .into_iter()
-            .try_for_each(|(field, value)| out.write_uint64(field, value))
+        for (field, value) in fields {
+            out.write_uint64(field, value)?;
+        }
+        Ok(())
     })
 }

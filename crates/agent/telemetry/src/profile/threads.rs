@@ -14,7 +14,8 @@ use super::{Profile, nanos};
 /// The number of samples in a trace, however long it is.
 const TRACE_SAMPLES: u32 = 100;
 
-/// Each thread with the function of the kernel in which it waits, and the number of tasks.
+/// Returns a profile of the kernel function in which each thread waits, plus the number of async
+/// tasks.
 pub fn profile() -> io::Result<Profile> {
     let tasks = tokio::runtime::Handle::current()
         .metrics()
@@ -28,21 +29,29 @@ pub fn profile() -> io::Result<Profile> {
     })
 }
 
-/// How much of a core the threads of each name use over a time, in percent.
+/// Records a trace of how much CPU the threads use during `duration`, by thread name, in percent of
+/// one core.
 pub async fn trace(duration: Duration) -> io::Result<Value> {
     let began = Instant::now();
     let mut events = Vec::new();
-    let mut before = (Duration::ZERO, running_ns()?);
+    let mut previous_time = Duration::ZERO;
+    let mut previous_totals = running_ns()?;
     for _ in 0..TRACE_SAMPLES {
         sleep(duration / TRACE_SAMPLES).await;
-        let now = (began.elapsed(), running_ns()?);
-        for (name, ran) in &now.1 {
-            let ran = ran.saturating_sub(before.1.get(name).copied().unwrap_or_default());
-            let share = json!({ "CPU %": 100 * ran / nanos(now.0 - before.0).max(1) });
-            let at = nanos(before.0) / 1000;
-            events.push(json!({ "name": name, "ph": "C", "ts": at, "pid": 1, "args": share }));
+        let time = began.elapsed();
+        let totals = running_ns()?;
+
+        let elapsed_ns = nanos(time - previous_time).max(1);
+        let start_us = nanos(previous_time) / 1000;
+        for (name, total_ns) in &totals {
+            let previous_ns = previous_totals.get(name).copied().unwrap_or_default();
+            let used_ns = total_ns.saturating_sub(previous_ns);
+            let share = json!({ "CPU %": 100 * used_ns / elapsed_ns });
+            let event = json!({ "name": name, "ph": "C", "ts": start_us, "pid": 1, "args": share });
+            events.push(event);
         }
-        before = now;
+        previous_time = time;
+        previous_totals = totals;
     }
     Ok(json!({ "traceEvents": events }))
 }
