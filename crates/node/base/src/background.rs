@@ -1,10 +1,10 @@
-//! Threads for long work, which give way to requests.
+//! Low-priority threads for long-running work that must not slow down requests.
 
 use tribune_os::process::{Priority, lower_thread_priority};
 
 use crate::task::spawn_thread;
 
-/// Runs long work on a thread that gives way to requests.
+/// Runs long work on a new thread, with a lower priority than the threads that serve requests.
 ///
 /// # Errors
 /// If the thread cannot start.

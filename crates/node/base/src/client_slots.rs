@@ -1,6 +1,8 @@
-//! Limits what clients have open at a time. No client can block others: once all slots are
-//! occupied, a new client ends the oldest occupant of the client with the most slots.
-//! Invariant: no more than `slots_max` are occupied; dropping a [`ClientSlot`] frees it.
+//! Limits how much clients can have open at a time, such as connections. No client can lock out the
+//! others: once all slots are occupied, a newcomer evicts the oldest occupant of the client that
+//! holds the most slots.
+//!
+//! Invariant: no more than `slots_max` slots are occupied; dropping a [`ClientSlot`] frees it.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -14,14 +16,15 @@ use tokio_util::sync::CancellationToken;
 #[derive(Debug)]
 pub struct ClientSlots {
     slots_max: usize,
-    /// An occupant is safe for this long from clients that have as many.
+    /// For this long, an occupant can only be evicted by a client that holds at least two slots
+    /// fewer than the occupant's own client.
     time_min: Duration,
     occupants: Mutex<Occupants>,
 }
 
 #[derive(Debug, Default)]
 struct Occupants {
-    /// The oldest has the lowest number.
+    /// The occupants, numbered in order of arrival, so the oldest has the lowest number.
     by_number: foldhash::HashMap<u64, Occupant>,
     next: u64,
 }
@@ -33,10 +36,10 @@ struct Occupant {
     ended: CancellationToken,
 }
 
-/// A slot, until this is dropped.
+/// A guard that frees its slot when it is dropped.
 #[derive(Debug)]
 pub struct ClientSlot {
-    /// Cancelled when the occupant must end, which may be at once.
+    /// Cancelled when the occupant is evicted, or immediately if no slot was available.
     pub ended: CancellationToken,
     slots: Arc<ClientSlots>,
     number: u64,
@@ -51,13 +54,18 @@ impl ClientSlots {
         })
     }
 
-    /// Occupies a slot. `ended` is cancelled when the occupant must end.
+    /// Occupies a slot. `ended` is cancelled on eviction, or immediately if no slot is available.
     pub fn take(self: &Arc<Self>, client: IpAddr, ended: CancellationToken) -> ClientSlot {
         let client = counted_address(client);
         let mut occupants = self.lock();
         let number = occupants.next;
         occupants.next += 1;
-        if occupants.by_number.len() < self.slots_max || occupants.evict(client, self.time_min) {
+        let mut has_slot = occupants.by_number.len() < self.slots_max;
+        if !has_slot {
+            has_slot = occupants.evict(client, self.time_min);
+        }
+
+        if has_slot {
             let occupant = Occupant {
                 client,
                 since: Instant::now(),
@@ -81,8 +89,8 @@ impl ClientSlots {
     }
 }
 
-/// The common address for all addresses that one client can use: a host has a whole IPv6 network of
-/// 64 bits (RFC 4291, 2.5.1), and local processes all of 127.0.0.0/8.
+/// Maps all addresses that one client can use to a single address. A host owns a whole 64-bit IPv6
+/// network (RFC 4291, 2.5.1), and local processes can use all of 127.0.0.0/8.
 pub fn counted_address(client: IpAddr) -> IpAddr {
     match client.to_canonical() {
         IpAddr::V4(v4) if v4.is_loopback() => Ipv4Addr::LOCALHOST.into(),
@@ -92,21 +100,27 @@ pub fn counted_address(client: IpAddr) -> IpAddr {
 }
 
 impl Occupants {
-    /// Ends the oldest occupant of the client that has most; false if that may stay.
+    /// Evicts the oldest occupant of the clients that hold the most slots, to make room for
+    /// `client`. Returns false if that occupant may stay.
     fn evict(&mut self, client: IpAddr, time_min: Duration) -> bool {
         let mut counts: HashMap<IpAddr, usize> = HashMap::new();
-        self.by_number
-            .values()
-            .for_each(|other| *counts.entry(other.client).or_default() += 1);
-        let held = counts.get(&client).copied().unwrap_or_default();
-        let most = counts.values().max().copied().unwrap_or_default();
-        let has_most = |other: &Occupant| counts.get(&other.client) == Some(&most);
-        let candidates = self.by_number.iter().filter(|(_, other)| has_most(other));
-        let oldest = candidates.min_by_key(|(number, _)| **number);
+        for occupant in self.by_number.values() {
+            *counts.entry(occupant.client).or_default() += 1;
+        }
+        let client_count = counts.get(&client).copied().unwrap_or_default();
+        let highest_count = counts.values().max().copied().unwrap_or_default();
+
+        let oldest = self
+            .by_number
+            .iter()
+            .filter(|(_, occupant)| counts.get(&occupant.client) == Some(&highest_count))
+            .min_by_key(|(number, _)| **number);
         let Some((&number, oldest)) = oldest else {
             return false;
         };
-        if most <= held + 1 && oldest.since.elapsed() < time_min {
+
+        let is_evenly_shared = highest_count <= client_count + 1;
+        if is_evenly_shared && oldest.since.elapsed() < time_min {
             return false;
         }
         oldest.ended.cancel();

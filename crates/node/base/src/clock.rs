@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tribune_os::clock::{since_boot, unix_time};
 
-/// A wait for a date reads the wall clock this often, because that clock may be set.
+/// How often `sleep_during` reads the wall clock, which may be adjusted during the sleep.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Time since the node started, on a clock that also runs during suspend.
@@ -16,25 +16,25 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that starts now.
+    /// Creates a clock that counts from now.
     pub fn start() -> Clock {
         Clock {
             start: since_boot(),
         }
     }
 
-    /// The time since the start.
+    /// Returns the time since this clock was started.
     pub fn now(&self) -> Duration {
         since_boot().saturating_sub(self.start)
     }
 }
 
-/// Milliseconds since 1970.
+/// Returns the wall time in milliseconds since 1970.
 pub fn wall_ms() -> u64 {
     whole_ms(unix_time())
 }
 
-/// Seconds since 1970, as in the validity of a certificate.
+/// Returns the wall time in seconds since 1970, the unit of a certificate's validity.
 pub fn now_s() -> i64 {
     i64::try_from(unix_time().as_secs()).unwrap_or(i64::MAX)
 }
@@ -52,7 +52,7 @@ pub async fn sleep_during(period_ms: Range<u64>) {
     }
 }
 
-/// A time in whole milliseconds.
+/// Converts a duration to whole milliseconds, saturating at `u64::MAX`.
 pub fn whole_ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

@@ -3,8 +3,8 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// Any write, replacement or change of permissions gives a file another stamp. It does not use the
-/// time of modification, because some tools give each version of a file the same one.
+/// Metadata that changes whenever a file is written, replaced, or given other permissions. The
+/// modification time is not used, because some tools give every version of a file the same one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileStamp {
     device: u64,
@@ -15,18 +15,18 @@ pub struct FileStamp {
 }
 
 impl FileStamp {
-    /// Follows links. None if the path is missing, or leads to a directory or a pipe.
+    /// Reads the stamp of a file, following symbolic links. Returns `None` if the path is missing
+    /// or is not a regular file.
     pub fn of(path: impl AsRef<Path>) -> Option<FileStamp> {
-        let found = path
-            .as_ref()
-            .metadata()
-            .ok()
-            .filter(|found| found.is_file())?;
+        let metadata = path.as_ref().metadata().ok()?;
+        if !metadata.is_file() {
+            return None;
+        }
         Some(FileStamp {
-            device: found.dev(),
-            inode: found.ino(),
-            bytes: found.len(),
-            changed: (found.ctime(), found.ctime_nsec()),
+            device: metadata.dev(),
+            inode: metadata.ino(),
+            bytes: metadata.len(),
+            changed: (metadata.ctime(), metadata.ctime_nsec()),
         })
     }
 }

@@ -1,5 +1,5 @@
-//! What all of the shell needs: tasks, background threads, clocks, entropy, stamps of files, the
-//! limit of open files, and limits for the clients of a listener.
+//! Utilities for all code outside the pure core: tasks, background threads, clocks, entropy,
+//! detection of changed files, the open file limit, and limits for the clients of a listener.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -12,5 +12,5 @@ pub mod listeners;
 pub mod rlimit;
 pub mod task;
 
-/// Why the agent cannot start, reload or go on: a message for its operator.
+/// Why the agent cannot start, reload or keep running, as a message for its operator.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -22,21 +22,21 @@ pub fn cannot_listen(address: &impl Display, purpose: &str) -> impl Fn(io::Error
     }
 }
 
-/// How long a start waits for a socket of an earlier process. Even after `kill -9` the system needs
-/// a moment to end one, longer if it had much memory.
+/// How long a starting agent waits for an earlier process to release a socket. Even after
+/// `kill -9`, the system needs a moment to end a process, and longer if it used much memory.
 pub const ENDING_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The same for a socket without which the agent works too.
+/// How long a starting agent waits for the release of a socket that it can work without.
 pub const ENDING_TIME_OPTIONAL: Duration = Duration::from_millis(300);
 
-/// The wait before the next attempt.
+/// The pause between attempts to acquire something that an exiting process still holds.
 pub const ENDING_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Opens a socket at the start. If its address is in use, this tries again for `time_max`: an
-/// earlier process may be ending.
+/// Opens a socket while the agent starts. If the address is in use, retries for `time_max`, because
+/// an earlier process may still be exiting.
 ///
 /// # Errors
-/// As `open`, if the address is still in use then, or at once for another reason.
+/// The error of `open`: after `time_max` if the address is still in use, and otherwise immediately.
 pub async fn open_at_start<T>(
     address: &impl Display,
     purpose: &str,
@@ -48,7 +48,8 @@ pub async fn open_at_start<T>(
     loop {
         match open().await {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
-                if !std::mem::replace(&mut is_reported, true) {
+                if !is_reported {
+                    is_reported = true;
                     report_address_in_use(address, purpose, time_max);
                 }
                 sleep(ENDING_INTERVAL).await;

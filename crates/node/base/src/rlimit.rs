@@ -3,10 +3,10 @@
 
 use tribune_os::process::limits::raise_open_files;
 
-/// The wanted limit: enough for all connections and more.
+/// The open file limit to ask for, which leaves ample room for all connections.
 const DESCRIPTORS_WANTED: u64 = 65_536;
 
-/// Raises the soft limit towards the hard one.
+/// Raises the soft limit on open files towards the hard limit, and logs a warning if that fails.
 pub fn raise() {
     if let Err(error) = raise_open_files(DESCRIPTORS_WANTED) {
         tracing::warn!(

@@ -22,7 +22,7 @@ pub fn boxed<T>(work: impl Future<Output = T> + Send + 'static) -> Task<T> {
     Box::pin(work)
 }
 
-/// Starts a task on the current runtime. It goes on if the handle is dropped.
+/// Starts a task on the current runtime. The task keeps running if the handle is dropped.
 pub fn spawn(work: Task) -> JoinHandle<()> {
     tokio::spawn(work)
 }
@@ -30,7 +30,7 @@ pub fn spawn(work: Task) -> JoinHandle<()> {
 /// Starts a thread with a name.
 ///
 /// # Errors
-/// If the system cannot start it.
+/// If the system cannot start the thread.
 pub fn spawn_thread(
     name: &str,
     work: impl FnOnce() + Send + 'static,
@@ -45,7 +45,7 @@ fn spawn_boxed_thread(
     thread::Builder::new().name(name.to_owned()).spawn(work)
 }
 
-/// Starts work on a thread that may block. It goes on if the result is dropped.
+/// Starts work on a thread that may block. The work continues if the returned future is dropped.
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> impl Future<Output = Result<T, JoinError>> {
@@ -90,7 +90,7 @@ impl<T: Send + 'static> TaskSet<T> {
         );
     }
 
-    /// Starts work on a thread that may block. Once it has begun, it cannot be aborted.
+    /// Starts work on a thread that may block. Once the work has begun, it cannot be aborted.
     pub fn spawn_blocking(&mut self, work: impl FnOnce() -> T + Send + 'static) {
         spawn_blocking_into(&mut self.tasks, Box::new(|| Box::new(work())));
     }
@@ -100,17 +100,18 @@ impl<T: Send + 'static> TaskSet<T> {
         self.tasks.is_empty()
     }
 
-    /// Waits for a task to end; none if the set is empty. Cancelling the wait loses no result.
+    /// Waits for a task to finish, or returns `None` if the set is empty. Cancelling the wait loses
+    /// no result.
     pub async fn join_next(&mut self) -> Option<Result<T, JoinError>> {
         Some(self.tasks.join_next().await?.map(downcast))
     }
 
-    /// Takes the result of a task that has ended, without a wait.
+    /// Takes the result of a finished task, if there is one, without waiting.
     pub fn try_join_next(&mut self) -> Option<Result<T, JoinError>> {
         Some(self.tasks.try_join_next()?.map(downcast))
     }
 
-    /// The tasks stay in the set until their results are taken.
+    /// Aborts all tasks. They stay in the set until their results are taken.
     pub fn abort_all(&mut self) {
         self.tasks.abort_all();
     }
@@ -161,18 +162,19 @@ fn run_all<'a>(runs: Vec<BoxFuture<'a, ()>>) -> BoxFuture<'a, ()> {
     Box::pin(async move { while running.next().await.is_some() {} })
 }
 
-/// Sends a request to a task, and waits for its answer. None if the task has ended.
+/// Sends a request to a task, and waits for its answer. Returns `None` if the task has ended.
 pub async fn ask<M, T>(
     task: &mpsc::Sender<M>,
     request: impl FnOnce(oneshot::Sender<T>) -> M,
 ) -> Option<T> {
-    let (answer, mut answered) = oneshot::channel();
-    task.send(request(answer)).await.ok()?;
+    let (sender, mut receiver) = oneshot::channel();
+    task.send(request(sender)).await.ok()?;
     tokio::select! {
         biased;
-        answer = &mut answered => answer.ok(),
-        // A request that is sent just as the channel closes stays in it, and is not dropped.
-        () = task.closed() => answered.try_recv().ok(),
+        answer = &mut receiver => answer.ok(),
+        // A request that is sent just as the channel closes stays queued and is never dropped, so
+        // waiting for the answer alone could hang.
+        () = task.closed() => receiver.try_recv().ok(),
     }
 }
 

@@ -9,22 +9,30 @@ use serde::de::DeserializeOwned;
 use tribune_disk::private_file;
 use tribune_rpc::agent_message;
 
-/// What [`write`] has written. It is only a cache, so an error is a warning.
+/// Reads a value that [`write`] has saved. The file is only a cache, so a failure is logged as a
+/// warning and treated like a missing file.
 pub fn read<T: DeserializeOwned>(file: &Path, bytes_max: u64) -> Option<T> {
-    let warn = |error: &io::Error| {
-        let file = file.display();
-        tracing::warn!(%file, %error, "cannot read a cache file: the agent asks a server instead");
-    };
-    read_value(file, bytes_max).inspect_err(warn).ok()?
+    match read_value(file, bytes_max) {
+        Ok(value) => value,
+        Err(error) => {
+            tracing::warn!(
+                file = %file.display(),
+                %error,
+                "cannot read a cache file: the agent asks a server instead"
+            );
+            None
+        }
+    }
 }
 
 fn read_value<T: DeserializeOwned>(file: &Path, bytes_max: u64) -> io::Result<Option<T>> {
     let Some(content) = private_file::read_up_to(file, bytes_max)? else {
         return Ok(None);
     };
-    let checked = content.split_last_chunk::<SHA256_OUTPUT_LEN>();
-    let checked = checked.filter(|(bytes, hash)| digest(&SHA256, bytes).as_ref() == *hash);
-    let (bytes, _) = checked.ok_or_else(|| io::Error::other("it is damaged"))?;
+    let bytes = match content.split_last_chunk::<SHA256_OUTPUT_LEN>() {
+        Some((bytes, checksum)) if digest(&SHA256, bytes).as_ref() == checksum => bytes,
+        _ => return Err(io::Error::other("it is damaged")),
+    };
     agent_message::decode(bytes)
         .map(Some)
         .map_err(io::Error::other)

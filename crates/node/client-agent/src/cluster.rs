@@ -1,4 +1,4 @@
-//! The interface of the cluster on a client agent.
+//! Implements the `Cluster` traits for a client agent, mostly by sending requests to a server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,13 +28,13 @@ use super::ClientAgent;
 use super::link::{ServerLink, lock};
 use crate::dns_memory::AgentMemory;
 
-/// How long the error of a request waits for its cause.
-const WHY_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long the agent waits for a server to explain why there is no leader.
+const EXPLANATION_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The bytes of a request besides its command.
+/// The bytes that a write request may need in addition to its command.
 const REQUEST_FIXED_BYTES: usize = 1 << 10;
 
-/// Sends a write in the form that `work` gives it.
+/// Sends a write to a server. `work` wraps the write in the kind of message to send.
 pub(super) async fn write_command(
     link: &Arc<ServerLink>,
     command: Command,
@@ -47,7 +47,7 @@ pub(super) async fn write_command(
     )?;
     let priority = Priority::of_write(&command, write.source);
     link.check_rate(priority != Priority::Essential)?;
-    // Anti-entropy repeats its writes itself, and must not keep the clients of the agent waiting.
+    // Anti-entropy retries its own writes, and they must not keep the agent's clients waiting.
     let kind = match write.source {
         Source::Agent => RequestKind::Sync,
         _ => RequestKind::Write,
@@ -71,10 +71,10 @@ async fn send_signal(
     caller: Caller,
 ) -> Result<SignalOutcome, ClusterError> {
     let priority = Priority::of_signal(&signal);
-    let work = agent_message::encode(&match caller {
-        Caller::Anonymous => AgentWork::Signal(signal),
-        caller => AgentWork::SignalOf(caller, signal),
-    });
+    let work = match caller {
+        Caller::Anonymous => agent_message::encode(&AgentWork::Signal(signal)),
+        caller => agent_message::encode(&AgentWork::SignalOf(caller, signal)),
+    };
     link.admit(priority, work.len())?;
     match link
         .request_reply(RequestKind::Read, work.into())
@@ -130,7 +130,7 @@ async fn export(
 const NO_SERVER_KNOWN: &str = "this agent knows no server: either all of them are \
     down, or it needs the address of one in retry_join or `tribune join ADDRESS`";
 
-/// Why this agent has no leader. It asks its server.
+/// Explains why this agent has no leader. If the agent finds no cause itself, it asks its server.
 async fn why_no_leader(link: &Arc<ServerLink>) -> Option<String> {
     let own_cluster = link.dialer.own_cluster.borrow().clone();
     if let Some(cause) = own_cluster.why_no_server() {
@@ -154,10 +154,45 @@ async fn why_no_leader(link: &Arc<ServerLink>) -> Option<String> {
         });
     }
     let work = agent_message::encode(&AgentWork::WhyNoLeader).into();
-    let answer = timeout(WHY_WAIT_MAX, link.request_reply(RequestKind::Stale, work)).await;
+    let request = link.request_reply(RequestKind::Stale, work);
+    let answer = timeout(EXPLANATION_WAIT_MAX, request).await;
     match answer.ok()?.ok()?.as_ref() {
         Reply::NoLeader(cause) => cause.clone(),
         _ => None,
+    }
+}
+
+/// Chooses the kind of request for a call. The kind decides whether the call waits while no server
+/// is reachable, and whether it may be sent to a second server.
+fn request_kind(call: &ServerCall) -> RequestKind {
+    match call {
+        ServerCall::Datacenters
+        | ServerCall::NameConflicts
+        | ServerCall::Diagnose(_)
+        | ServerCall::Mode(None)
+        | ServerCall::Replication
+        | ServerCall::ClusterTrend
+        | ServerCall::ServiceTrend(_)
+        | ServerCall::Report(_)
+        | ServerCall::WhyDatacenter(_)
+        | ServerCall::ExecuteForProxy(_)
+        | ServerCall::Execute(_, Consistency::Stale)
+        | ServerCall::ExecuteForDns(_, Consistency::Stale)
+        | ServerCall::ExecuteForWatch(_, Consistency::Stale) => RequestKind::Stale,
+        ServerCall::SendEvent { .. }
+        | ServerCall::RemoveDatacenter(_)
+        | ServerCall::ForceMode(_)
+        | ServerCall::Mode(Some(_)) => RequestKind::Once,
+        ServerCall::Mesh(call) | ServerCall::MeshOfPrimary(call) => match **call {
+            MeshCall::Status => RequestKind::Stale,
+            MeshCall::Write(_) | MeshCall::SetCaConfig(_) => RequestKind::Once,
+            _ => RequestKind::Read,
+        },
+        ServerCall::Copies(call) => match **call {
+            CopyCall::Settle(_) | CopyCall::Promote(_) => RequestKind::Once,
+            _ => RequestKind::Read,
+        },
+        _ => RequestKind::Read,
     }
 }
 
@@ -169,7 +204,8 @@ impl Cluster for ClientAgent {
             if write.note.is_some() {
                 outcome = send(write.clone()).await;
             }
-            // A server of an earlier version cannot read a note.
+            // A write without a note is sent here for the first time. A write with a note is sent
+            // again without it if the server has an earlier version that cannot read notes.
             if outcome == Err(ClusterError::UnknownRequest) {
                 let without_note = |caller| {
                     send(Write {
@@ -181,7 +217,7 @@ impl Cluster for ClientAgent {
                 outcome = self.link.with_token(&write.caller, without_note).await;
             }
             if matches!(command, Command::Acl(AclCommand::Delete(AclKind::Token, _))) {
-                // The caller may have logged out.
+                // The caller may have deleted its own token, so drop its cached permissions.
                 self.store.lock().copies.rights.forget(&write.caller);
             }
             outcome
@@ -222,37 +258,9 @@ impl Cluster for ClientAgent {
 
     fn call(&self, call: ServerCall, caller: Caller) -> PendingResult<'_, CallOutcome> {
         Box::pin(async {
-            let kind = match call {
-                ServerCall::Datacenters
-                | ServerCall::NameConflicts
-                | ServerCall::Diagnose(_)
-                | ServerCall::Mode(None)
-                | ServerCall::Replication
-                | ServerCall::ClusterTrend
-                | ServerCall::ServiceTrend(_)
-                | ServerCall::Report(_)
-                | ServerCall::WhyDatacenter(_)
-                | ServerCall::ExecuteForProxy(_)
-                | ServerCall::Execute(_, Consistency::Stale)
-                | ServerCall::ExecuteForDns(_, Consistency::Stale)
-                | ServerCall::ExecuteForWatch(_, Consistency::Stale) => RequestKind::Stale,
-                ServerCall::SendEvent { .. }
-                | ServerCall::RemoveDatacenter(_)
-                | ServerCall::ForceMode(_)
-                | ServerCall::Mode(Some(_)) => RequestKind::Once,
-                ServerCall::Mesh(ref call) | ServerCall::MeshOfPrimary(ref call) => match **call {
-                    MeshCall::Status => RequestKind::Stale,
-                    MeshCall::Write(_) | MeshCall::SetCaConfig(_) => RequestKind::Once,
-                    _ => RequestKind::Read,
-                },
-                ServerCall::Copies(ref call) => match **call {
-                    CopyCall::Settle(_) | CopyCall::Promote(_) => RequestKind::Once,
-                    _ => RequestKind::Read,
-                },
-                _ => RequestKind::Read,
-            };
-            let is_own = matches!(call, ServerCall::Datacenters | ServerCall::NameConflicts);
-            self.link.check_rate(!is_own)?;
+            let kind = request_kind(&call);
+            let is_internal = matches!(call, ServerCall::Datacenters | ServerCall::NameConflicts);
+            self.link.check_rate(!is_internal)?;
             let work = agent_message::encode(&AgentWork::Call(caller, call));
             self.link.admit(Priority::Write, work.len())?;
             match self.link.request_reply(kind, work.into()).await?.as_ref() {
@@ -293,9 +301,11 @@ impl ClusterStatus for ClientAgent {
 
     fn status(&self) -> Status {
         let contact = self.contact();
-        let status = self.link.state().status.clone();
+        let mut status = self.link.state().status.clone();
+        if !contact.known_leader {
+            status.leader = None;
+        }
         Status {
-            leader: status.leader.filter(|_| contact.known_leader),
             is_leader: false,
             last_contact_ms: contact.last_contact_ms,
             ..status
@@ -324,9 +334,8 @@ impl Upkeep for ClientAgent {
     fn memory_use(&self) -> Vec<MemoryUse> {
         let answers = self.store.lock().copies.answers.bytes();
         let requests = self.link.state().requests.bytes();
-        let views = ("views", "caches", self.store.views_bytes());
         vec![
-            views,
+            ("views", "caches", self.store.views_bytes()),
             ("answers", "caches", answers),
             ("requests to servers", "queues", requests),
         ]

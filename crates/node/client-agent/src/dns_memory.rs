@@ -1,4 +1,5 @@
-//! Answers DNS from the copies that the core selects, and repeats the queries that it follows.
+//! Answers DNS queries from the local copies of a client agent. For a query that no local view
+//! covers, a background task keeps the answer current with blocking queries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use tribune_state::{Body, Caller, Index, Query};
 
 use super::reads::Reader;
 
+/// The data that a client agent can show one caller without asking a server.
 pub(super) struct AgentMemory {
     reader: Arc<Reader>,
     caller: Caller,
@@ -33,33 +35,44 @@ impl AgentMemory {
         let caller = (&self.caller, &self.token);
         self.reader
             .store
-            .step(|it, moment| it.dns.find(&mut it.copies, moment, query, caller))
+            .step(|state, moment| state.dns.find(&mut state.copies, moment, query, caller))
+    }
+
+    /// Starts the task that keeps the answer to a query current.
+    fn start_following(&self, query: &Query, wait_max: Duration) -> AbortOnDropHandle<()> {
+        let key = (query.clone(), self.caller.clone());
+        let task = boxed(follow(self.reader.clone(), key, wait_max));
+        AbortOnDropHandle::new(self.reader.link.runtime.spawn(task))
     }
 }
 
 impl Memory for AgentMemory {
     fn answer(&self, query: &Query) -> Option<Body> {
-        let Reader { link, store, .. } = &*self.reader;
+        let store = &self.reader.store;
         match self.find(query) {
             Some(MemoryCopy::View(found)) => Some(store.answer(&found, query, &self.caller)?.body),
             Some(MemoryCopy::Followed(body, _)) => Some(Body::clone(&body)),
             None => {
-                let key = || (query.clone(), self.caller.clone());
-                let spawn = |max| {
-                    link.runtime
-                        .spawn(boxed(follow(self.reader.clone(), key(), max)))
-                };
-                let start = |max| AbortOnDropHandle::new(spawn(max));
-                store.step(|it, moment| it.dns.note_miss(&mut it.copies, moment.now, key(), start));
+                store.step(|state, moment| {
+                    let key = (query.clone(), self.caller.clone());
+                    state
+                        .dns
+                        .note_miss(&mut state.copies, moment.now, key, |wait_max| {
+                            self.start_following(query, wait_max)
+                        });
+                });
                 None
             }
         }
     }
 
     fn known_services(&self) -> Vec<KnownService> {
-        self.reader
+        let list_services = self
+            .reader
             .store
-            .step(|it, moment| it.copies.known_services(moment, &self.caller))()
+            .step(|state, moment| state.copies.known_services(moment, &self.caller));
+        // Building the list is slow, so it happens after the store is unlocked.
+        list_services()
     }
 
     fn index(&self, query: &Query) -> Option<Index> {
@@ -70,27 +83,29 @@ impl Memory for AgentMemory {
     }
 }
 
+/// Repeats a blocking query and stores each answer, until nobody needs the query any more.
 async fn follow(reader: Arc<Reader>, key: (Query, Caller), max: Duration) {
     let store = &reader.store;
+    let (query, caller) = &key;
     let mut next = Some(Index(0));
-    // Once the agent is stopping, queries no longer wait.
-    while let Some(index) = next.filter(|_| !reader.ending.is_cancelled()) {
-        let wait = (index.0 > 0).then_some(Wait { index, max });
-        let result = reader
-            .read(
-                key.0.clone(),
-                Read {
-                    wait,
-                    ..Read::stale(&key.1)
-                },
-            )
-            .await;
-        let rights = store.rights(&key.1, Consistency::Stale).await.ok();
+    while let Some(index) = next {
+        // Once the agent is stopping, queries no longer block, so this loop would spin.
+        if reader.ending.is_cancelled() {
+            return;
+        }
+
+        let read = Read {
+            wait: (index.0 > 0).then_some(Wait { index, max }),
+            ..Read::stale(caller)
+        };
+        let result = reader.read(query.clone(), read).await;
+        let rights = store.rights(caller, Consistency::Stale).await.ok();
         let is_denied = matches!(result, Err(ClusterError::Denied(_)));
         let rows = result.as_ref().ok().map(|shared| shared.answer().clone());
-        next = store.step(|it, at| {
-            it.dns
-                .update(&it.copies, at.now, &key, rows, is_denied, rights)
+        next = store.step(|state, moment| {
+            state
+                .dns
+                .update(&state.copies, moment.now, &key, rows, is_denied, rights)
         });
         if result.is_err() {
             sleep(RETRY_TIME).await;

@@ -1,7 +1,7 @@
-//! The other datacenters. This agent uses each of them as a client agent uses its own: with a
-//! connection, a queue and deadlines for that datacenter alone. See ADR 29.
+//! Links to other datacenters. This agent uses each of them the way a client agent uses its own
+//! servers, with a separate connection, queue and deadlines per datacenter. See ADR 29.
 //!
-//! Invariant: nothing of another datacenter is cached, so its servers check every token.
+//! Invariant: no data of another datacenter is cached, so its servers check every token.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -36,14 +36,15 @@ pub struct FederationConfig {
     pub server_wait: Duration,
     pub access: Arc<PortAccess>,
     pub resolver: Arc<Resolver>,
-    /// Ends all waiting queries.
+    /// Cancelled when the agent is about to stop, to end all blocking queries.
     pub ending: CancellationToken,
 }
 
+/// Knows which datacenters exist, and opens a link to each one when it is first needed.
 pub struct Federation {
     config: FederationConfig,
     runtime: Handle,
-    /// By the datacenter's name in lower case.
+    /// The open links, by the datacenter's name in lower case.
     links: Mutex<HashMap<String, Link>>,
     list: tokio::sync::Mutex<DatacenterList>,
 }
@@ -54,6 +55,7 @@ impl fmt::Debug for Federation {
     }
 }
 
+/// The client of one other datacenter, with the task that runs it.
 struct Link {
     agent: Arc<ClientAgent>,
     servers: watch::Sender<OwnCluster>,
@@ -65,19 +67,18 @@ struct Link {
 struct DatacenterList {
     datacenters: Arc<[Datacenter]>,
     conflicts: Arc<[NameConflict]>,
-    asked_at: Option<Instant>,
-    /// False if no server has answered the last question.
+    refreshed_at: Option<Instant>,
+    /// False if no server answered the last request for the list.
     is_current: bool,
 }
 
 impl Federation {
     pub fn new(config: FederationConfig) -> Arc<Federation> {
-        let (links, list) = Default::default();
         Arc::new(Federation {
             config,
             runtime: Handle::current(),
-            links,
-            list,
+            links: Mutex::default(),
+            list: tokio::sync::Mutex::default(),
         })
     }
 
@@ -86,25 +87,28 @@ impl Federation {
         &self.config.datacenter
     }
 
-    /// This agent's own datacenter first, and then the nearest; none without the WAN pool. A client
-    /// agent without a server returns the last ones that it knew.
+    /// Lists this agent's own datacenter first, and then the others, nearest first. The list is
+    /// empty without the WAN pool. A client agent that reaches no server returns its last list.
     pub async fn datacenters(&self) -> Arc<[Datacenter]> {
         self.current_list().await.datacenters
     }
 
-    /// The names that several clusters use. Requests from other datacenters to them fail.
+    /// Lists the datacenter names that several clusters use. Requests from other datacenters to
+    /// such a name fail.
     pub async fn name_conflicts(&self) -> Arc<[NameConflict]> {
         self.current_list().await.conflicts
     }
 
-    /// The names of all datacenters, in the same order.
+    /// Returns the names of all datacenters: this agent's own first, then the others by distance.
     pub async fn names(&self) -> Vec<String> {
         let all = self.datacenters().await;
         let others = all
             .iter()
-            .filter(|it| !it.is_named(self.home()))
-            .map(|it| it.name.clone());
-        [self.home().to_owned()].into_iter().chain(others).collect()
+            .filter(|datacenter| !datacenter.is_named(self.home()))
+            .map(|datacenter| datacenter.name.clone());
+        std::iter::once(self.home().to_owned())
+            .chain(others)
+            .collect()
     }
 
     /// Sends a request to all datacenters at once. Returns their names and results.
@@ -121,7 +125,7 @@ impl Federation {
         join_all(self.names().await.into_iter().map(ask)).await
     }
 
-    /// The servers of a datacenter.
+    /// Returns the interface to the servers of a datacenter, which may be this agent's own.
     ///
     /// # Errors
     /// If there is no such datacenter, no server can say whether there is, or several clusters
@@ -133,7 +137,7 @@ impl Federation {
         Ok(self.remote(name).await?)
     }
 
-    /// The same for a datacenter other than this agent's own.
+    /// Returns the client for a datacenter other than this agent's own, opening a link if needed.
     pub async fn remote(self: &Arc<Self>, name: &str) -> Result<Arc<ClientAgent>, ClusterError> {
         let name = name.to_lowercase();
         if let Some(link) = self.links().get_mut(&name)
@@ -153,7 +157,9 @@ impl Federation {
     fn current_list(&self) -> BoxFuture<'_, DatacenterList> {
         Box::pin(async move {
             let mut list = self.list.lock().await;
-            let is_outdated = list.asked_at.is_none_or(|at| at.elapsed() >= LIST_AGE_MAX);
+            let is_outdated = list
+                .refreshed_at
+                .is_none_or(|at| at.elapsed() >= LIST_AGE_MAX);
             if self.config.is_server || is_outdated {
                 self.refresh_list(&mut list).await;
             }
@@ -176,17 +182,23 @@ impl Federation {
             Ok(Err(ClusterError::UnknownRequest)) => list.conflicts = Arc::default(),
             _ => {}
         }
-        (list.datacenters, list.is_current) = match datacenters {
-            Ok(Ok(CallOutcome::Datacenters(all))) => (all.into(), true),
-            // The server has an earlier version.
-            Ok(Err(ClusterError::UnknownRequest)) => (Arc::default(), true),
-            _ => (list.datacenters.clone(), false),
-        };
-        list.asked_at = Some(Instant::now());
+        match datacenters {
+            Ok(Ok(CallOutcome::Datacenters(all))) => {
+                list.datacenters = all.into();
+                list.is_current = true;
+            }
+            // A server of an earlier version cannot list datacenters, so treat the list as empty.
+            Ok(Err(ClusterError::UnknownRequest)) => {
+                list.datacenters = Arc::default();
+                list.is_current = true;
+            }
+            _ => list.is_current = false,
+        }
+        list.refreshed_at = Some(Instant::now());
     }
 
     fn open(self: &Arc<Self>, name: String) -> Link {
-        // A thread for DNS may be the first to ask.
+        // The caller may be a DNS thread, but the link's tasks must run on the main runtime.
         let _context = self.runtime.enter();
         let config = &self.config;
         let settings = ClientAgentConfig {
@@ -198,8 +210,13 @@ impl Federation {
             rights: RightsCache::new(config.resolver.clone(), Duration::ZERO, DownPolicy::Deny),
             views: ViewsConfig::default(),
         };
+        let through = if config.is_server {
+            None
+        } else {
+            Some(config.home.clone())
+        };
         let remote = Remote {
-            through: (!config.is_server).then(|| config.home.clone()),
+            through,
             ending: config.ending.clone(),
         };
         let (servers, list) = watch::channel(OwnCluster::default());
@@ -223,7 +240,7 @@ impl Federation {
 
 impl DatacenterList {
     fn usable(&self, name: &str) -> Result<&Datacenter, ClusterError> {
-        let is_shared = self
+        let has_name_conflict = self
             .conflicts
             .iter()
             .any(|conflict| conflict.is_about(name));
@@ -232,7 +249,7 @@ impl DatacenterList {
             .iter()
             .find(|datacenter| datacenter.is_named(name))
         {
-            Some(datacenter) if !is_shared => Ok(datacenter),
+            Some(datacenter) if !has_name_conflict => Ok(datacenter),
             None if self.is_current => Err(ClusterError::NoPathToDatacenter),
             _ => Err(ClusterError::NoLeader),
         }
@@ -243,7 +260,9 @@ impl Link {
     fn use_servers(&self, datacenter: Option<&Datacenter>) {
         let addresses = datacenter.map(Datacenter::addresses).unwrap_or_default();
         self.servers.send_if_modified(|list| {
-            std::mem::replace(&mut list.servers, addresses) != list.servers
+            let has_changed = list.servers != addresses;
+            list.servers = addresses;
+            has_changed
         });
     }
 }
@@ -254,8 +273,8 @@ impl Drop for Link {
     }
 }
 
-/// Sends a request to another datacenter, and again without a token if that one is unknown there.
-/// It is for DNS and failover, whose token may be a local one that the client has not chosen.
+/// Sends a request to another datacenter, and retries anonymously if the token is unknown there.
+/// DNS and failover need this, because their token may be a local one that the client did not pick.
 ///
 /// # Errors
 /// If the request fails.
@@ -264,14 +283,14 @@ pub async fn or_anonymous<T, F: Future<Output = Result<T, ClusterError>>>(
     request: impl Fn(Caller) -> F,
 ) -> Result<T, ClusterError> {
     match request(caller.clone()).await {
-        Err(ClusterError::Denied(why)) if why.is_unknown_token() => {
+        Err(ClusterError::Denied(denial)) if denial.is_unknown_token() => {
             request(Caller::Anonymous).await
         }
         result => result,
     }
 }
 
-/// Keeps the servers of a link current, and ends the link once nobody uses it.
+/// Keeps the server list of a link current, and closes the link once nobody uses it.
 async fn follow(federation: Weak<Federation>, name: String) {
     loop {
         sleep(REFRESH_INTERVAL).await;
@@ -287,20 +306,21 @@ async fn follow(federation: Weak<Federation>, name: String) {
         if Arc::strong_count(&link.agent) > 1 {
             link.used_at = Instant::now();
         } else if link.used_at.elapsed() >= UNUSED_TIME_MAX {
-            return drop(links.remove(&name));
+            links.remove(&name);
+            return;
         }
     }
 }
 
-/// A response from all datacenters waits this long for the slowest. A new connection between two
-/// continents needs most of it.
+/// How long a request to all datacenters waits for the slowest one. Opening a connection between
+/// two continents takes most of this time.
 pub const ALL_WAIT_MAX: Duration = Duration::from_secs(2);
 /// A client agent asks its server for the datacenters at most this often, however many unknown
 /// names its callers try.
 const LIST_AGE_MAX: Duration = Duration::from_millis(250);
-/// It waits this long for them.
+/// How long an agent waits for a server to send the list of datacenters.
 const LIST_WAIT_MAX: Duration = Duration::from_secs(2);
-/// How soon a link learns of new and removed servers. It notices a failed one by itself.
+/// How often a link learns of added and removed servers. The link notices failed servers itself.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// The connection to a datacenter closes after this time without a request.
 const UNUSED_TIME_MAX: Duration = Duration::from_secs(600);

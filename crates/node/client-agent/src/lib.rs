@@ -1,7 +1,8 @@
 //! A client agent: it holds no replicated data, and sends each request to a server.
 //!
-//! This connects its parts: the link to the servers, the store of copies, the keepers, and the
-//! reader, which gets each answer from one of those three.
+//! This file connects the agent's parts: the link to the servers, the store of local copies, the
+//! keepers (other agents that hold services for outages), and the reader, which gets each answer
+//! from one of those three.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -20,10 +21,11 @@ mod tests;
 mod view_stream;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 pub use tribune_agent_core::copies::{DownPolicy, RightsCache};
 use tribune_base::entropy::random_u64;
 use tribune_base::task::{BoxFuture, Task, boxed};
@@ -51,7 +53,7 @@ pub use self::store::ViewsConfig;
 #[derive(Debug)]
 pub struct ClientAgentConfig {
     pub datacenter: String,
-    /// The name of its node.
+    /// The name of this agent's node.
     pub node: String,
     /// The maximum time that a request waits for a server.
     pub server_wait: Duration,
@@ -62,7 +64,7 @@ pub struct ClientAgentConfig {
     pub views: ViewsConfig,
 }
 
-/// A running client agent. A clone is cheap.
+/// A handle to a running client agent, which is cheap to clone.
 #[derive(Clone)]
 pub struct ClientAgent {
     link: Arc<ServerLink>,
@@ -72,8 +74,8 @@ pub struct ClientAgent {
 }
 
 impl ClientAgent {
-    /// Starts an agent that uses the servers of this cluster, also when they change. `run` must be
-    /// polled as long as the agent is in use.
+    /// Starts an agent that uses the servers in `own_cluster`, and follows changes to that list.
+    /// The returned task must be polled for as long as the agent is in use.
     pub fn start(
         config: ClientAgentConfig,
         own_cluster: watch::Receiver<OwnCluster>,
@@ -81,7 +83,7 @@ impl ClientAgent {
         ClientAgent::start_link(config, own_cluster, None)
     }
 
-    /// The same for the servers of another datacenter.
+    /// Starts an agent that uses the servers of another datacenter.
     pub(crate) fn start_remote(
         config: ClientAgentConfig,
         servers: watch::Receiver<OwnCluster>,
@@ -109,13 +111,12 @@ impl ClientAgent {
             node,
             datacenter,
         };
-        let (refusal, foreign_server, keepers, ending, feeds) = Default::default();
         let dialer = Dialer {
             access,
             greeting,
             own_cluster,
-            refusal,
-            foreign_server,
+            refusal: Mutex::default(),
+            foreign_server: watch::Sender::default(),
             remote,
         };
         let link = Arc::new(ServerLink::new(dialer, server_wait, &metrics));
@@ -123,34 +124,37 @@ impl ClientAgent {
         let reader = Arc::new(Reader {
             link: link.clone(),
             store: store.clone(),
-            keepers,
-            ending,
+            keepers: Arc::default(),
+            ending: CancellationToken::new(),
         });
         register_gauges(&reader, &metrics);
+
         let agent = ClientAgent {
             link: link.clone(),
             store: store.clone(),
             reader,
-            feeds,
+            feeds: Feeds::default(),
         };
-        (
-            agent,
-            boxed(async move { tokio::join!(link.run(), store.maintain()).0 }),
-        )
+        let task = boxed(async move {
+            tokio::join!(link.run(), store.maintain());
+        });
+        (agent, task)
     }
 
-    /// Ends all waiting queries, and lets no other wait. To be called before the agent stops.
+    /// Ends all blocking queries, and makes later ones return immediately. Call this before the
+    /// agent stops.
     pub fn end_blocking_queries(&self) {
         self.reader.ending.cancel();
     }
 
-    /// Closes its connections, which would otherwise outlive it.
+    /// Closes the connections to the servers, whose tasks would otherwise outlive the agent.
     pub(crate) fn disconnect(&self) {
         let connections = std::mem::take(&mut self.link.state().connections);
         drop(connections);
     }
 
-    /// Takes part in the keepers of the pool, as long as the future is polled.
+    /// Returns the task that lets this agent use the keepers of the gossip pool, and act as a
+    /// keeper if it is configured as one.
     pub fn follow_keepers(&self, config: KeeperConfig) -> Task {
         let agent = self.clone();
         boxed(
@@ -158,15 +162,15 @@ impl ClientAgent {
         )
     }
 
-    /// Saves its views for the next start.
+    /// Saves the local views to the data directory, for the next start of the agent.
     pub fn save_views(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.store.save())
     }
 
-    /// Asks one server after the other for a certificate, once there are any.
+    /// Waits until servers are known, and then asks them for a certificate, one after the other.
     ///
     /// # Errors
-    /// Why none gives one.
+    /// If no server issues a certificate.
     pub fn request_certificate<'a>(
         &'a self,
         request: &'a CertificateRequest,
@@ -174,9 +178,9 @@ impl ClientAgent {
         Box::pin(self.link.dialer.request_certificate(request))
     }
 
-    /// Waits until a server was reachable for the first time.
+    /// Waits until this agent has reached a server for the first time.
     pub async fn server_found(&self) {
-        // The sender exists as long as this agent.
+        // The wait cannot fail, because the sender lives as long as this agent.
         let _ = self
             .link
             .has_found_server
@@ -185,18 +189,19 @@ impl ClientAgent {
             .await;
     }
 
-    /// Waits until a server is reachable after a time without any.
+    /// Waits until a server is reachable again after a period in which none was.
     pub async fn server_returned(&self) {
         self.link.server_returned.notified().await;
     }
 
-    /// Servers that the pool lists for this agent's cluster, although they have other data.
+    /// Watches for a server that the gossip pool lists for this agent's cluster, but that holds
+    /// the data of another cluster.
     pub fn foreign_servers(&self) -> watch::Receiver<Option<SocketAddr>> {
         self.link.dialer.foreign_server.subscribe()
     }
 
-    /// Sends another agent's write under its origin, so that it is applied once even if that agent
-    /// repeats it at a second server.
+    /// Forwards another agent's write with its original `origin`, so that the write is applied only
+    /// once even if that agent retries it through a second server.
     pub async fn pass_on(
         &self,
         command: Command,
@@ -206,7 +211,7 @@ impl ClientAgent {
         let work = |command, write| AgentWork::WriteIfOwner(origin, command, write);
         let mut outcome =
             cluster::write_command(&self.link, command.clone(), write.clone(), work).await;
-        // The server has an earlier version.
+        // A server of an earlier version does not know `WriteIfOwner`, so fall back to `WriteOf`.
         if let (Err(ClusterError::UnknownRequest), Some(origin)) = (&outcome, origin) {
             let work = |command, write| AgentWork::WriteOf(origin, command, write);
             outcome =
@@ -227,16 +232,16 @@ fn register_gauges(reader: &Arc<Reader>, registry: &Registry) {
         };
         let store = reader.store.clone();
         let keepers = reader.keepers.clone();
-        let mut put = |name, count| {
+        let mut add_gauge = |name, count| {
             gauges.push(ComputedGauge {
                 name,
                 labels: Vec::new(),
                 value: count_as_f64(count),
             });
         };
-        put("client.views", store.lock().copies.views.topics().count());
+        add_gauge("client.views", store.lock().copies.views.topics().count());
         if store.config.is_keeper {
-            put("keeper.services", Keeper { store, keepers }.held_count());
+            add_gauge("keeper.services", Keeper { store, keepers }.held_count());
         }
     });
 }

@@ -1,5 +1,5 @@
-//! `operator promote`, as the agent that was asked sees it: it lets the datacenter begin, and waits
-//! until that is the primary and the others follow.
+//! Runs `operator promote` on the agent that received the request: tells a datacenter to take over,
+//! and waits until that datacenter is the primary and the others follow it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +14,10 @@ use tribune_state::Caller;
 
 use crate::federation::Federation;
 
-/// The new primary tries for ten seconds to get the last changes.
+/// How long to wait for the promoted datacenter to become the primary. That datacenter first spends
+/// up to ten seconds trying to fetch the last changes.
 const MOVE_TIME_MAX: Duration = Duration::from_secs(20);
-/// The others hear of it by gossip.
+/// How long to wait for the other datacenters, which learn of the new primary by gossip.
 const FOLLOW_TIME_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -28,11 +29,13 @@ pub enum PromotionError {
     EarlierVersion(String),
     #[error("{0} was promoted at the same time, and is the primary now")]
     Overtaken(String),
-    /// In the words of the promoted datacenter.
+    /// The promoted datacenter refused or failed, and gave this reason.
     #[error("{0}")]
     Failed(String),
 }
 
+/// Makes the datacenter `name` the primary, and reports which datacenters follow it.
+///
 /// # Errors
 /// If the datacenter cannot be asked, refuses the token, or cannot take over.
 pub async fn promote(
@@ -44,44 +47,51 @@ pub async fn promote(
     let call = ServerCall::Copies(Box::new(CopyCall::Promote(options)));
     let mut report = match federation.cluster(name).await?.call(call, caller).await {
         Ok(CallOutcome::Copies(CopyOutcome::Promotion(report))) => *report,
-        Ok(CallOutcome::Failed(why)) => return Err(PromotionError::Failed(why)),
+        Ok(CallOutcome::Failed(reason)) => return Err(PromotionError::Failed(reason)),
         Ok(_) | Err(ClusterError::UnknownRequest) => {
-            let why = PromotionError::EarlierVersion(name.to_owned());
-            let datacenter = name.to_owned();
-            let obstacles = vec![why.to_string()];
-            let report = Promotion {
-                datacenter,
-                obstacles,
-                ..Promotion::default()
-            };
-            return if options.is_dry_run && !options.is_forced {
-                Ok(report)
-            } else {
-                Err(why)
-            };
+            let error = PromotionError::EarlierVersion(name.to_owned());
+            if options.is_dry_run && !options.is_forced {
+                return Ok(Promotion {
+                    datacenter: name.to_owned(),
+                    obstacles: vec![error.to_string()],
+                    ..Promotion::default()
+                });
+            }
+            return Err(error);
         }
         Err(error) => return Err(error.into()),
     };
-    if options.is_dry_run || !report.obstacles.is_empty() && !options.is_forced {
+    let is_blocked = !report.obstacles.is_empty() && !options.is_forced;
+    if options.is_dry_run || is_blocked {
         return Ok(report);
     }
+
     let mut until = Instant::now() + MOVE_TIME_MAX;
     loop {
         let was_done = report.is_done;
-        look(federation, &mut report).await?;
+        poll_primaries(federation, &mut report).await?;
         if report.is_done && !was_done {
             until = Instant::now() + FOLLOW_TIME_MAX;
         }
-        let is_awaited = |name: &String| !report.unanswered.contains(name);
-        if report.is_done && !report.pending.iter().any(is_awaited) || Instant::now() >= until {
+
+        // Datacenters that did not answer before the promotion are not waited for.
+        let has_all_followers = report
+            .pending
+            .iter()
+            .all(|name| report.unanswered.contains(name));
+        let is_complete = report.is_done && has_all_followers;
+        if is_complete || Instant::now() >= until {
             return Ok(report);
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Asks each datacenter for its primary.
-async fn look(federation: &Arc<Federation>, report: &mut Promotion) -> Result<(), PromotionError> {
+/// Asks each datacenter which one it considers the primary, and records the answers in `report`.
+async fn poll_primaries(
+    federation: &Arc<Federation>,
+    report: &mut Promotion,
+) -> Result<(), PromotionError> {
     let silent = &report.unanswered;
     let all = federation.ask_all(|cluster, name| {
         let is_silent = silent.iter().any(|silent| silent == name);
@@ -95,30 +105,37 @@ async fn look(federation: &Arc<Federation>, report: &mut Promotion) -> Result<()
         }
     });
     let primaries = all.await.into_iter().map(|(name, outcome)| match outcome {
-        Ok(CallOutcome::Copies(CopyOutcome::Standing(Some(it)))) => (name, Some(it.primary)),
+        Ok(CallOutcome::Copies(CopyOutcome::Standing(Some(standing)))) => {
+            (name, Some(standing.primary))
+        }
         _ => (name, None),
     });
     note_followers(report, primaries)
 }
 
-/// Each datacenter comes with its primary, if it has answered.
+/// Records in `report` which datacenters follow the new primary. `primaries` pairs the name of each
+/// datacenter with the primary that it reported, or with `None` if it reported none.
 fn note_followers(
     report: &mut Promotion,
     primaries: impl IntoIterator<Item = (String, Option<String>)>,
 ) -> Result<(), PromotionError> {
-    (report.following, report.pending) = Default::default();
+    report.following.clear();
+    report.pending.clear();
     for (name, primary) in primaries {
         let follows = primary.as_ref() == Some(&report.datacenter);
-        // A datacenter with its own tokens has no part in this.
-        let is_apart = primary.as_ref() == Some(&name) && name != report.previous;
+        // A datacenter that is its own primary has its own tokens, and is not expected to follow.
+        let is_independent = primary.as_ref() == Some(&name) && name != report.previous;
         if name == report.datacenter {
-            if let Some(winner) = primary.filter(|it| !follows && *it != report.previous) {
+            if !follows
+                && let Some(winner) = primary
+                && winner != report.previous
+            {
                 return Err(PromotionError::Overtaken(winner));
             }
             report.is_done |= follows;
         } else if follows {
             report.following.push(name);
-        } else if !is_apart {
+        } else if !is_independent {
             report.pending.push(name);
         }
     }

@@ -22,7 +22,7 @@ use tribune_replica::requests::{Priority, check_datacenter, wait_time};
 use tribune_rpc::agent_message::AgentRead;
 use tribune_state::codec::encode_query;
 use tribune_state::feed::FeedQuery;
-use tribune_state::{Caller, Query, Source};
+use tribune_state::{Answer, Caller, Query, Source};
 
 use super::keepers::Keepers;
 use super::link::{ReadResult, ReceivedRows, Remote, ServerLink};
@@ -30,17 +30,17 @@ use super::store::CopyStore;
 
 type RowsResult = Result<Arc<ReceivedRows>, ClusterError>;
 
-/// The sources of answers.
+/// Answers each read from a server, from a local copy, or from a keeper.
 pub(super) struct Reader {
     pub link: Arc<ServerLink>,
     pub store: Arc<CopyStore>,
     pub keepers: Arc<Keepers>,
-    /// Cancelled when the agent is about to stop, to end all waiting queries.
+    /// Cancelled when the agent is about to stop, to end all blocking queries.
     pub ending: CancellationToken,
 }
 
 impl Reader {
-    /// Reads, and waits for a change if `read` says so.
+    /// Runs a query. If `read` makes it a blocking query, first waits for the answer to change.
     pub async fn read(&self, query: Query, read: Read) -> ReadResult {
         check_datacenter(
             read.datacenter.as_deref(),
@@ -74,10 +74,7 @@ impl Reader {
             key,
             read,
         };
-        let changed = match read
-            .wait
-            .filter(|wait| wait.index.0 > 0 && query.can_wait())
-        {
+        let changed = match effective_wait(query, read) {
             Some(wait) => reading.await_change(wait).await,
             None => None,
         };
@@ -88,16 +85,18 @@ impl Reader {
         };
         let answer = match changed {
             Some(rows) => reading.remember(rows).await,
-            // If the time is over, the client gets the current answer. The box keeps waits small.
+            // After a timeout or without a wait, the client gets the current answer. Boxing this
+            // future keeps the memory of each waiting query small.
             None => Box::pin(reading.answer(kind)).await,
         };
-        if let Err(ClusterError::Denied(why)) = &answer {
-            self.store.step(|it, _| it.copies.deny(key, &caller, why));
+        if let Err(ClusterError::Denied(denial)) = &answer {
+            self.store
+                .step(|state, _| state.copies.deny(key, &caller, denial));
         }
         answer
     }
 
-    /// Another datacenter answers each read itself.
+    /// Reads from another datacenter. Its servers answer every read, because nothing is cached.
     async fn read_remote(
         &self,
         remote: &Remote,
@@ -106,10 +105,7 @@ impl Reader {
         read: &Read,
     ) -> ReadResult {
         let mut changed = None;
-        if let Some(wait) = read
-            .wait
-            .filter(|wait| wait.index.0 > 0 && query.can_wait())
-        {
+        if let Some(wait) = effective_wait(query, read) {
             let change = self.request(key, read, RequestKind::Wait, wait.index.0);
             let change = timeout(wait_time(wait.max, random_u64()), change);
             changed = remote
@@ -145,6 +141,7 @@ impl Reader {
         self.link.request_rows(kind, read.source, sent).await
     }
 
+    /// Asks a server for the changes that a local view lacks, to confirm that the view is current.
     async fn confirm_view(&self, query: FeedQuery, caller: &Caller) -> Result<(), ClusterError> {
         let request = Query::Feed(Box::new(query.clone()));
         let answer = self
@@ -153,12 +150,23 @@ impl Reader {
             .await?;
         let at = answer.answer().at;
         let batch = batch_of(answer)?;
-        self.store.step(|it, now| {
-            it.copies
+        self.store.step(|state, moment| {
+            state
+                .copies
                 .views
-                .confirm(now.heard, (&query, caller), &batch, at)
+                .confirm(moment.heard, (&query, caller), &batch, at)
         });
         Ok(())
+    }
+}
+
+/// Returns what a blocking query waits for, or `None` if the read must be answered immediately.
+fn effective_wait(query: &Query, read: &Read) -> Option<Wait> {
+    let wait = read.wait?;
+    if wait.index.0 > 0 && query.can_wait() {
+        Some(wait)
+    } else {
+        None
     }
 }
 
@@ -172,12 +180,14 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// The answer of a server with a higher index; none if it is time to read the current one.
+    /// Waits until the answer has an index above `index`. Returns the server's answer if the wait
+    /// took place on a server, and `None` if the caller should now read the current answer.
     async fn await_change(&mut self, Wait { index, max }: Wait) -> Option<RowsResult> {
         let Reader { store, ending, .. } = self.reader;
         let until = Instant::now() + wait_time(max, random_u64());
         if ending.is_cancelled() {
-            // A caller that asks again at once must not keep its thread from stopping it.
+            // The agent is stopping, so queries return immediately. Yield, so that a caller that
+            // retries in a loop cannot keep its thread from shutting it down.
             tokio::task::yield_now().await;
         }
         loop {
@@ -205,6 +215,8 @@ impl Reading<'_> {
             .ok()
     }
 
+    /// Gets the current answer. `ClientRead` picks the next source to try, and this loop reports
+    /// each result back to it.
     async fn answer(&mut self, kind: RequestKind) -> ReadResult {
         let Reading {
             reader,
@@ -213,36 +225,31 @@ impl Reading<'_> {
             read,
             ..
         } = *self;
-        let (Reader { store, keepers, .. }, caller) = (reader, &read.caller);
-        let contact = |age| Contact {
-            known_leader: false,
-            last_contact_ms: whole_ms(age),
-        };
-        let aged = |answer, age| Arc::new(SharedAnswer::of_server(answer, contact(age)));
-        let no_server = |is_pending| ReadInput::NoServer {
-            is_pending,
-            keepers: keepers.access(),
-        };
-        // It is sent when it is first awaited, and stays pending while copies are tried.
+        let Reader { store, keepers, .. } = reader;
+        let caller = &read.caller;
+
+        // The server request is sent when it is first awaited. It stays pending while local copies
+        // are tried.
         let mut request = pin!(reader.request(key, read, kind, 0));
         let mut input = ReadInput::Start;
         let mut failure = NoLeader;
         let rows = loop {
-            input = match store.step(|it, moment| self.core.step(&mut it.copies, moment, input)) {
+            let step = store.step(|state, moment| self.core.step(&mut state.copies, moment, input));
+            input = match step {
                 ReadStep::FromView(view, None) => match store.shared_answer(&view, query, caller) {
                     Some(answer) => return Ok(answer),
                     None => ReadInput::ViewUnusable,
                 },
                 ReadStep::FromView(view, Some(age)) => match store.answer(&view, query, caller) {
-                    Some(answer) => return Ok(aged(answer, age)),
+                    Some(answer) => return Ok(stale_answer(answer, age)),
                     None => ReadInput::ViewUnusable,
                 },
                 ReadStep::FromKeeper(list, rights, age) => match list.answer(query, &rights) {
-                    Some(answer) => return Ok(aged(answer, age)),
+                    Some(answer) => return Ok(stale_answer(answer, age)),
                     None => ReadInput::KeeperList(None),
                 },
                 ReadStep::FromLastAnswer(rows, age) => {
-                    return Arc::new(ReceivedRows::new(rows, contact(age)))
+                    return Arc::new(ReceivedRows::new(rows, stale_contact(age)))
                         .decode()
                         .await;
                 }
@@ -263,7 +270,10 @@ impl Reading<'_> {
                         Err(error @ (NoLeader | LeadershipLost)) => failure = error,
                         rows => break rows,
                     }
-                    no_server(is_pending)
+                    ReadInput::NoServer {
+                        is_pending,
+                        keepers: keepers.access(),
+                    }
                 }
                 ReadStep::AskKeepers(service) => {
                     let now = reader.link.moment().now;
@@ -282,17 +292,18 @@ impl Reading<'_> {
         self.remember(rows).await
     }
 
-    /// Decodes an answer, and keeps it for the time without a server.
+    /// Decodes a server's answer, and caches it for use while no server is reachable.
     async fn remember(&self, rows: RowsResult) -> ReadResult {
-        let (Reader { link, store, .. }, rows) = (self.reader, rows?);
+        let Reader { link, store, .. } = self.reader;
+        let rows = rows?;
         link.note_shown();
         let answer = rows.decode().await?;
         if matches!(self.query, Query::Feed(_)) {
             return Ok(answer);
         }
-        let confirmed = store.step(|it, moment| {
+        let confirmed = store.step(|state, moment| {
             self.core
-                .note_answer(&mut it.copies, moment, &answer.answer().body);
+                .note_answer(&mut state.copies, moment, &answer.answer().body);
             let age = Duration::from_millis(rows.contact.last_contact_ms);
             Confirmation {
                 at: moment.now,
@@ -309,5 +320,18 @@ impl Reading<'_> {
             store.lock().copies.answers.put(self.key.clone(), last);
         }
         Ok(answer)
+    }
+}
+
+/// Wraps an answer from a copy that was last known to be current `age` ago.
+fn stale_answer(answer: Answer, age: Duration) -> Arc<SharedAnswer> {
+    Arc::new(SharedAnswer::of_server(answer, stale_contact(age)))
+}
+
+/// The leader contact to report with an answer from a copy of this age.
+fn stale_contact(age: Duration) -> Contact {
+    Contact {
+        known_leader: false,
+        last_contact_ms: whole_ms(age),
     }
 }

@@ -1,4 +1,4 @@
-//! The cluster of a client agent and the addresses of its servers, from the gossip pool.
+//! Derives from the gossip pool which cluster a client agent belongs to, and where its servers are.
 
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
@@ -6,11 +6,11 @@ use tokio::time::{Instant, sleep_until};
 use tribune_gossip::{Members, NodeName};
 use tribune_replica::clusters::{OwnCluster, Replacement};
 
-/// What [`follow_pool`] follows.
+/// The inputs of [`follow_pool`].
 #[derive(Debug)]
 pub struct PoolChanges {
     pub members: watch::Receiver<Members>,
-    /// True once these are all.
+    /// Becomes true once `members` lists the whole gossip pool.
     pub knows_pool: watch::Receiver<bool>,
     /// The names of the agents that `retry_join` leads to.
     pub found: broadcast::Receiver<NodeName>,
@@ -32,7 +32,7 @@ pub async fn follow_pool(pool: PoolChanges, list: watch::Sender<OwnCluster>) {
     loop {
         let mut own_cluster = list.borrow().clone();
         let before = own_cluster.id();
-        // The members are complete before this is true.
+        // Read `knows_pool` before `members`: the member list is complete before the flag is set.
         own_cluster.is_joining = !*knows_pool.borrow_and_update();
         let is_replaced = replacement.update(
             start.elapsed(),
@@ -40,6 +40,7 @@ pub async fn follow_pool(pool: PoolChanges, list: watch::Sender<OwnCluster>) {
             &members.borrow_and_update(),
             &datacenter,
         );
+
         if is_replaced {
             tracing::warn!(
                 cluster = before.map(tracing::field::display),
@@ -47,16 +48,20 @@ pub async fn follow_pool(pool: PoolChanges, list: watch::Sender<OwnCluster>) {
                 "no server of this agent's cluster answers, and retry_join leads to another one: \
                  the agent uses that cluster until a server of its cluster is back"
             );
-        } else if before.is_some_and(|id| {
-            !id.is_temporary && own_cluster.id().is_some_and(|current| current.id != id.id)
-        }) {
+        } else if let Some(before) = before
+            && !before.is_temporary
+            && own_cluster
+                .id()
+                .is_some_and(|current| current.id != before.id)
+        {
             tracing::warn!("a server of this agent's cluster is back: the agent returns to it");
         }
-        let why = own_cluster.why_no_server();
-        if let Some(why) = why.as_ref().filter(|_| !is_reported) {
-            tracing::error!("{why}");
+        let problem = own_cluster.why_no_server();
+        if !is_reported && let Some(problem) = &problem {
+            tracing::error!("{problem}");
         }
-        is_reported = why.is_some();
+        is_reported = problem.is_some();
+
         list.send_if_modified(|list| {
             let has_changed = *list != own_cluster;
             *list = own_cluster;
@@ -68,7 +73,7 @@ pub async fn follow_pool(pool: PoolChanges, list: watch::Sender<OwnCluster>) {
             Ok(()) = knows_pool.changed() => {}
             name = found.recv() => match name {
                 Ok(name) => replacement.joined(&name),
-                // The agent joins again until it has a server.
+                // Missed names do no harm, because the agent keeps joining until it has a server.
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
             },

@@ -29,27 +29,28 @@ use super::view_stream;
 use crate::cache_file;
 
 const FILE: &str = "views.bin";
-/// A keeper has the rows of a service twice.
+/// The file may be twice as large as the views, because a keeper holds a service's rows twice.
 const FILE_BYTES_MAX: u64 = 2 * VIEWS_BYTES_MAX as u64;
 
-/// The memory for the answers of views with their encodings.
+/// The memory for caching the answers built from local views, including their encodings.
 const ANSWERS_BYTES_MAX: usize = 16 << 20;
 /// An answer with its JSON takes about this many times the memory of its rows.
 const ENCODED_FACTOR: usize = 4;
-/// The memory of an answer and its query besides that.
+/// The estimated memory of a cached answer and its query, in addition to the rows and their JSON.
 const ANSWER_FIXED_BYTES: usize = 4 << 10;
 
 /// How often idle views are forgotten, and the file is compared with the views.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
-/// The file gets changed rows after this time, and the age of the others after the longer one.
+/// How often the views are saved while their rows keep changing.
 const SAVE_ROWS_INTERVAL: Duration = Duration::from_secs(60);
+/// How often unchanged views are saved, so that the file records that they are still current.
 const SAVE_AGES_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug)]
 pub struct ViewsConfig {
-    /// The data directory, if views outlast a restart.
+    /// The directory in which views are saved across restarts, or `None` to not save them.
     pub data_dir: Option<PathBuf>,
-    /// No older view answers.
+    /// A view that is older than this is not used to answer reads.
     pub age_max: Duration,
     /// True to ask for the signatures that a keeper needs.
     pub is_keeper: bool,
@@ -65,10 +66,11 @@ impl Default for ViewsConfig {
     }
 }
 
+/// Holds the local copies of a client agent, and carries out the effects that they request.
 pub(super) struct CopyStore {
     pub link: Arc<ServerLink>,
     pub config: ViewsConfig,
-    /// Compiles rules outside the lock.
+    /// Compiles ACL rules into permissions, without the lock on `state`.
     pub resolver: Arc<Resolver>,
     state: Mutex<StoreState>,
     /// Held while the file is written.
@@ -80,9 +82,9 @@ pub(super) struct StoreState {
     pub copies: Copies,
     pub dns: DnsMemory<AbortOnDropHandle<()>>,
     streams: SortedMap<StreamId, AbortOnDropHandle<()>>,
-    /// An entry is dropped at the next change of its topic.
+    /// The blocking queries that wait for each topic. A change drops the sender, which wakes them.
     pub waiting: HashMap<FeedTopic, watch::Sender<()>>,
-    /// With the version of their views.
+    /// Answers built from local views, each with the version of the view that it was built from.
     answers: Cache<Query, (u64, Arc<SharedAnswer>), ANSWERS_BYTES_MAX>,
 }
 
@@ -117,12 +119,13 @@ impl CopyStore {
         state.copies.views.bytes() + state.answers.size()
     }
 
-    /// For anything that leaves the views unchanged.
+    /// Locks the state for anything that leaves the views unchanged. Changes to views must go
+    /// through `step`, which carries out their effects.
     pub fn lock(&self) -> MutexGuard<'_, StoreState> {
         lock(&self.state)
     }
 
-    /// Changes the copies, and carries out what follows.
+    /// Runs `change` on the locked state, and then carries out the effects that the views request.
     pub fn step<T>(self: &Arc<Self>, change: impl FnOnce(&mut StoreState, &Moment) -> T) -> T {
         let moment = self.link.moment();
         let mut state = self.lock();
@@ -147,7 +150,8 @@ impl CopyStore {
         }
     }
 
-    /// The answer of a view.
+    /// Answers a query from a local view. Also replaces the remembered last answer to the query if
+    /// that is outdated.
     pub fn answer(&self, found: &Found, query: &Query, caller: &Caller) -> Option<Answer> {
         let answer = found.content.answer(query)?;
         query.unload();
@@ -162,7 +166,7 @@ impl CopyStore {
         Some(answer)
     }
 
-    /// The answer of a current view, which its reads share.
+    /// Answers a query from a current view. Reads of the same view version share one answer.
     pub fn shared_answer(
         &self,
         found: &Found,
@@ -173,10 +177,15 @@ impl CopyStore {
             content, version, ..
         } = found;
         self.link.note_shown_at(content.changed_at.0);
-        let is_current =
-            |(of, answer): &mut (u64, Arc<SharedAnswer>)| (of == version).then(|| answer.clone());
-        if let Some(known) = self.lock().answers.find(query, is_current) {
-            return Some(known);
+        let cached = self.lock().answers.find(query, |(cached_version, answer)| {
+            if cached_version == version {
+                Some(answer.clone())
+            } else {
+                None
+            }
+        });
+        if cached.is_some() {
+            return cached;
         }
         let answer = self.answer(found, query, caller)?;
         let bytes =
@@ -194,7 +203,7 @@ impl CopyStore {
         caller: &Caller,
         consistency: Consistency,
     ) -> Result<Rights, ClusterError> {
-        // Another datacenter has its own settings, and nothing of it is cached.
+        // Another datacenter has its own ACL settings, and its permissions are never cached.
         if self.link.dialer.remote.is_some() {
             let rules = self.link.request_rules(caller, consistency).await?;
             return Ok(rules.map_or(Rights::All, |rules| self.resolver.compile(caller, rules)));
@@ -205,10 +214,11 @@ impl CopyStore {
         if consistency != Consistency::Stale {
             return self.renew(caller, consistency).await;
         }
-        let (step, asked_at) = self.step(|it, at| (it.copies.rights.resolve(at, caller), at.now));
+        let (step, asked_at) =
+            self.step(|state, moment| (state.copies.rights.resolve(moment, caller), moment.now));
         match step {
             RightsStep::Use(rights) => Ok(rights),
-            RightsStep::Refuse(why) => Err(why.into()),
+            RightsStep::Refuse(denial) => Err(denial.into()),
             RightsStep::UseAndRenew(rights) => {
                 let store = self.clone();
                 let caller = caller.clone();
@@ -234,6 +244,7 @@ impl CopyStore {
         }
     }
 
+    /// Fetches the permissions of a caller from a server, and updates the cache.
     async fn renew(
         &self,
         caller: &Caller,
@@ -241,7 +252,7 @@ impl CopyStore {
     ) -> Result<Rights, ClusterError> {
         let asked_at = self.link.moment().now;
         let rules = match self.link.request_rules(caller, consistency).await {
-            // The server has a version without access control.
+            // The server runs an earlier version that has no access control.
             Err(ClusterError::UnknownRequest) => None,
             Err(error @ ClusterError::Denied(_)) => {
                 self.lock().copies.rights.forget(caller);
@@ -254,9 +265,9 @@ impl CopyStore {
         Ok(rights)
     }
 
-    /// Forgets idle views, and keeps the file current.
+    /// Periodically drops idle views, and saves the remaining ones to the cache file.
     pub async fn maintain(self: &Arc<Self>) {
-        let mut saved = self.lock().copies.views.revisions();
+        let (mut saved_grants, mut saved_rows) = self.lock().copies.views.revisions();
         let mut saved_at = Duration::ZERO;
         loop {
             sleep(MAINTENANCE_INTERVAL).await;
@@ -269,13 +280,16 @@ impl CopyStore {
                     .retain(|_, sender| sender.receiver_count() > 0);
                 (state.copies.views.revisions(), moment.now)
             });
-            let interval = if rows == saved.1 {
+
+            let interval = if rows == saved_rows {
                 SAVE_AGES_INTERVAL
             } else {
                 SAVE_ROWS_INTERVAL
             };
-            if grants != saved.0 || saved_at + interval <= now {
-                saved = (grants, rows);
+            // A change in who may read which view is saved without waiting for the interval.
+            if grants != saved_grants || saved_at + interval <= now {
+                saved_grants = grants;
+                saved_rows = rows;
                 saved_at = now;
                 self.save().await;
             }
@@ -286,7 +300,7 @@ impl CopyStore {
         let Some(file) = self.config.data_dir.as_ref().map(|dir| dir.join(FILE)) else {
             return;
         };
-        let _turn = self.saving.lock().await;
+        let _guard = self.saving.lock().await;
         let Moment {
             now,
             wall_ms,

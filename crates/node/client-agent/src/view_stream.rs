@@ -1,5 +1,5 @@
-//! One stream of the feed from a server, for a view or for the permissions of a token. After a loss
-//! it goes on at the next server, from the position that it has reached.
+//! Streams the change feed from a server, for one local view or for the permissions of a token.
+//! After a lost connection, the stream resumes on the next server from the position it had reached.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +18,13 @@ use tribune_state::{Caller, Query};
 use super::link::ReceivedAnswer;
 use super::store::{CopyStore, StoreState};
 
-/// A stream that ends again and again must not keep a server busy.
+/// The pause before a stream restarts, so that one that keeps ending cannot keep a server busy.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(10);
 
+/// Runs a stream, and restarts it for as long as the views need it.
 pub(super) async fn run(store: Arc<CopyStore>, id: StreamId) {
-    while let Some((query, caller)) = store.step(|it, _| it.copies.views.subscription(&id)) {
+    while let Some((query, caller)) = store.step(|state, _| state.copies.views.subscription(&id)) {
         let topic = query.topics.first().cloned();
         let ended = follow(&store, &id, query, &caller).await;
         let is_overloaded = matches!(
@@ -35,9 +36,11 @@ pub(super) async fn run(store: Arc<CopyStore>, id: StreamId) {
             match ended {
                 Ok(()) | Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}
                 Err(_) if is_overloaded => copies.views.delay(&id),
-                Err(ClusterError::Denied(why)) => {
-                    copies.revoke(topic.as_ref().filter(|_| !why.is_unknown_token()), &caller);
+                // An unknown token loses all its topics, not only the topic of this stream.
+                Err(ClusterError::Denied(denial)) if denial.is_unknown_token() => {
+                    copies.revoke(None, &caller)
                 }
+                Err(ClusterError::Denied(_)) => copies.revoke(topic.as_ref(), &caller),
                 Err(error) => {
                     tracing::debug!(
                         ?topic, %error,
@@ -47,15 +50,17 @@ pub(super) async fn run(store: Arc<CopyStore>, id: StreamId) {
                 }
             }
         });
-        sleep(if is_overloaded {
+
+        let pause = if is_overloaded {
             wait_time(OVERLOAD_PAUSE, random_u64())
         } else {
             RESTART_PAUSE
-        })
-        .await;
+        };
+        sleep(pause).await;
     }
 }
 
+/// Applies the batches of one stream to the views, until the stream ends or must start over.
 async fn follow(
     store: &Arc<CopyStore>,
     id: &StreamId,
@@ -70,19 +75,29 @@ async fn follow(
             ReceivedAnswer::Rows(rows) => {
                 let batch = batch_of(rows.decode().await?)?;
                 let at = batch.shared().answer().at;
-                let has_other_rights = store.lock().copies.forget_changed_rights(caller, &batch);
-                // On a busy machine, this task runs long after the batch has come.
-                let came_at = store.link.moment().heard.at;
-                if !store.step(|it, _| it.copies.views.receive(came_at, id, caller, &batch, at)) {
+                let has_changed_permissions =
+                    store.lock().copies.forget_changed_rights(caller, &batch);
+                // Use the time of the server's last message instead of the current time. On a busy
+                // machine, this task runs long after the batch has arrived.
+                let received_at = store.link.moment().heard.at;
+                let may_continue = store.step(|state, _| {
+                    state
+                        .copies
+                        .views
+                        .receive(received_at, id, caller, &batch, at)
+                });
+                if !may_continue {
                     break;
                 }
-                if has_other_rights {
+                if has_changed_permissions {
                     let _ = Box::pin(store.rights(caller, Consistency::Stale)).await;
                 }
             }
             ReceivedAnswer::Reply(reply) => {
                 if let Reply::Seal(seal, signature) = &*reply {
-                    store.step(|it, _| it.copies.views.seal(id, seal.clone(), signature.clone()));
+                    store.step(|state, _| {
+                        state.copies.views.seal(id, seal.clone(), signature.clone())
+                    });
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! The rows of one state, for a backup. A view holds still, so writers go on meanwhile.
+//! Streams the rows of one state for a backup. A view is immutable, so writes continue meanwhile.
 //!
 //! Invariant: only a few parts are in memory, however large the state and slow the reader is.
 
@@ -15,23 +15,23 @@ use tribune_state::View;
 
 use crate::ClusterError;
 
-/// A backup ends if its reader takes no part for this time.
+/// A backup is abandoned if its reader does not take the next part within this time.
 const EXPORT_PAUSE_MAX: Duration = Duration::from_secs(60);
 const PART_BYTES: usize = 256 << 10;
 
-/// A state, as [`tribune_state::backup::Row::put`] writes its rows.
+/// The rows of one state, in the encoding of [`tribune_state::backup::Row::put`].
 pub struct Export {
     pub head: ExportHead,
-    /// If the server has given up, they end before [`ExportHead::bytes`].
+    /// The encoded rows. If the server gives up, the stream ends short of [`ExportHead::bytes`].
     pub parts: BoxStream<'static, Result<Bytes, ClusterError>>,
 }
 
-/// What is known before the first row.
+/// The facts about an export that are known before its first row is sent.
 #[derive(Clone, Copy, Debug, Serialize, DeserializePositional)]
 pub struct ExportHead {
     pub index: u64,
     pub term: u64,
-    /// The length of all parts.
+    /// The total length of all parts.
     pub bytes: u64,
 }
 
@@ -44,18 +44,20 @@ impl Export {
         permit: OwnedSemaphorePermit,
     ) -> Result<Export, ClusterError> {
         let (encoder, mut encoded) = mpsc::channel(1);
-        let (counted, bytes) = oneshot::channel();
+        let (size_sender, size_receiver) = oneshot::channel();
         let index = view.index().0;
         let started = background::spawn("export", move || {
             let _permit = permit;
-            let _ = counted.send(view.backup_bytes(has_secrets));
+            let _ = size_sender.send(view.backup_bytes(has_secrets));
             let rows = view
                 .backup_rows()
                 .filter(|row| has_secrets || !row.is_secret());
             let mut rows = rows.peekable();
             while rows.peek().is_some() {
                 let mut part = Vec::with_capacity(PART_BYTES + PART_BYTES / 8);
-                while let Some(row) = rows.next_if(|_| part.len() < PART_BYTES) {
+                while part.len() < PART_BYTES
+                    && let Some(row) = rows.next()
+                {
                     row.put(&mut part);
                 }
                 if encoder.blocking_send(Bytes::from(part)).is_err() {
@@ -64,16 +66,18 @@ impl Export {
             }
         });
         started.map_err(|_| ClusterError::Overloaded)?;
-        let bytes = bytes.await.map_err(|_| ClusterError::Stopping)?;
-        // The thread cannot keep the time limit: timers end with their runtime.
+        let bytes = size_receiver.await.map_err(|_| ClusterError::Stopping)?;
+
+        // A task relays the parts and enforces `EXPORT_PAUSE_MAX`. The encoding thread cannot do
+        // that itself, because it may outlive the runtime that drives the timers.
         let (sender, mut parts) = mpsc::channel(1);
         spawn(boxed(async move {
-            while let Some(part) = encoded.recv().await
-                && sender
-                    .send_timeout(Ok(part), EXPORT_PAUSE_MAX)
-                    .await
-                    .is_ok()
-            {}
+            while let Some(part) = encoded.recv().await {
+                let sent = sender.send_timeout(Ok(part), EXPORT_PAUSE_MAX).await;
+                if sent.is_err() {
+                    return;
+                }
+            }
         }));
         let parts = stream::poll_fn(move |context| parts.poll_recv(context)).boxed();
         Ok(Export {

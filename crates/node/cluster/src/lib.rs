@@ -2,8 +2,8 @@
 //! signals.
 //!
 //! A server implements it with its own replica. A client agent has no replica: it sends requests to
-//! a server. The users of this trait have no other access to replicated data, and do not authorise
-//! it.
+//! a server. The users of this trait have no other access to replicated data. They do not authorise
+//! that access themselves: each request carries its token, and the server decides.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -38,25 +38,25 @@ use crate::shared_answer::{Rows, SharedAnswer};
 /// A boxed future, so that `dyn Cluster` is possible.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// The result of a request to the cluster, once it is there.
+/// A future for the result of a request to the cluster.
 pub type PendingResult<'a, T> = Pending<'a, Result<T, ClusterError>>;
 
 /// The name of a table, cache or queue, the name of its group, and its bytes.
 pub type MemoryUse = (&'static str, &'static str, usize);
 
-/// The requests to the cluster.
+/// The requests that an agent can make to its cluster, whether it is a server or a client agent.
 pub trait Cluster: ClusterStatus + Upkeep {
-    /// Writes. The answer comes once the write is durable, and every later read of this agent shows
-    /// it, also a stale one.
+    /// Proposes a write, and returns once it is durable. Every later read on this agent sees the
+    /// write, even a stale read.
     ///
     /// A client agent sends the command to a server. To keep that promise, it remembers the index
     /// of the write.
     fn propose(&self, command: Command, write: Write) -> PendingResult<'_, Outcome>;
 
-    /// Reads, and waits for a change if `read` says so.
+    /// Runs a query. If `read` makes it a blocking query, first waits for the answer to change.
     ///
-    /// A stale read shows the state of this server. On a client agent it shows that of any server
-    /// that has the agent's own writes.
+    /// On a server, a stale read sees that server's state. On a client agent, it sees the state of
+    /// any server that has applied the agent's own writes.
     fn ask(&self, query: Query, read: Read) -> PendingResult<'_, Arc<SharedAnswer>>;
 
     /// The data that this agent has in memory now, for stale reads that must not wait.
@@ -64,7 +64,7 @@ pub trait Cluster: ClusterStatus + Upkeep {
     /// A server has the whole state. A client agent has the answers that it keeps up to date.
     fn memory(&self, caller: &Caller) -> Arc<dyn Memory>;
 
-    /// The groups in which its readers of the feed share their reads.
+    /// Returns the groups through which this agent's readers of the change feed share their reads.
     fn feeds(&self) -> Feeds {
         Feeds::default()
     }
@@ -74,22 +74,22 @@ pub trait Cluster: ClusterStatus + Upkeep {
     /// A client agent sends the signal to a server, which may send it to the leader.
     fn signal(&self, signal: Signal, caller: Caller) -> PendingResult<'_, SignalOutcome>;
 
-    /// The permissions of a caller, for what the agent decides on its own data.
+    /// Resolves a caller's permissions, so that the agent can authorise access to its local data.
     ///
-    /// A client agent keeps them for `acl.token_ttl`, if the consistency is stale.
+    /// For a stale request, a client agent may use permissions that it cached for `acl.token_ttl`.
     fn rights(&self, caller: Caller, consistency: Consistency) -> PendingResult<'_, Rights>;
 
-    /// Lets a server check a credential.
+    /// Asks a server to verify a credential from another system, and to issue a token for it.
     fn login(&self, _login: Login) -> PendingResult<'_, LoginOutcome> {
         Box::pin(async { Err(ClusterError::UnknownRequest) })
     }
 
-    /// Lets a server do what only a server can.
+    /// Asks a server for work that is neither a write nor a query, such as signing a certificate.
     fn call(&self, _call: ServerCall, _caller: Caller) -> PendingResult<'_, CallOutcome> {
         Box::pin(async { Err(ClusterError::UnknownRequest) })
     }
 
-    /// The rows of the state that a read with these options would see.
+    /// Streams all rows for a backup, from the state that a read with these options would see.
     fn export(&self, _read: Read) -> PendingResult<'_, Export> {
         Box::pin(async { Err(ClusterError::UnknownRequest) })
     }
@@ -97,7 +97,7 @@ pub trait Cluster: ClusterStatus + Upkeep {
 
 /// What an agent knows about the leader and the servers. None of it needs a token.
 pub trait ClusterStatus: Send + Sync + 'static {
-    /// The index in the log of the newest state that this agent has seen. That has its writes.
+    /// The log position of the newest state that this agent has seen, which includes its writes.
     fn position(&self) -> u64 {
         self.status().applied
     }
@@ -107,7 +107,8 @@ pub trait ClusterStatus: Send + Sync + 'static {
     /// A client agent knows it from its last contact with a server: the indexes are that server's.
     fn status(&self) -> Status;
 
-    /// Makes [`ClusterStatus::status`] current. A new link to another datacenter has none yet.
+    /// Brings [`ClusterStatus::status`] up to date. A new link to another datacenter needs this,
+    /// because it has not received a status yet.
     fn refresh_status(&self) -> PendingResult<'_, ()> {
         Box::pin(async { Ok(()) })
     }
@@ -117,12 +118,14 @@ pub trait ClusterStatus: Send + Sync + 'static {
         None
     }
 
-    /// The time since a client agent last heard from a server, or else since it began to try.
+    /// The time since a client agent last heard from a server, or since its start if it never has.
+    /// Returns `None` on a server.
     fn server_silence(&self) -> Option<std::time::Duration> {
         None
     }
 
-    /// Why there is no leader, and what to do; none if there is one, or nothing is known.
+    /// Explains why there is no leader, and what to do about it. Returns `None` if there is a
+    /// leader, or if the cause is unknown.
     fn why_no_leader(&self) -> Pending<'_, Option<String>> {
         Box::pin(async { None })
     }
@@ -132,9 +135,9 @@ pub trait ClusterStatus: Send + Sync + 'static {
         false
     }
 
-    /// The part of the status that every answer to a read has.
+    /// Returns the contact with the leader, which is reported with every answer to a read.
     ///
-    /// On a client agent it is that of the server that answered last.
+    /// A client agent returns the contact of the server that answered it last.
     fn contact(&self) -> Contact {
         let status = self.status();
         Contact {
@@ -144,29 +147,29 @@ pub trait ClusterStatus: Send + Sync + 'static {
     }
 }
 
-/// What an agent does with its own part of the cluster.
+/// Housekeeping for this agent's own part in the cluster: leaving, memory use and rate limits.
 pub trait Upkeep {
-    /// Leaves the cluster, so that the others do not count on this agent any more. To be called
-    /// before it stops. Returns when that is done or impossible.
+    /// Leaves the cluster, so that the others no longer count on this agent. Call this before the
+    /// agent stops. Returns when the agent has left, or cannot leave.
     ///
     /// A server leaves the Raft configuration, of which a client agent is not part.
     fn leave(&self) -> Pending<'_, ()> {
         Box::pin(async {})
     }
 
-    /// The counted bytes of its tables, caches and queues. This visits every row.
+    /// Counts the bytes in this agent's tables, caches and queues. This visits every row.
     fn memory_use(&self) -> Vec<MemoryUse> {
         Vec::new()
     }
 
-    /// Limits the requests from now on.
+    /// Applies new rate limits to all later requests.
     ///
     /// A server uses the limits for servers, and a client agent the one for its own requests.
     fn set_limits(&self, _limits: &ClusterLimits) {}
 }
 
 impl dyn Cluster {
-    /// [`Cluster::ask`] for rows of a known type.
+    /// Runs a query with [`Cluster::ask`], and returns its rows with their concrete type.
     ///
     /// # Errors
     /// If the read fails.
@@ -179,26 +182,29 @@ impl dyn Cluster {
     }
 }
 
-/// The limits on requests that the configuration sets. Negative rates are no limits.
+/// The configured limits on requests. A negative rate means no limit.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterLimits {
     /// What a server does with requests above its limits.
     pub mode: LimitMode,
-    /// The reads of a server per second.
+    /// The most reads that a server accepts per second.
     pub reads_per_s: f64,
-    /// The writes of a server per second.
+    /// The most writes that a server accepts per second.
     pub writes_per_s: f64,
-    /// The connections of client agents with one address to a server; 0 for no limit.
+    /// The most connections that a server accepts from client agents at one address; 0 for no
+    /// limit.
     pub agents_per_address_max: usize,
-    /// The requests of a client agent per second.
+    /// The most requests that a client agent sends per second.
     pub agent_requests_per_s: f64,
-    /// The requests of a client agent at once.
+    /// The most requests that a client agent sends in one burst.
     pub agent_requests_at_once: u32,
 }
 
-/// Data that does not change while it is in use, and answers queries at once.
+/// Data in this agent's memory that answers queries without waiting, and does not change while it
+/// is in use.
 pub trait Memory: Send + Sync {
-    /// The rows of the answer; none if this data is not sufficient. Then [`Cluster::ask`] has them.
+    /// Answers a query, or returns `None` if the data in memory is not sufficient. The caller must
+    /// then use [`Cluster::ask`].
     fn answer(&self, query: &Query) -> Option<Body>;
 
     /// The services that a client agent has copies of.
@@ -206,7 +212,8 @@ pub trait Memory: Send + Sync {
         Vec::new()
     }
 
-    /// A number for the answer, if it is cheap to find. While it stays, the answer stays.
+    /// Returns a version number for the answer to a query, if one is cheap to find. The answer does
+    /// not change while this number stays the same.
     fn index(&self, _query: &Query) -> Option<Index> {
         None
     }
@@ -215,19 +222,20 @@ pub trait Memory: Send + Sync {
 impl Memory for (Arc<View>, Rights) {
     fn answer(&self, query: &Query) -> Option<Body> {
         let (view, rights) = self;
-        // Only the catalog is read like this, and no setting concerns it.
+        // The default ACL settings suffice: only the catalog is read this way, and no setting
+        // affects it.
         may_ask(&AclSettings::default(), rights, query).ok()?;
         Some(view.body(query, rights))
     }
 
     fn index(&self, query: &Query) -> Option<Index> {
-        self.0
-            .indexes(query)
-            .map(|indexes| indexes.answer.max(self.0.acl().index()))
+        let (view, _) = self;
+        let indexes = view.indexes(query)?;
+        Some(indexes.answer.max(view.acl().index()))
     }
 }
 
-/// No data: the cluster must be asked.
+/// A `Memory` without data, so that every query has to go to the cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct NoMemory;
 
@@ -242,7 +250,7 @@ impl Memory for NoMemory {
 pub struct Contact {
     /// True if there is a leader.
     pub known_leader: bool,
-    /// In milliseconds; 0 on the leader.
+    /// The time since the leader's last message, in milliseconds; 0 on the leader.
     pub last_contact_ms: u64,
 }
 
@@ -266,7 +274,7 @@ pub struct Status {
     /// The time since the leader's last message, in milliseconds; 0 on the leader.
     pub last_contact_ms: u64,
     /// Index and term of the last entry in this server's newest snapshot; 0 if there is none. A
-    /// client agent does not get them.
+    /// client agent does not receive these numbers.
     #[serde(skip)]
     pub newest_snapshot: (u64, u64),
 }

@@ -1,6 +1,6 @@
-//! A login trades the credential of another system for a token. Only a server may believe such a
-//! credential, and to check it takes the network. So it is neither a command nor a query: it is a
-//! call to a server, which ends in an ordinary write.
+//! A login exchanges a credential from another system for a token. Only a server may decide to
+//! trust such a credential, and verifying it needs the network. A login is therefore neither a
+//! command nor a query, but a call to a server that ends in an ordinary write.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use tribune_state::acl::{AclRow, Credential};
 
 use crate::{Cluster, ClusterError, Pending};
 
-/// Checks credentials on a server. The crate `agent` implements it.
+/// Verifies credentials on a server. The agent supplies the implementation.
 pub trait Authenticator: std::fmt::Debug + Send + Sync + 'static {
     fn login<'a>(
         &'a self,
@@ -22,21 +22,21 @@ pub trait Authenticator: std::fmt::Debug + Send + Sync + 'static {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Login {
     pub method: String,
-    /// For the description of the token.
+    /// Metadata that goes into the description of the new token.
     pub meta: BTreeMap<String, String>,
     pub step: LoginStep,
 }
 
-/// Variants are appended, never reordered.
+/// One step of a login. This enum is serialised: append new variants, and never reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum LoginStep {
     Bearer(Credential),
-    /// Asks for the page at which a person logs in.
+    /// Asks for the URL of the provider's page on which a person logs in.
     Begin {
         redirect_uri: String,
         client_nonce: Credential,
     },
-    /// The browser has come back from that page.
+    /// Completes the login after the browser has returned from the provider's page.
     Finish {
         state: String,
         code: Credential,
@@ -44,7 +44,8 @@ pub enum LoginStep {
     },
 }
 
-/// Variants are appended, never reordered.
+/// The result of a login step. This enum is serialised: append new variants, and never reorder
+/// them.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum LoginOutcome {
     Token {

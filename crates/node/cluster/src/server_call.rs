@@ -28,17 +28,19 @@ use tribune_state::prepared_query::PreparedError;
 use tribune_state::prepared_query::execute::{Dependencies, Execute, Execution};
 use tribune_state::{Index, Key, Secret};
 
-/// Variants are appended, never reordered.
+/// A request for work that only a server can do.
+///
+/// This enum is serialised: append new variants, and never reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum ServerCall {
     Keyring(KeyringRequest),
-    /// Lets a new root of the built-in CA sign.
+    /// Replaces the signing root of the built-in CA with a new one.
     RotateRoot,
-    /// Signs the note for keepers, for the certificate with this hash.
+    /// Signs a note that lets the agent whose certificate has this hash use keepers, or be one.
     KeeperNote([u8; 32]),
-    /// Saves a backup before the restore with this id. Repeat it while it is `Pending`.
+    /// Saves a backup before the restore with this id. Repeat the call while it returns `Pending`.
     SaveBackup(u64),
-    /// Lists the datacenters. It needs no token.
+    /// Lists the datacenters. This call needs no token.
     Datacenters,
     /// Sends an event to all agents of the server's datacenter.
     SendEvent {
@@ -47,35 +49,40 @@ pub enum ServerCall {
     },
     /// Runs a prepared query.
     Execute(Box<Execute>, Consistency),
-    /// Asks how the copying from the primary datacenter goes. It needs no token.
+    /// Asks for the status of replication from the primary datacenter. This call needs no token.
     Replication,
     /// Asks for the state of the server's datacenter, and of its copies that overlap this prefix.
     Report(String),
-    /// Tests the links of all servers with this datacenter, in both directions.
+    /// Tests the links between all servers and the named datacenter, in both directions.
     WhyDatacenter(String),
-    /// Tests the links of this server to that datacenter. It needs no token.
+    /// Tests the links from this server to the named datacenter. This call needs no token.
     TestLinks(String),
     RemoveDatacenter(String),
-    /// As `Execute`, with the instances in a fixed order, and with what they depend on.
+    /// Runs a prepared query like `Execute`, but returns the instances in a fixed order, together
+    /// with the data that they depend on.
     ExecuteForWatch(Box<Execute>, Consistency),
     Mesh(Box<MeshCall>),
-    /// The same from a secondary datacenter. It is not passed on again.
+    /// A mesh call that a secondary datacenter has forwarded to the primary. It is not forwarded
+    /// again.
     MeshOfPrimary(Box<MeshCall>),
-    /// Asks for the last hour of the cluster, or of the service with this name.
+    /// Asks for the history of the cluster over the last hour.
     ClusterTrend,
+    /// Asks for the history of the named service over the last hour.
     ServiceTrend(String),
     Copies(Box<CopyCall>),
-    /// As `Execute`, with the outcome of `ExecuteForWatch`, which names the silent datacenters.
+    /// Runs a prepared query like `Execute`, but returns the outcome of `ExecuteForWatch`, which
+    /// also lists the datacenters that did not answer.
     ExecuteForDns(Box<Execute>, Consistency),
-    /// Lists the names that several clusters use. It needs no token.
+    /// Lists the datacenter names that several clusters use. This call needs no token.
     NameConflicts,
-    /// Asks what is wrong in the server's datacenter. It needs no leader.
+    /// Asks what is wrong in the server's datacenter. This call needs no leader.
     Diagnose(Audience),
-    /// Reports the mode of the cluster, after this change if there is one.
+    /// Applies the given change of mode, if any, and then reports the mode of the cluster.
     Mode(Option<ModeChange>),
-    /// Signs for one of Consul's agents, whose token is in the request. Only a server may ask.
+    /// Signs a certificate for a Consul agent, whose token is in the request. Only a server may
+    /// make this call.
     SignAgent(Box<CertificateRequest>),
-    /// As `Mode`, but a cluster may begin to serve although it has received no data.
+    /// Changes the mode like `Mode`, but lets a cluster start serving even if it received no data.
     ForceMode(ModeChange),
     /// Executes a prepared query for the upstream of a proxy, like `ExecuteForWatch`. The call
     /// needs no leader, and the failover follows the health of the service behind sidecars and
@@ -83,16 +90,19 @@ pub enum ServerCall {
     ExecuteForProxy(Box<Execute>),
 }
 
-/// Variants are appended, never reordered.
+/// The result of a `ServerCall`.
+///
+/// This enum is serialised: append new variants, and never reorder them.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum CallOutcome {
     Done,
     Failed(String),
     Keyring(Vec<PoolReport>),
-    /// A note with its signature.
+    /// A note for keepers, its signature, and the public keys of the servers.
     KeeperNote(Note, Bytes, ServerKeys),
     Pending,
-    /// The name of the server, and the path of the file. `Done` if the server stores nothing.
+    /// The name of the server that saved a backup, and the path of the file. A server that stores
+    /// nothing returns `Done` instead.
     Saved(String, String),
     Datacenters(Vec<Datacenter>),
     Executed(Result<Execution, PreparedError>),
@@ -108,28 +118,33 @@ pub enum CallOutcome {
     },
     Copies(CopyOutcome),
     NameConflicts(Vec<NameConflict>),
-    /// The response of the API, so that it can grow without another call.
+    /// The diagnosis, already encoded as the API response, so that it can gain fields without a
+    /// new call.
     Diagnosis(Bytes),
     Mode(Box<ModeReport>),
 }
 
-/// Variants are appended, never reordered.
+/// A call about the rows that datacenters copy from each other.
+///
+/// This enum is serialised: append new variants, and never reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum CopyCall {
-    /// Asks which datacenter this one takes for the primary. It needs no token.
+    /// Asks which datacenter this one considers the primary. This call needs no token.
     Standing,
-    /// Lists the rows in which its copies differ from their sources.
+    /// Lists the rows in which this datacenter's copies differ from their sources.
     Differences,
     Settle(Settlement),
     /// Makes this datacenter the primary.
     Promote(PromoteOptions),
-    /// Lets the primary give its rows up.
+    /// Asks the primary to give up the ownership of its rows.
     HandOver(Claim),
-    /// Asks for the fingerprint of the token with which it copies.
+    /// Asks for the fingerprint of the token that this datacenter uses for copying.
     TokenFingerprint,
-    /// Names the datacenters whose copies of these keys lack this one's last purge.
+    /// Lists the datacenters whose copies of these keys have not received this datacenter's last
+    /// purge.
     Unreached(Key),
-    /// Waits a moment until its copies of these keys have that source's write. It needs no token.
+    /// Waits briefly until this datacenter's copies of `keys` include `write` from the datacenter
+    /// `source`. This call needs no token.
     AwaitWrite {
         source: String,
         keys: Key,
@@ -143,11 +158,14 @@ pub struct PromoteOptions {
     pub is_dry_run: bool,
 }
 
-/// Variants are appended, never reordered.
+/// The result of a `CopyCall`.
+///
+/// This enum is serialised: append new variants, and never reorder them.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum CopyOutcome {
     Done,
-    /// None until all its servers record lineage.
+    /// Which datacenter this one considers the primary. `None` until all of its servers record the
+    /// lineage of copied rows.
     Standing(Option<Box<Standing>>),
     Differences(Differences),
     Promotion(Box<Promotion>),
@@ -155,21 +173,24 @@ pub enum CopyOutcome {
     Unreached(Vec<Unreached>),
 }
 
-/// Variants are appended, never reordered.
+/// A call about the service mesh: its configuration entries, or its certificate authority.
+///
+/// This enum is serialised: append new variants, and never reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum MeshCall {
-    /// It needs no token.
+    /// Asks for the mesh settings that an agent needs. This call needs no token.
     Status,
     Write(EntryWrite),
     CaConfig,
-    /// With the field `Config` as JSON.
+    /// Changes the settings of the CA. The value is the `Config` field of the request, as JSON.
     SetCaConfig(Secret<String>),
     SignLeaf(LeafRequest),
-    /// With the signing request of a secondary datacenter.
+    /// Signs an intermediate CA for a secondary datacenter, from its signing request.
     SignIntermediate(Vec<u8>),
-    /// Checks a write against this datacenter's entries, and has its outcome without making it.
+    /// Validates a write against this datacenter's entries, and returns its outcome without
+    /// applying it.
     DryRun(EntryWrite),
-    /// Asks which roots the datacenter trusts and needs. It needs no token.
+    /// Asks which roots the datacenter trusts and needs. This call needs no token.
     RootReport,
     /// Asks for the settings of the CA that a promoted datacenter takes over.
     SharedSettings,
@@ -180,27 +201,29 @@ pub enum MeshCall {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct LeafRequest {
     pub service: String,
-    /// Only an ingress gateway may have any.
+    /// Additional host names for the certificate. Only an ingress gateway may ask for any.
     pub host_names: Vec<String>,
-    /// PKCS #10, which proves that the agent has the key.
+    /// A PKCS #10 signing request, which proves that the agent has the private key.
     pub signing_request: Vec<u8>,
 }
 
-/// Variants are appended, never reordered.
+/// The result of a `MeshCall`.
+///
+/// This enum is serialised: append new variants, and never reorder them.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum MeshOutcome {
     Status {
         denies_by_default: bool,
-        /// After a rotation, an agent renews at a random moment within this time.
+        /// After a root rotation, an agent renews certificates at a random moment within this time.
         rotation_spread: Duration,
     },
-    /// With the entries that have changed.
+    /// The write succeeded, and changed these configuration entries.
     Written(Vec<EntryKey>),
-    /// A `cas` does not hold, or the server is signing as fast as it may.
+    /// A check-and-set index did not match, or the server has reached its rate limit for signing.
     NotNow,
-    /// The response of the API.
+    /// The settings of the CA, already encoded as the API response.
     CaConfig(Secret<String>),
-    /// A certificate, with the roots and the index at its signing.
+    /// A new certificate, with the trusted roots and the index at the time of signing.
     Signed {
         pem: String,
         trust: Trust,
@@ -210,13 +233,15 @@ pub enum MeshOutcome {
     SharedSettings(Box<SharedSettings>),
 }
 
-/// How a datacenter copies tokens and policies. Times are milliseconds since 1970, or 0.
+/// The status of a datacenter's replication of tokens and policies. Times are in milliseconds since
+/// 1970, or 0 for never.
 #[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct ReplicationStatus {
-    /// Empty in the primary datacenter itself.
+    /// The name of the primary datacenter; empty in the primary datacenter itself.
     pub primary: String,
     pub has_all_tokens: bool,
-    /// The primary's indexes.
+    /// The index in the primary datacenter up to which policies are copied. The next two fields
+    /// give that index for roles and tokens.
     pub policy_index: u64,
     pub role_index: u64,
     pub token_index: u64,
@@ -239,7 +264,7 @@ pub struct KeyringRequest {
     pub action: KeyAction,
     pub key: Secret<Vec<u8>>,
     pub relay_factor: u8,
-    /// True to leave out the pool of all datacenters.
+    /// True to leave out the WAN pool, which spans all datacenters.
     pub is_local_only: bool,
 }
 
@@ -252,16 +277,19 @@ enum SentAction {
     Remove,
 }
 
-/// What the members of one pool have answered.
+/// How the members of one gossip pool answered a keyring request.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct PoolReport {
     pub is_wan: bool,
-    /// The numbers of living members, of those that failed, and of those that did not answer.
+    /// The number of living members in the pool.
     pub nodes: usize,
+    /// The number of members that reported a failure.
     pub failed: usize,
+    /// The number of members that did not answer.
     pub silent: usize,
-    /// The reasons of these, by node.
+    /// Error messages for members that failed or did not answer, by node name.
     pub messages: BTreeMap<String, String>,
-    /// For each key in base64: how many members have it, and how many use it.
+    /// For each key in base64: how many members have installed it, and how many use it as their
+    /// primary key.
     pub keys: Secret<BTreeMap<String, (usize, usize)>>,
 }

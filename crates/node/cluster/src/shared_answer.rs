@@ -1,4 +1,5 @@
-//! An answer that many requests share. The first request that needs a form encodes it.
+//! An answer that many requests share. Each encoding of it is made once, by the first request that
+//! needs that encoding.
 
 use std::convert::Infallible;
 use std::ops::Deref;
@@ -20,30 +21,32 @@ pub struct SharedAnswer {
     answer: CountedAnswer,
     encodings: [OnceLock<Bytes>; FORMS],
     for_agents: OnceLock<EncodedForAgents>,
-    /// The contact of the server that answered, on a client agent.
+    /// On a client agent: the answering server's contact with the leader.
     contact: Option<Contact>,
-    /// The encodings that have a name. Readers wait neither for each other nor for `encoder`.
+    /// The encodings that are cached by name. Readers wait neither for each other nor for
+    /// `encoder`.
     named: RwLock<Vec<(Box<str>, Bytes)>>,
     /// Locked while a request encodes.
     encoder: Mutex<()>,
 }
 
-/// The bytes for client agents, with the memory that they need if they are many.
+/// The encoding for client agents, with the permit for its memory if any was reserved.
 type EncodedForAgents = (Bytes, Option<OwnedSemaphorePermit>);
 
 /// The maximum size of an answer to an agent.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// A datacenter's first copy of the entries is one answer. It adds versions to rows that may fill
-/// their own limit, or exceed it after an upgrade.
+/// The size limit for a datacenter's first copy of all configuration entries, which is a single
+/// answer. That answer adds versions to entries that may already fill their own size limit, or
+/// exceed it after an upgrade.
 const COPIED_ENTRIES_BYTES_MAX: usize = 128 << 20;
 
 const LONG_ROWS_BYTES: usize = 64 << 10;
 
-/// The most encodings with a name that one answer keeps. A new one replaces the oldest.
+/// The most named encodings that one answer keeps. Beyond that, a new one replaces the oldest.
 const NAMED_ENCODINGS_MAX: usize = 64;
 
-/// The number of forms of an answer. The HTTP API numbers them.
+/// How many numbered encodings ("forms") an answer caches. The HTTP API assigns the numbers.
 pub const FORMS: usize = 8;
 
 impl From<CountedAnswer> for SharedAnswer {
@@ -67,7 +70,7 @@ impl AsRef<CountedAnswer> for SharedAnswer {
 }
 
 impl SharedAnswer {
-    /// The answer of a server, on a client agent.
+    /// Wraps an answer that a client agent has received from a server.
     pub fn of_server(answer: Answer, contact: Contact) -> SharedAnswer {
         let answer = CountedAnswer::from(answer);
         SharedAnswer {
@@ -76,7 +79,7 @@ impl SharedAnswer {
         }
     }
 
-    /// The same for callers in another datacenter.
+    /// Returns the answer with WAN addresses, for callers in another datacenter.
     pub fn with_wan_addresses(self: Arc<Self>) -> Arc<SharedAnswer> {
         if !matches!(self.answer().body, Body::Catalog(_)) {
             return self;
@@ -91,30 +94,31 @@ impl SharedAnswer {
         ))
     }
 
-    /// The contact of the server that answered with the leader; none if that of the agent holds.
+    /// Returns the answering server's contact with the leader, or `None` if this agent's own
+    /// contact applies.
     pub fn contact(&self) -> Option<Contact> {
         self.contact
     }
 
-    /// The answer itself.
     pub fn answer(&self) -> &Answer {
         self.answer.answer()
     }
 
-    /// True if this form is already encoded.
+    /// True if the encoding with the number `form` is already cached.
     pub fn is_encoded(&self, form: usize) -> bool {
         self.encodings
             .get(form)
             .is_some_and(|cell| cell.get().is_some())
     }
 
-    /// The bytes of a form, encoded now if necessary. Forms from `FORMS` on are not shared.
+    /// Returns the encoding with the number `form`, and calls `render` if it is not cached yet.
+    /// Numbers from `FORMS` upwards are never cached.
     pub fn encoded(&self, form: usize, render: impl FnOnce(&Answer) -> Bytes) -> Bytes {
         let Ok(bytes) = self.try_encoded(form, |answer| Ok::<_, Infallible>(render(answer)));
         bytes
     }
 
-    /// The same for an encoding that can fail. After a failure the next request tries again.
+    /// Works like `encoded`, but `render` may fail. After a failure, the next request tries again.
     ///
     /// # Errors
     /// If `render` fails.
@@ -147,10 +151,11 @@ impl SharedAnswer {
             .map(|(_, bytes)| bytes.clone())
     }
 
-    /// The encoding with this name, made now if necessary. Protocols other than HTTP name theirs.
+    /// Returns the encoding with this name, and calls `render` if it is not cached yet. Protocols
+    /// other than HTTP identify their encodings by name instead of by number.
     ///
     /// # Errors
-    /// That of `render`.
+    /// If `render` fails.
     pub fn encode_as<E>(
         &self,
         name: &str,
@@ -173,15 +178,17 @@ impl SharedAnswer {
         bytes
     }
 
-    /// True if it is quick to encode. Others need a thread for blocking work.
+    /// True if the answer is small enough to encode in place. A longer answer should be encoded on
+    /// a thread for blocking work.
     pub fn is_short(&self) -> bool {
         rows_bytes(&self.answer().body) <= LONG_ROWS_BYTES
     }
 
-    /// The bytes for client agents. They take `memory` as long as this answer exists.
+    /// Returns the encoding for client agents. Its size is reserved from `memory`, if given, for as
+    /// long as this answer exists.
     ///
     /// # Errors
-    /// If they are more than [`ANSWER_BYTES_MAX`], or there is no memory for them now.
+    /// If the encoding exceeds [`ANSWER_BYTES_MAX`], or there is no memory for it now.
     pub fn encoded_for_agents(
         &self,
         memory: Option<&Arc<Semaphore>>,
@@ -193,14 +200,15 @@ impl SharedAnswer {
         if let Some((bytes, _)) = self.for_agents.get() {
             return Ok(bytes.clone());
         }
-        let reserve = |memory: &Arc<Semaphore>| {
-            let bytes = u32::try_from(encoded_bytes(self.answer())).unwrap_or(u32::MAX);
-            memory
-                .clone()
-                .try_acquire_many_owned(bytes)
-                .map_err(|_| ClusterError::Overloaded)
+
+        let reserved = match memory {
+            Some(memory) => {
+                let bytes = u32::try_from(encoded_bytes(self.answer())).unwrap_or(u32::MAX);
+                let permit = memory.clone().try_acquire_many_owned(bytes);
+                Some(permit.map_err(|_| ClusterError::Overloaded)?)
+            }
+            None => None,
         };
-        let reserved = memory.map(reserve).transpose()?;
         let bytes = encode_answer(self.answer(), bytes_max(&self.answer().body));
         let bytes = bytes.ok_or(ClusterError::AnswerTooLong)?;
         self.answer.add_bytes(bytes.len());
@@ -219,15 +227,17 @@ fn bytes_max(body: &Body) -> usize {
     }
 }
 
-/// The rows of a shared answer, with the type that its query names.
+/// A shared answer that dereferences to its rows, with the type that its query returns.
 pub struct Rows<T> {
     shared: Arc<SharedAnswer>,
     rows: fn(&Body) -> Option<&T>,
 }
 
 impl<T> Rows<T> {
+    /// Wraps an answer. The function `rows` extracts the expected type from the answer's body.
+    ///
     /// # Errors
-    /// If a server has answered another query, because it has another version.
+    /// If the body has another type, as can happen when the server runs another version.
     pub fn of(
         shared: Arc<SharedAnswer>,
         rows: fn(&Body) -> Option<&T>,
@@ -236,7 +246,7 @@ impl<T> Rows<T> {
         Ok(Rows { shared, rows })
     }
 
-    /// Another handle of the same answer. `clone` would copy the rows.
+    /// Returns another handle to the same answer, whereas `clone` would copy the rows.
     pub fn share(&self) -> Self {
         Rows {
             shared: self.shared.clone(),

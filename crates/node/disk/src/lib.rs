@@ -24,16 +24,17 @@ use tribune_storage::{Disk, DiskError, ballast};
 
 pub use self::lock::{DirLock, LockError};
 
-/// The size of one write to a new file: a page. The kernel caches the bytes of one write as one
-/// unit, and changing a byte later costs as much as the unit is large.
+/// A new file is filled in writes of one page. The kernel caches the bytes of one write as a unit,
+/// and the cost of changing a byte later grows with the size of that unit.
 const PREFILL_BYTES: usize = 4 << 10;
-/// A long prefill is synced in steps of this size: a sync of the log waits behind each one.
+/// A long prefill is synced in small steps of this size, because a sync of the log has to wait for
+/// the step in progress.
 const PREFILL_SYNC_BYTES: u64 = 256 << 10;
 /// The multiplier of the 128-bit PCG generators, which gives the longest period.
 const GENERATOR_MULTIPLIER: u128 = 0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645;
 
-/// A clonable handle of one directory. Clones share the open files, so a snapshot can be written on
-/// a thread other than the log.
+/// A handle to one directory. Clones share the open files, so that one thread can write a snapshot
+/// while another writes the log.
 #[derive(Debug, Clone)]
 pub struct FileDisk {
     shared: Arc<Shared>,
@@ -51,22 +52,24 @@ struct Shared {
 struct OpenFile {
     file: Arc<File>,
     path: PathBuf,
-    /// If the file is shorter, somebody else has truncated it.
+    /// The length that the file is known to have. If it is shorter, somebody else has truncated it.
     len_min: u64,
 }
 
 impl OpenFile {
+    /// False if somebody else has removed, replaced or truncated the file.
     fn is_in_place(&mut self) -> bool {
-        let statuses = statuses(&self.path, &self.file);
-        if statuses[1]
+        let [at_path, opened] = statuses(&self.path, &self.file);
+        if opened
             .as_ref()
             .is_ok_and(|opened| opened.len < self.len_min)
         {
-            // For good: a copy that somebody puts back would lack the last writes.
+            // Treat the file as truncated from now on. Even if somebody restores it from a copy,
+            // that copy would lack the last writes.
             self.len_min = u64::MAX;
             return false;
         }
-        is_same(statuses)
+        is_same_file(at_path, opened)
     }
 }
 
@@ -76,7 +79,7 @@ impl FileDisk {
         Arc::strong_count(&self.shared) > 1
     }
 
-    /// Opens the directory. Creates it and its parents if they are missing, only for the owner.
+    /// Opens a directory. If it or its parents are missing, creates them with owner-only access.
     ///
     /// # Errors
     /// If it cannot be created, opened or synced.
@@ -85,11 +88,11 @@ impl FileDisk {
         FileDisk::open_existing(root)
     }
 
-    /// Opens a directory that must exist: a running agent must not make a new one in the place of
-    /// one that was removed.
+    /// Opens a directory that must already exist. A running agent must not recreate a directory
+    /// that somebody has removed.
     ///
     /// # Errors
-    /// Also if there is none.
+    /// If the directory does not exist, or cannot be opened.
     pub fn open_existing(root: &Path) -> Result<FileDisk, DiskError> {
         let failed = |error: io::Error| translate("open", &root.to_string_lossy(), &error);
         let directory = File::open(root).map_err(failed)?;
@@ -103,26 +106,35 @@ impl FileDisk {
         })
     }
 
-    /// The directory.
+    /// Returns the path of the directory.
     pub fn root(&self) -> &Path {
         &self.shared.root
     }
 
-    /// What somebody else removed, replaced or truncated since it was opened: the directory, or one
-    /// of its open files that has data. The files must not be written by other handles.
+    /// Returns the path of the directory, or of an open data file, if somebody else has removed,
+    /// replaced or truncated it. The files must not be written through any other handle.
     pub fn removed(&self) -> Option<PathBuf> {
         if !self.is_directory_in_place() {
             return Some(self.shared.root.clone());
         }
-        // Nothing is renamed or removed meanwhile.
+        // Holding the lock keeps this process from renaming or removing files during the check.
         let mut files = self.files();
-        let mut with_data = files.iter_mut().filter(|(name, _)| *name != ballast::NAME);
-        with_data.find_map(|(_, open)| (!open.is_in_place()).then(|| open.path.clone()))
+        for (name, open) in files.iter_mut() {
+            // The ballast file only reserves space, and holds no data.
+            if name == ballast::NAME {
+                continue;
+            }
+            if !open.is_in_place() {
+                return Some(open.path.clone());
+            }
+        }
+        None
     }
 
     /// False if somebody else removed or replaced the directory.
     pub fn is_directory_in_place(&self) -> bool {
-        is_same(statuses(&self.shared.root, &self.shared.directory))
+        let [at_path, opened] = statuses(&self.shared.root, &self.shared.directory);
+        is_same_file(at_path, opened)
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -137,7 +149,7 @@ impl FileDisk {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens a file if necessary, and calls a function with the lock.
+    /// Opens a file if necessary, and runs `call` on it while the map of open files is locked.
     fn with_file<T>(
         &self,
         name: &str,
@@ -147,7 +159,7 @@ impl FileDisk {
         if let Some(open) = files.get_mut(name) {
             return Ok(call(open));
         }
-        flat(name)?;
+        check_plain_name(name)?;
         let failed = |error| translate("open", name, &error);
         let path = self.path(name);
         let file = OpenOptions::new().read(true).write(true).open(&path);
@@ -164,21 +176,21 @@ impl FileDisk {
         self.with_file(name, |open| Arc::clone(&open.file))
     }
 
-    /// Notes that this handle has written a file up to `end`.
-    fn has_written(&self, name: &str, end: u64) {
+    /// Records that this handle has written a file up to `end`.
+    fn record_write(&self, name: &str, end: u64) {
         if let Some(open) = self.files().get_mut(name) {
             open.len_min = open.len_min.max(end);
         }
     }
 
-    /// Creates a file with pages of these bytes.
+    /// Creates a file of `len` bytes, and fills it with the pages that `page` produces.
     fn create_with(
         &self,
         name: &str,
         len: u64,
         page: impl FnMut() -> [u8; PREFILL_BYTES],
     ) -> Result<(), DiskError> {
-        flat(name)?;
+        check_plain_name(name)?;
         let mut files = self.files();
         let path = self.path(name);
         let created = OpenOptions::new()
@@ -206,7 +218,7 @@ impl FileDisk {
             let _ = fs::remove_file(&path);
             translate("create", name, &error)
         })?;
-        self.has_written(name, len);
+        self.record_write(name, len);
         Ok(())
     }
 
@@ -220,7 +232,8 @@ impl FileDisk {
         }
         // On Linux this reserves all space at once, or fails before anything is written.
         preallocate(file, bytes)?;
-        // The first write to reserved space changes metadata. Writing all of it does that now.
+        // The first write to reserved space changes the file's metadata. Writing the whole file now
+        // spares later writes that cost.
         let mut offset = 0;
         while offset < bytes {
             let left = usize::try_from(bytes - offset).unwrap_or(usize::MAX);
@@ -289,7 +302,7 @@ impl Disk for FileDisk {
         let written = self.file(name)?.write_all_at(bytes, offset);
         written.map_err(|error| translate("write", name, &error))?;
         if !bytes.is_empty() {
-            self.has_written(name, offset + bytes.len() as u64);
+            self.record_write(name, offset + bytes.len() as u64);
         }
         Ok(())
     }
@@ -304,8 +317,8 @@ impl Disk for FileDisk {
     }
 
     fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {
-        flat(from)?;
-        flat(to)?;
+        check_plain_name(from)?;
+        check_plain_name(to)?;
         let mut files = self.files();
         let renamed = fs::rename(self.path(from), self.path(to));
         renamed.map_err(|error| translate("rename", from, &error))?;
@@ -323,9 +336,9 @@ impl Disk for FileDisk {
     }
 
     fn remove(&mut self, name: &str) -> Result<(), DiskError> {
-        flat(name)?;
-        // The system frees a file when it is closed, which takes long for a snapshot. With this
-        // handle that happens after the lock, which each append to the log needs.
+        check_plain_name(name)?;
+        // The system frees a file when its last handle closes, which takes long for a snapshot.
+        // This extra handle delays that until the lock is released, which every log append needs.
         let _last_handle = self.file(name);
         let mut files = self.files();
         let removed = fs::remove_file(self.path(name));
@@ -346,10 +359,10 @@ impl Disk for FileDisk {
     }
 }
 
-/// A page that a file system can neither compress nor share with another one.
+/// Returns a page that a file system can neither compress nor deduplicate.
 ///
-/// The bytes are not secret, so only the seed comes from the kernel. Drawing a whole ballast from
-/// there would take a fifth of the processor time of a server's first start.
+/// The bytes are not secret, so only the seed comes from the kernel. Taking the whole ballast file
+/// from the kernel would cost a fifth of the processor time of a server's first start.
 fn incompressible_page() -> [u8; PREFILL_BYTES] {
     let mut state = u128::from_le_bytes(random_bytes());
     let mut page = [0; PREFILL_BYTES];
@@ -361,15 +374,16 @@ fn incompressible_page() -> [u8; PREFILL_BYTES] {
     page
 }
 
-/// True if a path leads to a file. After an error other than a missing one, nobody knows.
-fn is_same(statuses: [io::Result<FileStatus>; 2]) -> bool {
-    match statuses {
-        [Ok(there), Ok(opened)] => there.id == opened.id,
-        [Err(error), _] => !matches!(
+/// True if a path still leads to an open file, given the status of each. An error other than a
+/// missing path proves nothing, so the file then counts as unchanged.
+fn is_same_file(at_path: io::Result<FileStatus>, opened: io::Result<FileStatus>) -> bool {
+    match (at_path, opened) {
+        (Ok(at_path), Ok(opened)) => at_path.id == opened.id,
+        (Err(error), _) => !matches!(
             error.kind(),
             io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
         ),
-        [Ok(_), Err(_)] => true,
+        (Ok(_), Err(_)) => true,
     }
 }
 
@@ -394,8 +408,8 @@ pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Refuses names with a path.
-fn flat(name: &str) -> Result<(), DiskError> {
+/// Refuses a name that is not a plain file name, and so could lead out of the directory.
+fn check_plain_name(name: &str) -> Result<(), DiskError> {
     if name.is_empty() || name == "." || name == ".." || name.contains(['/', '\0']) {
         let text = "this is not a plain file name".to_owned();
         return Err(DiskError::Io {
@@ -422,7 +436,8 @@ fn translate(call: &'static str, name: &str, error: &io::Error) -> DiskError {
     }
 }
 
-/// Whatever the reason, a full disk included: the kernel may have dropped what it could not write.
+/// Every failed sync gets the same error, even on a full disk, because the kernel may have dropped
+/// the data that it could not write.
 fn sync_failed(name: &str, error: &io::Error) -> DiskError {
     DiskError::SyncFailed {
         name: name.to_owned(),

@@ -1,20 +1,20 @@
 //! One process per data directory, by an advisory lock on a file in it.
 //!
-//! It is not a PID file: the number in it is only for the error message. The kernel releases the
-//! lock when the process ends, so that an old file never prevents a start.
+//! The lock file is not a PID file: the process id in it only serves the error message. The kernel
+//! releases the lock when the process ends, so an old file never prevents a start.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// The file with the lock.
+/// The name of the lock file in the data directory.
 const NAME: &str = "lock";
 
 /// The most bytes to read for the error message: the digits of a process id.
 const PID_BYTES_MAX: u64 = 20;
 
-/// The lock. Dropping it releases the directory.
+/// An exclusive lock on a data directory, which is released when this value is dropped.
 #[derive(Debug)]
 pub struct DirLock {
     /// Closing the file releases the lock.
@@ -24,7 +24,7 @@ pub struct DirLock {
 /// Why the directory could not be locked.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    #[error("data directory {path:?} is in use by {}", named(pid))]
+    #[error("data directory {path:?} is in use by {}", describe_holder(pid))]
     Held { path: PathBuf, pid: Option<u32> },
     #[error("cannot use data directory {path:?}: {source}")]
     Io { path: PathBuf, source: io::Error },
@@ -65,17 +65,18 @@ impl DirLock {
 }
 
 fn write_pid(file: &mut File) -> io::Result<()> {
-    let written = file
-        .rewind()
-        .and_then(|()| write!(file, "{}", std::process::id()));
-    match written
-        .and_then(|()| file.stream_position())
-        .and_then(|end| file.set_len(end))
-    {
+    match overwrite_with_pid(file) {
         // A server with a full disk must start, so that clients can read and delete data.
         Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
         result => result,
     }
+}
+
+fn overwrite_with_pid(file: &mut File) -> io::Result<()> {
+    file.rewind()?;
+    write!(file, "{}", std::process::id())?;
+    let end = file.stream_position()?;
+    file.set_len(end)
 }
 
 fn read_pid(file: &mut File) -> Option<u32> {
@@ -85,9 +86,9 @@ fn read_pid(file: &mut File) -> Option<u32> {
     text.trim().parse().ok()
 }
 
-fn named(pid: &Option<u32>) -> String {
-    pid.map_or_else(
-        || "another process".to_owned(),
-        |pid| format!("process {pid}"),
-    )
+fn describe_holder(pid: &Option<u32>) -> String {
+    match pid {
+        Some(pid) => format!("process {pid}"),
+        None => "another process".to_owned(),
+    }
 }

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use tribune_os::files::sync_all;
 
-/// A longer file is none of these.
+/// The size limit for `read`. A longer file cannot be one that the agent has written.
 const PRIVATE_BYTES_MAX: u64 = 1 << 20;
 
-/// The content of a file; none if it does not exist.
+/// Reads a file, or returns `None` if it does not exist.
 ///
 /// # Errors
 /// If it cannot be read, is too long, or is a link or another special file.
@@ -17,7 +17,7 @@ pub fn read(file: &Path) -> io::Result<Option<Vec<u8>>> {
     read_up_to(file, PRIVATE_BYTES_MAX)
 }
 
-/// As [`read`], with another limit.
+/// Works like [`read`], but with the given size limit.
 ///
 /// # Errors
 /// The same errors as [`read`].
@@ -30,18 +30,20 @@ pub fn read_up_to(file: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Replaces a file. After a crash it has the old content or the new one.
+/// Replaces a file atomically: after a crash, it contains either the old or the new content.
 ///
 /// # Errors
-/// If it cannot be written. The text names the file.
+/// If the file cannot be written. The error message includes its path.
 pub fn write(file: &Path, content: &[u8]) -> io::Result<()> {
-    let replace = || {
-        let folder = file.parent().unwrap_or(file);
-        let mut new = tempfile::NamedTempFile::new_in(folder)?;
-        new.write_all(content)?;
-        sync_all(new.as_file())?;
-        new.persist(file)?;
-        sync_all(&File::open(folder)?)
-    };
-    replace().map_err(|why| io::Error::other(format!("cannot save {file:?}: {why}")))
+    replace(file, content)
+        .map_err(|error| io::Error::other(format!("cannot save {file:?}: {error}")))
+}
+
+fn replace(file: &Path, content: &[u8]) -> io::Result<()> {
+    let directory = file.parent().unwrap_or(file);
+    let mut temporary = tempfile::NamedTempFile::new_in(directory)?;
+    temporary.write_all(content)?;
+    sync_all(temporary.as_file())?;
+    temporary.persist(file)?;
+    sync_all(&File::open(directory)?)
 }

@@ -32,7 +32,7 @@ pub(super) struct Family {
 }
 
 impl CounterFamily {
-    /// Increments the counter of a value.
+    /// Increments the counter for this value of the label.
     pub fn incr(&self, value: &str) {
         let counters = self.0.counters.load();
         match counters.get(value) {
@@ -43,6 +43,7 @@ impl CounterFamily {
 }
 
 impl Family {
+    /// Returns the counter for a value that has none yet, or the `other` counter beyond the limits.
     fn new_value(&self, value: &str) -> Counter {
         let counters = self.counters.load();
         if counters.len() < VALUES_MAX && value.len() <= VALUE_BYTES_MAX {
@@ -65,22 +66,25 @@ impl Family {
             grown.entry(value.into()).or_insert_with(|| fresh.clone());
             grown
         });
-        // Another thread may have inserted it meanwhile.
+        // Another thread may have inserted a counter for this value first, so look it up again.
         self.counters.load().get(value).cloned().unwrap_or(fresh)
     }
 
+    /// Prepares all counters for the interval `next`, and removes those that have long been idle.
     pub fn fold(&self, next: usize) {
         let counters = self.counters.load_full();
-        let idle: Vec<&Arc<str>> = counters
-            .iter()
-            .filter(|(_, counter)| counter.0.fold(next) >= IDLE_INTERVALS_MAX)
-            .map(|(value, _)| value)
-            .collect();
+        let mut idle: Vec<&Arc<str>> = Vec::new();
+        for (value, counter) in counters.iter() {
+            let idle_intervals = counter.0.fold(next);
+            if idle_intervals >= IDLE_INTERVALS_MAX {
+                idle.push(value);
+            }
+        }
         if !idle.is_empty() {
             self.counters.rcu(|known| {
-                let mut left = HashMap::clone(known);
-                left.retain(|value, _| !idle.contains(&value));
-                left
+                let mut remaining = HashMap::clone(known);
+                remaining.retain(|value, _| !idle.contains(&value));
+                remaining
             });
         }
     }

@@ -24,10 +24,10 @@ pub use self::sample::Sample;
 pub use self::series::{Aggregate, Counter, Gauge, Labels, Reading, count_as_f64};
 pub use self::trends::Trends;
 
-/// The length of an interval.
+/// The length of the intervals in which metrics are aggregated.
 ///
 /// Source: Consul 2.1 documentation, "Agent telemetry": an interval is ten seconds.
 pub const INTERVAL: Duration = Duration::from_secs(10);
 
-/// The quantiles of a sample.
+/// The quantiles that are reported for each sample.
 pub const QUANTILES: [f64; 3] = [0.5, 0.9, 0.99];

@@ -16,13 +16,13 @@ use super::series::{Aggregate, Counter, Epoch, Gauge, Id, Labels, Reading, Serie
 /// A gauge that is computed when it is read.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ComputedGauge {
-    /// Its name without the prefix, with dots.
+    /// The gauge's dotted name, without the metrics prefix.
     pub name: &'static str,
     pub labels: Labels,
     pub value: f64,
 }
 
-/// All series, each sorted by name and labels.
+/// The current values of all metrics. Each list is sorted by name and labels.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Snapshot {
     pub gauges: Vec<ComputedGauge>,
@@ -32,7 +32,7 @@ pub struct Snapshot {
 
 type Source = Box<dyn Fn(&mut Vec<ComputedGauge>) + Send + Sync>;
 
-/// The series of a process. A clone is the same registry.
+/// The metrics of a process. Clones share the same registry.
 #[derive(Clone, Default)]
 pub struct Registry {
     shared: Arc<Shared>,
@@ -47,13 +47,13 @@ impl fmt::Debug for Registry {
 #[derive(Default)]
 struct Shared {
     epoch: Arc<Epoch>,
-    all: Mutex<All>,
+    metrics: Mutex<Metrics>,
     /// The number of complete intervals.
     ended: watch::Sender<usize>,
 }
 
 #[derive(Default)]
-struct All {
+struct Metrics {
     counters: Vec<Arc<Series>>,
     samples: Vec<Arc<Series>>,
     families: Vec<Arc<Family>>,
@@ -61,15 +61,15 @@ struct All {
 }
 
 impl Registry {
-    /// An empty registry.
+    /// Creates an empty registry.
     pub fn new() -> Registry {
         Registry::default()
     }
 
-    fn all(&self) -> MutexGuard<'_, All> {
+    fn metrics(&self) -> MutexGuard<'_, Metrics> {
         // The vectors are consistent even after a panic.
         self.shared
-            .all
+            .metrics
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
@@ -81,7 +81,7 @@ impl Registry {
     /// Creates a counter.
     pub fn counter(&self, name: &'static str, labels: Labels) -> Counter {
         let series = self.series(name, labels);
-        self.all().counters.push(series.clone());
+        self.metrics().counters.push(series.clone());
         Counter(series)
     }
 
@@ -99,10 +99,10 @@ impl Registry {
         gauge
     }
 
-    /// Creates a sample. It appears after the first measurement.
+    /// Creates a sample, which appears in snapshots only after its first measurement.
     pub fn sample(&self, name: &'static str, labels: Labels) -> Sample {
         let series = self.series(name, labels);
-        self.all().samples.push(series.clone());
+        self.metrics().samples.push(series.clone());
         Sample(series)
     }
 
@@ -116,63 +116,68 @@ impl Registry {
             epoch,
             counters,
         });
-        self.all().families.push(family.clone());
+        self.metrics().families.push(family.clone());
         CounterFamily(family)
     }
 
     /// Adds gauges that are computed whenever the metrics are read. The function must be quick.
     pub fn compute(&self, source: impl Fn(&mut Vec<ComputedGauge>) + Send + Sync + 'static) {
-        self.all().sources.push(Box::new(source));
+        self.metrics().sources.push(Box::new(source));
     }
 
     /// Ends an interval and begins the next. Called every [`super::INTERVAL`].
     pub fn rotate(&self) {
-        let all = self.all();
+        let metrics = self.metrics();
         let next = self.shared.epoch.now().wrapping_add(1);
-        for series in all.counters.iter().chain(&all.samples) {
+        for series in metrics.counters.iter().chain(&metrics.samples) {
             series.fold(next);
         }
-        all.families.iter().for_each(|family| family.fold(next));
+        for family in &metrics.families {
+            family.fold(next);
+        }
         self.shared.epoch.0.store(next, Ordering::Relaxed);
-        drop(all);
+        drop(metrics);
         self.shared.ended.send_replace(next);
     }
 
-    /// Changes whenever an interval has ended.
+    /// Returns a receiver that is notified whenever an interval ends.
     pub fn intervals(&self) -> watch::Receiver<usize> {
         self.shared.ended.subscribe()
     }
 
-    /// The numbers of one sample in the last complete interval.
+    /// Returns the aggregate of the named sample for the last complete interval.
     pub fn last_interval(&self, name: &str) -> Aggregate {
-        let all = self.all();
+        let metrics = self.metrics();
         let shown = self.shared.epoch.now().saturating_sub(1);
-        let sample = all.samples.iter().find(|sample| sample.id.name == name);
+        let sample = metrics.samples.iter().find(|sample| sample.id.name == name);
         sample
             .map(|sample| sample.read(shown).interval)
             .unwrap_or_default()
     }
 
-    /// All metrics of the last complete interval, or of the first one until it ends.
+    /// Reads all metrics for the last complete interval, or for the first one while it is running.
     pub fn snapshot(&self) -> Snapshot {
-        let all = self.all();
+        let metrics = self.metrics();
         let shown = self.shared.epoch.now().saturating_sub(1);
         let mut gauges: Vec<ComputedGauge> = Vec::new();
-        all.sources.iter().for_each(|source| source(&mut gauges));
-        let mut counters: Vec<Reading> = all
+        for source in &metrics.sources {
+            source(&mut gauges);
+        }
+        let mut counters: Vec<Reading> = metrics
             .counters
             .iter()
             .map(|counter| counter.read(shown))
             .collect();
-        all.families
-            .iter()
-            .for_each(|family| family.read(shown, &mut counters));
-        let mut samples: Vec<Reading> = all
+        for family in &metrics.families {
+            family.read(shown, &mut counters);
+        }
+        let mut samples: Vec<Reading> = metrics
             .samples
             .iter()
             .map(|sample| sample.read(shown))
             .collect();
-        drop(all);
+        drop(metrics);
+
         samples.retain(|sample| sample.total_count > 0);
         gauges.order_by(|a, b| (a.name, &a.labels).cmp(&(b.name, &b.labels)));
         for readings in [&mut counters, &mut samples] {

@@ -19,7 +19,7 @@ impl Sample {
         self.record(time.as_secs_f64() * 1e3);
     }
 
-    /// Records a number. Negative ones and NaN count as 0.
+    /// Records a measurement. A value that is negative, infinite or NaN counts as 0.
     pub fn record(&self, value: f64) {
         let value = if value > 0.0 && value.is_finite() {
             value
@@ -34,35 +34,45 @@ impl Sample {
     }
 }
 
-/// The quantiles of both slots; none without a measurement.
+/// Estimates the `QUANTILES` over both slots, or returns `None` if they hold no measurement.
 pub(super) fn quantiles(slots: &[Slot; 2]) -> Option<[f64; 3]> {
     let mut sums = [0_u64; BUCKETS];
-    for bucket in slots.iter().filter_map(|slot| slot.buckets.get()) {
-        for (sum, bucket) in sums.iter_mut().zip(bucket) {
+    for buckets in slots.iter().filter_map(|slot| slot.buckets.get()) {
+        for (sum, bucket) in sums.iter_mut().zip(buckets) {
             *sum += u64::from(bucket.load(Ordering::Relaxed));
         }
     }
     let total: u64 = sums.iter().sum();
+    if total == 0 {
+        return None;
+    }
+
     let filled = slots
         .iter()
         .map(Slot::aggregate)
         .filter(|slot| slot.count > 0);
     let (least, most) = filled
         .map(|slot| (slot.min, slot.max))
-        .reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
-        .filter(|_| total > 0)?;
+        .reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))?;
     Some(QUANTILES.map(|quantile| {
-        let wanted = quantile * count_as_f64(total);
-        let mut passed = 0;
-        let found = sums.iter().position(|sum| {
-            passed += sum;
-            count_as_f64(passed) >= wanted
-        });
-        middle_of(found.unwrap_or(BUCKETS - 1)).clamp(least.min(most), most)
+        let bucket = bucket_at_rank(&sums, quantile * count_as_f64(total));
+        middle_of(bucket).clamp(least.min(most), most)
     }))
 }
 
-/// The numbers of a slot by their buckets; none for a counter.
+/// Finds the first bucket at which the running total of the counts reaches `rank`.
+fn bucket_at_rank(counts: &[u64; BUCKETS], rank: f64) -> usize {
+    let mut running_total = 0;
+    for (bucket, count) in counts.iter().enumerate() {
+        running_total += count;
+        if count_as_f64(running_total) >= rank {
+            return bucket;
+        }
+    }
+    BUCKETS - 1
+}
+
+/// Returns the value and the count of each non-empty bucket in a slot. A counter has no buckets.
 pub(super) fn numbers(slot: &Slot) -> Vec<(f64, u64)> {
     let Aggregate { min, max, .. } = slot.aggregate();
     let buckets = slot.buckets.get().into_iter().flatten().enumerate();
@@ -76,7 +86,7 @@ pub(super) fn numbers(slot: &Slot) -> Vec<(f64, u64)> {
     numbers
 }
 
-/// The bucket of a number: its power of two and the first three digits after it.
+/// Returns the bucket for a number, given by its exponent and the top three bits of its mantissa.
 pub(super) fn bucket_of(value: f64) -> usize {
     let key = value.to_bits() >> DIGITS_DROPPED;
     let from_first = key.saturating_sub(FIRST_KEY);
@@ -94,9 +104,10 @@ pub(super) fn middle_of(bucket: usize) -> f64 {
     f64::from_bits((key << DIGITS_DROPPED) | (1 << (DIGITS_DROPPED - 1)))
 }
 
-/// Of the 52 binary digits of a float three are kept.
+/// How many of the 52 mantissa bits of a float are dropped, so that three remain to pick a bucket.
 const DIGITS_DROPPED: u32 = 49;
-/// The first bucket holds what is below 2^-20, a thousandth of a microsecond in milliseconds.
+/// The key of the first bucket, which also holds all values below 2^-20 milliseconds, or about a
+/// nanosecond.
 const FIRST_KEY: u64 = (1023 - 20) << 3;
-/// Up to 2^30 milliseconds, which is twelve days.
+/// The buckets cover 50 powers of two, up to 2^30 milliseconds, which is twelve days.
 const BUCKETS: usize = 50 * 8;

@@ -1,5 +1,5 @@
 //! Series of numbers, and the counters and gauges that fill them. Each write is a handful of
-//! relaxed atomics, which keep floats as their bits.
+//! relaxed atomic operations. Floats are stored in the atomics as their bit patterns.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -14,12 +14,12 @@ pub type Labels = Vec<(&'static str, String)>;
 /// The name and the labels of a series.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Id {
-    /// The name without the prefix, with dots: `raft.apply`.
+    /// The dotted name without the metrics prefix, such as `raft.apply`.
     pub name: &'static str,
     pub labels: Labels,
 }
 
-/// The number of the interval. Its lowest bit is the slot that is being written.
+/// The number of the current interval. Its lowest bit selects the slot that is being written.
 #[derive(Debug, Default)]
 pub(super) struct Epoch(pub AtomicUsize);
 
@@ -29,21 +29,21 @@ impl Epoch {
     }
 }
 
-/// The numbers of an interval, summed up.
+/// A summary of the values that were recorded in one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Aggregate {
     pub count: u64,
     pub sum: f64,
-    /// The sum of their squares.
+    /// The sum of the squares of all values, for the standard deviation.
     pub squares: f64,
-    /// The smallest, 0 if there was none.
+    /// The smallest value, or 0 if none was recorded.
     pub min: f64,
-    /// The largest, 0 if there was none.
+    /// The largest value, or 0 if none was recorded.
     pub max: f64,
 }
 
 impl Aggregate {
-    /// The mean, 0 if there was no number.
+    /// Returns the mean, or 0 if no value was recorded.
     pub fn mean(&self) -> f64 {
         if self.count == 0 {
             0.0
@@ -58,31 +58,31 @@ impl Aggregate {
             return 0.0;
         }
         let count = count_as_f64(self.count);
-        let scatter = (count * self.squares - self.sum * self.sum) / (count * (count - 1.0));
-        // Rounding may give a small negative number.
-        scatter.max(0.0).sqrt()
+        let variance = (count * self.squares - self.sum * self.sum) / (count * (count - 1.0));
+        // Rounding errors may make the variance slightly negative.
+        variance.max(0.0).sqrt()
     }
 }
 
 /// The current values of one series.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reading {
-    /// Its name without the prefix, with dots.
+    /// The dotted name of the series, without the metrics prefix.
     pub name: &'static str,
     pub labels: Labels,
-    /// The numbers of the last interval.
+    /// The summary of the last interval.
     pub interval: Aggregate,
-    /// The total count of numbers.
+    /// How many values were recorded since the series was created.
     pub total_count: u64,
     pub total_sum: f64,
-    /// The quantiles of a sample; none without recent numbers.
+    /// The quantiles of a sample. `None` for a counter, or if no value was recorded recently.
     pub quantiles: Option<[f64; 3]>,
-    /// The numbers of a sample in the last interval, rounded, the smallest first, each with how
-    /// often it was recorded.
+    /// The values of a sample in the last interval, rounded to their buckets and in ascending
+    /// order, each with how often it was recorded.
     pub numbers: Vec<(f64, u64)>,
 }
 
-/// The numbers of a counter or a sample. None is negative.
+/// The recorded values of a counter or a sample. Values are never negative.
 #[derive(Debug, Default)]
 pub(super) struct Series {
     pub id: Id,
@@ -90,17 +90,17 @@ pub(super) struct Series {
     slots: [Slot; 2],
     folded_count: AtomicU64,
     folded_sum: AtomicU64,
-    /// The number of intervals without a number.
+    /// For how many intervals in a row no value was recorded.
     idle: AtomicUsize,
 }
 
-/// The numbers of one interval.
+/// Accumulates the values of one interval.
 #[derive(Debug, Default)]
 pub(super) struct Slot {
     count: AtomicU64,
     sum: AtomicU64,
     squares: AtomicU64,
-    /// The largest `u64::MAX - bits` of any number, so that the slot begins with 0.
+    /// The minimum, stored as `u64::MAX - bits`, so that an empty slot can start at 0.
     min: AtomicU64,
     max: AtomicU64,
     /// For a sample: the count of each bucket.
@@ -121,7 +121,7 @@ impl Series {
         if epoch.is_multiple_of(2) { even } else { odd }
     }
 
-    /// Adds a number, and returns the slot that has it.
+    /// Records a value, and returns the slot to which it was added.
     pub fn add(&self, number: f64) -> &Slot {
         let slot = self.slot(self.epoch.now());
         slot.count.fetch_add(1, Ordering::Relaxed);
@@ -133,7 +133,8 @@ impl Series {
         slot
     }
 
-    /// Clears the slot of the next interval. Returns the number of intervals without a number.
+    /// Adds the slot of the interval `next` to the totals, and clears it for reuse. Returns for how
+    /// many intervals in a row no value was recorded.
     pub fn fold(&self, next: usize) -> usize {
         let slot = self.slot(next);
         let count = slot.count.swap(0, Ordering::Relaxed);
@@ -158,17 +159,16 @@ impl Series {
     }
 
     pub fn read(&self, shown: usize) -> Reading {
-        let [a, b] = &self.slots;
-        let counts = [&self.folded_count, &a.count, &b.count];
+        let [even, odd] = &self.slots;
+        let total_count = self.folded_count.load(Ordering::Relaxed)
+            + even.count.load(Ordering::Relaxed)
+            + odd.count.load(Ordering::Relaxed);
         Reading {
             name: self.id.name,
             labels: self.id.labels.clone(),
             interval: self.slot(shown).aggregate(),
-            total_count: counts
-                .iter()
-                .map(|count| count.load(Ordering::Relaxed))
-                .sum(),
-            total_sum: [&self.folded_sum, &a.sum, &b.sum].map(float).iter().sum(),
+            total_count,
+            total_sum: float(&self.folded_sum) + float(&even.sum) + float(&odd.sum),
             quantiles: quantiles(&self.slots),
             numbers: numbers(self.slot(shown)),
         }
@@ -183,7 +183,7 @@ impl Slot {
             squares: float(&self.squares),
             min: match self.min.load(Ordering::Relaxed) {
                 0 => 0.0,
-                turned => f64::from_bits(u64::MAX - turned),
+                inverted => f64::from_bits(u64::MAX - inverted),
             },
             max: float(&self.max),
         }
@@ -196,7 +196,7 @@ fn float(bits: &AtomicU64) -> f64 {
 
 fn add(sum: &AtomicU64, number: f64) {
     let added = |bits| Some((f64::from_bits(bits) + number).to_bits());
-    // The closure always returns a value.
+    // The update cannot fail, because the closure always returns `Some`.
     let _ = sum.fetch_update(Ordering::Relaxed, Ordering::Relaxed, added);
 }
 
@@ -207,12 +207,11 @@ fn raise(cell: &AtomicU64, bits: u64) {
     }
 }
 
-/// A counter. Clones share it.
+/// A handle to a counter. Clones update the same counter.
 #[derive(Clone, Debug)]
 pub struct Counter(pub(super) Arc<Series>);
 
 impl Counter {
-    /// Adds one.
     pub fn incr(&self) {
         self.add(1);
     }
@@ -222,7 +221,7 @@ impl Counter {
     }
 }
 
-/// A gauge. Clones share it.
+/// A handle to a gauge. Clones update the same gauge.
 #[derive(Clone, Debug, Default)]
 pub struct Gauge(pub(super) Arc<AtomicU64>);
 

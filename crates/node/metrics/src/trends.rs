@@ -1,4 +1,4 @@
-//! The last hour of a cluster and its services, in the memory of one server.
+//! The history of a cluster and its services over the last hour, kept in the memory of one server.
 //!
 //! Services share one ring of changes, so a service that stays the same needs no history.
 //! Invariant: every change after `ServiceHistory::since_s` is in the ring. When the ring is full,
@@ -12,22 +12,23 @@ use tribune_api::listing::HealthCounts;
 use tribune_api::operator::trends::{ClusterPoint, ServicePoint};
 
 const SPAN_S: u64 = 3600;
-/// One for each interval of an hour.
+/// The most points in the cluster's history: one for each ten-second interval of an hour.
 const TREND_POINTS_MAX: usize = 360;
-/// 768 KiB, enough for 90 services that change in every interval.
+/// The size of the ring of service changes. It takes 768 KiB, and holds an hour for 90 services
+/// that change in every interval.
 const TREND_CHANGES_MAX: usize = 32_768;
 
 #[derive(Debug, Default)]
 pub struct Trends {
     cluster: Mutex<VecDeque<ClusterPoint>>,
     services: Mutex<ServiceHistory>,
-    /// Names are stored as hashes, so that long ones take no more room.
+    /// Service names are stored as hashes, so that long names take no extra memory.
     hasher: RandomState,
 }
 
 #[derive(Debug, Default)]
 struct ServiceHistory {
-    /// None before the first count.
+    /// The time since which the history is complete; `None` until services are first recorded.
     since_s: Option<u64>,
     current: HashMap<u64, Counts>,
     changes: VecDeque<Change>,
@@ -49,7 +50,8 @@ struct Change {
 impl Trends {
     pub fn record_cluster(&self, point: ClusterPoint) {
         let mut points = lock(&self.cluster);
-        // The clock may have been set back.
+        // Drop points older than an hour, and points from the future in case the clock was set
+        // back.
         points.retain(|old| old.time < point.time && point.time - old.time < SPAN_S);
         if points.len() == TREND_POINTS_MAX {
             points.pop_front();
@@ -61,20 +63,18 @@ impl Trends {
         lock(&self.cluster).clone().into()
     }
 
-    /// Takes the counts of all services. One that is not listed has no instances.
+    /// Records the instance counts of all services. A service that is not listed has no instances.
     pub fn record_services(&self, time_s: u64, all: &BTreeMap<&str, HealthCounts>) {
         let narrow = |count| u32::try_from(count).unwrap_or(u32::MAX);
-        let counts = all.iter().map(|(name, it)| {
-            let total = narrow(it.passing + it.warning + it.critical);
-            (
-                self.hasher.hash_one(name),
-                Counts {
-                    passing: narrow(it.passing),
-                    total,
-                },
-            )
+        let counts = all.iter().map(|(name, health)| {
+            let counts = Counts {
+                passing: narrow(health.passing),
+                total: narrow(health.passing + health.warning + health.critical),
+            };
+            (self.hasher.hash_one(name), counts)
         });
         let new: HashMap<u64, Counts> = counts.collect();
+
         let ServiceHistory {
             since_s,
             current,
@@ -85,6 +85,7 @@ impl Trends {
             *since_s = Some(time_s);
             return;
         };
+
         let changed = old
             .iter()
             .filter(|(service, counts)| current.get(service) != Some(counts));
@@ -104,7 +105,8 @@ impl Trends {
         }
     }
 
-    /// The name is case-sensitive, like the permission to read it.
+    /// Returns the history of a service. The name is case-sensitive, like the permission to read
+    /// it.
     pub fn service(&self, name: &str, now_s: u64) -> Vec<ServicePoint> {
         let service = self.hasher.hash_one(name);
         let history = lock(&self.services);
@@ -152,14 +154,17 @@ mod tests {
             warning: 0,
             critical: 1,
         };
-        trends.record_services(time_s, &all.iter().map(|it| (it.0, counts(it.1))).collect());
+        trends.record_services(
+            time_s,
+            &all.iter().map(|entry| (entry.0, counts(entry.1))).collect(),
+        );
     }
 
     fn points(trends: &Trends, name: &str, now_s: u64) -> Vec<(u64, u32, u32)> {
         trends
             .service(name, now_s)
             .iter()
-            .map(|it| (it.time, it.passing, it.total))
+            .map(|point| (point.time, point.passing, point.total))
             .collect()
     }
 

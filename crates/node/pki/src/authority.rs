@@ -1,4 +1,4 @@
-//! Makes and signs certificates, for the commands and for the built-in CA. New keys are P-256.
+//! Creates and signs certificates, for the CLI and for the built-in CA. New keys are P-256.
 //!
 //! Source: the certificates that `tls ca create` and `tls cert create` of Consul 1.8.7 write.
 
@@ -39,23 +39,23 @@ pub enum AuthorityError {
     Refused(String),
 }
 
-/// A certificate and its private key.
+/// A certificate and its private key, both in PEM form.
 pub struct PemPair {
     pub certificate: String,
     pub key: String,
 }
 
-/// A new CA.
+/// Describes a root CA certificate that is to be created.
 #[derive(Clone, Debug, Default)]
 pub struct RootSpec {
     pub common_name: String,
     pub uri: Option<String>,
-    /// If there are any, it is valid only for names in these domains.
+    /// If this is not empty, the CA is only valid for names in these domains.
     pub domains: Vec<String>,
     pub valid_for: Duration,
 }
 
-/// A new certificate.
+/// Describes a certificate that a CA is to sign.
 #[derive(Clone, Debug, Default)]
 pub struct LeafSpec {
     pub common_name: String,
@@ -68,12 +68,12 @@ pub struct LeafSpec {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LeafUse {
-    /// It opens and accepts connections.
+    /// The certificate of an agent, which both opens and accepts connections.
     #[default]
     Agent,
-    /// It only opens them.
+    /// The certificate of a command-line client, which only opens connections.
     Command,
-    /// It signs for the services of a secondary datacenter.
+    /// An intermediate CA, which signs for the services of a secondary datacenter.
     Intermediate,
 }
 
@@ -85,8 +85,8 @@ pub struct Authority {
 }
 
 impl RootSpec {
-    /// The certificate, for a new key or for the given one. With the same name and key, it can
-    /// replace an earlier one: what that has signed stays valid.
+    /// Creates the root certificate, for the given key or for a new one. A root with the same name
+    /// and key can replace an earlier one: the certificates that the earlier one signed stay valid.
     ///
     /// # Errors
     /// If a name or the key is invalid.
@@ -97,15 +97,13 @@ impl RootSpec {
         params
             .key_usages
             .extend([KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign]);
-        params.name_constraints = (!self.domains.is_empty()).then(|| NameConstraints {
-            permitted_subtrees: self
-                .domains
-                .iter()
-                .cloned()
-                .map(GeneralSubtree::DnsName)
-                .collect(),
-            excluded_subtrees: Vec::new(),
-        });
+        if !self.domains.is_empty() {
+            let domains = self.domains.iter().cloned();
+            params.name_constraints = Some(NameConstraints {
+                permitted_subtrees: domains.map(GeneralSubtree::DnsName).collect(),
+                excluded_subtrees: Vec::new(),
+            });
+        }
         Ok(PemPair {
             certificate: params.self_signed(&key)?.pem(),
             key: key.serialize_pem(),
@@ -114,7 +112,7 @@ impl RootSpec {
 }
 
 impl Authority {
-    /// Reads PEM. Of several certificates, that of the key counts.
+    /// Loads a CA from PEM. If there are several certificates, uses the one that matches the key.
     ///
     /// # Errors
     /// If there is no CA with this key, or it has expired.
@@ -122,7 +120,7 @@ impl Authority {
         let key = CaKey::parse(key).ok_or(AuthorityError::Unusable(
             "its key file has no RSA, P-256, P-384, P-521 or Ed25519 key in PEM form",
         ))?;
-        let is_of_key = |der: &CertificateDer<'_>| {
+        let matches_key = |der: &CertificateDer<'_>| {
             x509_parser::parse_x509_certificate(der).is_ok_and(|(_, certificate)| {
                 certificate.is_ca()
                     && *certificate.public_key().subject_public_key.data == *key.public
@@ -130,7 +128,7 @@ impl Authority {
         };
         let der = CertificateDer::pem_slice_iter(certificates)
             .map_while(Result::ok)
-            .find(is_of_key);
+            .find(matches_key);
         let der = der.ok_or(AuthorityError::Unusable(
             "its file contains no CA that matches the key",
         ))?;
@@ -145,7 +143,7 @@ impl Authority {
         })
     }
 
-    /// A certificate with a new key.
+    /// Generates a new key, and signs a certificate for it.
     ///
     /// # Errors
     /// If a name is invalid.
@@ -157,7 +155,7 @@ impl Authority {
         })
     }
 
-    /// The certificate for a key. It does not outlast the CA.
+    /// Signs a certificate for a public key. The certificate expires no later than the CA.
     pub fn sign(
         &self,
         spec: &LeafSpec,
@@ -175,6 +173,7 @@ impl Authority {
         params
             .subject_alt_names
             .extend(spec.addresses.iter().copied().map(SanType::IpAddress));
+
         params.is_ca = IsCa::ExplicitNoCa;
         let key_id = self.key_id();
         params.use_authority_key_identifier_extension = key_id.is_some();
@@ -191,7 +190,10 @@ impl Authority {
                 .key_usages
                 .extend([KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign]);
         }
-        // rcgen cannot write every name or sign with every key, so it makes only a draft.
+
+        // rcgen cannot write every issuer name or sign with every key. So it only makes a draft
+        // with a stand-in issuer, and `reissue` gives that the real issuer and signature. If the CA
+        // has no key identifier, the empty one is not written.
         let mut stand_in = CertificateParams::default();
         stand_in.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
         let draft = params.signed_by(key, &Issuer::new(stand_in, KeyPair::generate()?))?;
@@ -202,22 +204,19 @@ impl Authority {
             |body| self.key.signer.sign(body).ok(),
         );
         let signed = signed.ok_or(AuthorityError::Unusable("the certificate is too large"))?;
-        let verified = if spec.used_by == LeafUse::Intermediate {
-            Ok(())
-        } else {
-            self.verify(&signed, params.not_after)
-        };
-        verified.map_err(|error| {
-            AuthorityError::Refused(
-                TlsFault::of(&error)
-                    .unwrap_or(TlsFault::Unusable)
-                    .explain(&spec.common_name, ""),
-            )
-        })?;
+
+        if spec.used_by != LeafUse::Intermediate
+            && let Err(error) = self.verify(&signed, params.not_after)
+        {
+            let fault = TlsFault::of(&error).unwrap_or(TlsFault::Unusable);
+            return Err(AuthorityError::Refused(
+                fault.explain(&spec.common_name, ""),
+            ));
+        }
         Ok(to_pem("CERTIFICATE", &signed))
     }
 
-    /// Another CA's certificate with this one's signature, for those who trust only this one.
+    /// Signs the certificate of another CA, so that peers that trust only this CA accept it too.
     pub fn cross_sign(&self, pem: &str) -> Option<String> {
         let other = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
         let signed = reissue(&other, &self.certificate, &self.key.algorithm, |body| {
@@ -229,7 +228,7 @@ impl Authority {
     fn key_id(&self) -> Option<Vec<u8>> {
         let (_, ca) = x509_parser::parse_x509_certificate(&self.certificate).ok()?;
         ca.iter_extensions()
-            .find_map(|it| match it.parsed_extension() {
+            .find_map(|extension| match extension.parsed_extension() {
                 ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
                 _ => None,
             })
@@ -244,7 +243,7 @@ impl Authority {
     }
 }
 
-/// The public key in a PKCS #10 signing request.
+/// Extracts the public key from a PKCS #10 signing request.
 ///
 /// # Errors
 /// If the request is invalid, or that key has not signed it.
@@ -257,7 +256,7 @@ pub fn requested_key(der: &[u8]) -> Result<rcgen::SubjectPublicKeyInfo, rcgen::E
     rcgen::SubjectPublicKeyInfo::from_der(request.certification_request_info.subject_pki.raw)
 }
 
-/// What all certificates have.
+/// Builds the parameters that root and leaf certificates have in common.
 fn params(
     common_name: &str,
     uri: Option<&str>,
@@ -269,8 +268,9 @@ fn params(
         .try_into()
         .ok()
         .and_then(|time| now.checked_add(time));
-    (params.not_before, params.not_after) = (now - CLOCK_SKEW, end.ok_or(AuthorityError::TooLong)?);
-    // Every JSON parser reads a number below 2^53 exactly.
+    params.not_before = now - CLOCK_SKEW;
+    params.not_after = end.ok_or(AuthorityError::TooLong)?;
+    // Keep the serial number below 2^53, so that every JSON parser reads it exactly.
     params.serial_number = Some(SerialNumber::from(random_u64() >> 12));
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.distinguished_name = DistinguishedName::new();
@@ -283,7 +283,8 @@ fn params(
     Ok(params)
 }
 
-/// rcgen reads only PKCS #8, and Consul and OpenSSL write other forms too. rustls reads them all.
+/// The private key of a CA. It is loaded with rustls, because rcgen reads only PKCS #8, while
+/// Consul and OpenSSL also write other formats.
 struct CaKey {
     signer: Box<dyn Signer>,
     algorithm: AlgorithmIdentifier,
@@ -297,12 +298,8 @@ impl CaKey {
             .load_private_key(PrivateKeyDer::from_pem_slice(pem).ok()?)
             .ok()?;
         let info = key.public_key()?;
-        let public = SubjectPublicKeyInfo::from_der(&info)
-            .ok()?
-            .1
-            .subject_public_key
-            .data
-            .to_vec();
+        let (_, public_info) = SubjectPublicKeyInfo::from_der(&info).ok()?;
+        let public = public_info.subject_public_key.data.to_vec();
         let algorithms = [
             (SignatureScheme::ECDSA_NISTP256_SHA256, alg_id::ECDSA_SHA256),
             (SignatureScheme::ECDSA_NISTP384_SHA384, alg_id::ECDSA_SHA384),

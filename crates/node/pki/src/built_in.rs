@@ -1,7 +1,7 @@
 //! The built-in CA. Its roots are in the replicated state, so every server can sign. This file
-//! signs for client agents. No certificate of the CA makes a server.
+//! signs for client agents. No certificate from this CA lets its holder act as a server.
 //!
-//! Invariant: of a request, only the key and the checked names enter the certificate.
+//! Invariant: only the key and the checked names of a request go into the certificate.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -23,9 +23,9 @@ use super::{
 
 /// The name of the built-in provider's root. Source: Consul 2.1 documentation, "Built-in CA".
 const ROOT_NAME: &str = "Consul CA Primary Cert";
-/// In the URI of an agent's certificate, the name of its node follows this.
+/// Precedes the node name in the URI of an agent's certificate.
 const NODE_MARK: &str = "/id/";
-/// The most further names of a certificate.
+/// The most DNS names and IP addresses that an agent may request for its certificate.
 const NAMES_MAX: usize = 64;
 
 /// How long the certificates of the CA are valid.
@@ -35,35 +35,30 @@ pub struct Lifetimes {
     pub leaf: Duration,
 }
 
-/// A client agent asks for its certificate.
+/// A client agent's request for its certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateRequest {
     pub node: String,
     pub datacenter: String,
     /// The token that must have `node:write`.
     pub caller: Caller,
-    /// For a new node: a token that may add one, and the id of the node. If `caller` is not a token
-    /// yet, it becomes that of the node.
+    /// For a node that is joining: a token that may add nodes, and the id of the node. If `caller`
+    /// is not an existing token yet, it becomes the node's token.
     pub new_node: Option<(Caller, String)>,
-    /// PKCS #10, which proves that the agent has the key.
+    /// A PKCS #10 signing request, which proves that the agent has the private key.
     pub signing_request: Vec<u8>,
     pub dns_names: Vec<String>,
     pub addresses: Vec<IpAddr>,
 }
 
-/// A new key in PEM form, and the request to sign it.
+/// Generates a key, and returns it in PEM form together with a signing request for it.
 ///
 /// # Errors
 /// If the operating system provides no entropy.
 pub fn new_key() -> Result<(String, Vec<u8>), AuthorityError> {
     let key = KeyPair::generate()?;
-    Ok((
-        key.serialize_pem(),
-        CertificateParams::default()
-            .serialize_request(&key)?
-            .der()
-            .to_vec(),
-    ))
+    let request = CertificateParams::default().serialize_request(&key)?;
+    Ok((key.serialize_pem(), request.der().to_vec()))
 }
 
 /// Creates a root for the trust domain of a cluster.
@@ -85,14 +80,17 @@ pub fn root_spec(cluster_id: Uuid, valid_for: Duration) -> RootSpec {
     }
 }
 
+/// Converts a root certificate and its key into a row of the replicated state.
 pub fn root_row(root: super::PemPair) -> Result<CaRoot, AuthorityError> {
-    let der = CertificateDer::from_pem_slice(root.certificate.as_bytes()).ok();
-    let read = der.and_then(|der| Some((CertificateInfo::parse(&der)?, der)));
-    let (info, der) = read.ok_or(rcgen::Error::CouldNotParseCertificate)?;
+    let der = CertificateDer::from_pem_slice(root.certificate.as_bytes())
+        .map_err(|_| rcgen::Error::CouldNotParseCertificate)?;
+    let info = CertificateInfo::parse(&der).ok_or(rcgen::Error::CouldNotParseCertificate)?;
     Ok(CaRoot {
         id: colons(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, &der).as_ref()),
         name: ROOT_NAME.to_owned(),
+        // An operator's root may have a serial number of more than 64 bits, which is shown as 0.
         serial_number: u64::from_str_radix(&info.serial.replace(':', ""), 16).unwrap_or_default(),
+        // The key identifier is an optional extension, which an operator's root may lack.
         signing_key_id: super::key_id(&root.certificate).unwrap_or_default(),
         not_before_s: info.not_before_s,
         not_after_s: info.not_after_s,
@@ -106,25 +104,23 @@ pub fn root_row(root: super::PemPair) -> Result<CaRoot, AuthorityError> {
     })
 }
 
-/// The cluster that made a root. After a restore it may be another one.
+/// Reads the cluster id from a root's URI, `spiffe://<id>.consul`. After a restore, that may be the
+/// id of another cluster than the current one.
 pub fn cluster_of(root: &str) -> Option<Uuid> {
-    let uri = CertificateInfo::parse_pem(root.as_bytes())
-        .pop()?
-        .uris
-        .pop()?;
-    uri.strip_prefix("spiffe://")?
-        .split_once('.')?
-        .0
-        .parse()
-        .ok()
+    let mut certificate = CertificateInfo::parse_pem(root.as_bytes()).pop()?;
+    let uri = certificate.uris.pop()?;
+    let trust_domain = uri.strip_prefix("spiffe://")?;
+    let (cluster_id, _) = trust_domain.split_once('.')?;
+    cluster_id.parse().ok()
 }
 
-/// When a certificate of this CA was made, in seconds since 1970.
+/// Returns when a certificate of this CA was signed, in seconds since 1970. That is later than its
+/// `not_before_s`, which is backdated to allow for clock skew.
 pub fn made_at_s(not_before_s: i64) -> i64 {
     not_before_s.saturating_add_unsigned(CLOCK_SKEW.as_secs())
 }
 
-/// The middle of its life.
+/// Returns when to renew a certificate: halfway between its signing and its expiry.
 pub fn renew_at_s(not_before_s: i64, not_after_s: i64) -> i64 {
     made_at_s(not_before_s).midpoint(not_after_s)
 }
@@ -141,14 +137,17 @@ pub enum SignError {
     ForbiddenName(String),
     #[error("the signing request is invalid: {0}")]
     InvalidRequest(rcgen::Error),
+    #[error("the root certificate of the built-in CA has no URI spiffe://<cluster id>.consul")]
+    NoClusterId,
     #[error(transparent)]
     Authority(AuthorityError),
 }
 
-/// The certificate for a request whose permissions are checked.
+/// Signs a client agent's certificate. The caller must have checked the request's permissions.
 ///
 /// # Errors
-/// The reason for the agent.
+/// If the request is invalid or asks for forbidden names, or the root cannot sign. The message is
+/// meant for the agent.
 pub fn sign(
     root: &CaRoot,
     request: &CertificateRequest,
@@ -168,14 +167,15 @@ pub fn sign(
         return Err(SignError::ForbiddenName(name.clone()));
     }
     let key = requested_key(&request.signing_request).map_err(SignError::InvalidRequest)?;
-    let cluster = cluster_of(&root.root_cert).unwrap_or_default();
+    let cluster = cluster_of(&root.root_cert).ok_or(SignError::NoClusterId)?;
+
     let id = uri_part(node);
     let loopback = [
         IpAddr::from(Ipv4Addr::LOCALHOST),
         Ipv6Addr::LOCALHOST.into(),
     ];
     let spec = LeafSpec {
-        // With a blank, no program takes it for the name of a host.
+        // The common name contains spaces, so that no program mistakes it for a host name.
         common_name: format!("client agent {node}"),
         dns_names: [&["localhost".to_owned()], &dns_names[..]].concat(),
         addresses: [&loopback, &addresses[..]].concat(),
@@ -194,7 +194,7 @@ pub fn sign(
         .map_err(SignError::Authority)
 }
 
-/// False for the certificate of a service.
+/// True if the certificate identifies an agent, and false if it identifies a service.
 pub fn is_of_agent(certificate: &CertificateInfo) -> bool {
     certificate
         .uris
@@ -210,7 +210,8 @@ pub fn is_of_node(certificate: &CertificateInfo, node: &str) -> bool {
         .any(|uri| uri.ends_with(&format!("{NODE_MARK}{}", uri_part(node))))
 }
 
-/// False for a wildcard, and for the name of a server in any datacenter.
+/// True if a client agent may have this DNS name. Wildcards are not allowed, and neither is a name
+/// that could be that of a server in any datacenter.
 pub fn may_be_of_client(name: &str) -> bool {
     DnsName::try_from(name).is_ok()
         && !name
@@ -218,18 +219,20 @@ pub fn may_be_of_client(name: &str) -> bool {
             .any(|label| label.eq_ignore_ascii_case("server"))
 }
 
+/// Percent-encodes a name for use as one segment of a URI.
 fn uri_part(name: &str) -> String {
-    let encoded = |byte: u8| {
-        if byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
-            char::from(byte).to_string()
-        } else {
-            format!("%{byte:02X}")
-        }
-    };
-    name.bytes().map(encoded).collect()
+    name.bytes().map(percent_encode).collect()
 }
 
-/// Bytes as hexadecimal pairs with colons between them.
+fn percent_encode(byte: u8) -> String {
+    if byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
+        char::from(byte).to_string()
+    } else {
+        format!("%{byte:02X}")
+    }
+}
+
+/// Formats bytes as hexadecimal pairs with colons between them.
 fn colons(bytes: &[u8]) -> String {
     bytes
         .iter()

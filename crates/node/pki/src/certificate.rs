@@ -1,4 +1,5 @@
-//! What a certificate says, and the certificate that an agent shows. Nothing here verifies one.
+//! Reads the fields of a certificate, and holds the certificate that an agent presents. Nothing in
+//! this file verifies a certificate.
 
 use std::sync::Arc;
 
@@ -14,19 +15,19 @@ use x509_parser::x509::X509Name;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateInfo {
-    /// The common name, or the whole name without one.
+    /// The subject's common name, or its whole distinguished name if it has no common name.
     pub subject: String,
     pub issuer: String,
-    /// In hexadecimal pairs.
+    /// The serial number, as hexadecimal pairs separated by colons.
     pub serial: String,
-    /// In seconds since 1970.
+    /// The start of the validity, in seconds since 1970.
     pub not_before_s: i64,
     pub not_after_s: i64,
     pub uris: Vec<String>,
 }
 
 impl CertificateInfo {
-    /// None if the bytes are no certificate.
+    /// Parses a certificate in DER form. Returns `None` if the bytes are not a certificate.
     pub fn parse(der: &[u8]) -> Option<CertificateInfo> {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
         let names = certificate.subject_alternative_name().ok().flatten();
@@ -45,7 +46,7 @@ impl CertificateInfo {
         })
     }
 
-    /// The certificates in a string, up to the first damage.
+    /// Parses the certificates in PEM data, and stops at the first one that is malformed.
     pub fn parse_pem(pem: &[u8]) -> Vec<CertificateInfo> {
         CertificateDer::pem_slice_iter(pem)
             .map_while(|der| Self::parse(&der.ok()?))
@@ -70,13 +71,12 @@ fn common_name(name: &X509Name<'_>) -> String {
     common.map_or_else(|| name.to_string(), str::to_owned)
 }
 
-/// The name that makes a certificate that of a server.
+/// Returns the DNS name that a certificate must contain to identify a server of this datacenter.
 pub fn server_name(datacenter: &str, domain: &str) -> String {
     format!("server.{datacenter}.{}", domain.trim_matches('.'))
 }
 
-/// The certificate of this agent with its key, if it has one. A new one counts for later
-/// connections.
+/// This agent's certificate and key, if it has any. A replacement applies to later connections.
 #[derive(Debug, Default)]
 pub struct OwnCertificate(pub watch::Sender<Option<Arc<CertifiedKey>>>);
 

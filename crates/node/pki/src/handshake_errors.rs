@@ -1,9 +1,10 @@
-//! Why two agents cannot use a connection, in words for the logs of both.
+//! Classifies why TLS between two agents failed, and explains the cause for the logs of both.
 
 use rustls::{AlertDescription as Alert, CertificateError, Error};
 use tribune_client::tls::chain::ChainError;
 
-/// The numbers are sent, and never change.
+/// Why a TLS connection between agents was refused. The numbers are sent to the peer, so they must
+/// never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum TlsFault {
@@ -21,6 +22,7 @@ pub enum TlsFault {
 }
 
 impl TlsFault {
+    /// Decodes a fault that a peer has sent. An unknown number becomes `Unusable`.
     pub fn of_number(number: u8) -> TlsFault {
         use TlsFault::*;
         let all = [
@@ -39,12 +41,15 @@ impl TlsFault {
             .unwrap_or(Unusable)
     }
 
-    /// The fault in an error of rustls, whichever side has found it.
+    /// Classifies an error of rustls, whether this agent or its peer detected the problem.
     pub fn of(error: &Error) -> Option<TlsFault> {
         use CertificateError::*;
+        match ChainError::of(error) {
+            Some(ChainError::Constraints) => return Some(TlsFault::Constraints),
+            Some(ChainError::WeakKey) => return Some(TlsFault::Algorithm),
+            _ => {}
+        }
         Some(match error {
-            _ if ChainError::of(error) == Some(ChainError::Constraints) => TlsFault::Constraints,
-            _ if ChainError::of(error) == Some(ChainError::WeakKey) => TlsFault::Algorithm,
             Error::InvalidCertificate(
                 UnsupportedSignatureAlgorithmContext { .. }
                 | UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
@@ -71,7 +76,8 @@ impl TlsFault {
         })
     }
 
-    /// The cause and the remedy. `who` has the fault, and `server_name` is that of its datacenter.
+    /// Describes the cause and the remedy. `who` is the agent at fault, and `server_name` is the
+    /// name that the servers of its datacenter have in their certificates.
     pub fn explain(self, who: &str, server_name: &str) -> String {
         let mut labels = server_name.splitn(3, '.').skip(1);
         let datacenter = labels.next().unwrap_or("");

@@ -1,4 +1,5 @@
-//! The two forms of a P-256 key. ring reads PKCS #8; Consul and OpenSSL write SEC 1.
+//! Converts between the two formats of a P-256 key: PKCS #8, which ring reads, and SEC 1, which
+//! Consul and OpenSSL write.
 //!
 //! Source: RFC 5915; RFC 5208, section 5.
 
@@ -10,7 +11,7 @@ use yasna::models::ObjectIdentifier;
 const EC_KEY: &[u64] = &[1, 2, 840, 10045, 2, 1];
 const P256: &[u64] = &[1, 2, 840, 10045, 3, 1, 7];
 
-/// A key in either PEM form, as the bytes of PKCS #8. None unless it is a P-256 key.
+/// Converts a PEM key in either format to PKCS #8 bytes. Returns `None` unless it is a P-256 key.
 pub fn pkcs8(pem: &str) -> Option<Vec<u8>> {
     let der = match PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()? {
         PrivateKeyDer::Sec1(key) => yasna::construct_der(|out| {
@@ -26,29 +27,37 @@ pub fn pkcs8(pem: &str) -> Option<Vec<u8>> {
         }),
         key => key.secret_der().to_vec(),
     };
-    rcgen::KeyPair::try_from(&*der)
-        .ok()?
-        .is_compatible(&rcgen::PKCS_ECDSA_P256_SHA256)
-        .then_some(der)
+    let key_pair = rcgen::KeyPair::try_from(&*der).ok()?;
+    let is_p256 = key_pair.is_compatible(&rcgen::PKCS_ECDSA_P256_SHA256);
+    is_p256.then_some(der)
 }
 
-/// A key that [`super::built_in::new_key`] has made, as an `EC PRIVATE KEY`.
+/// Converts a key from [`super::built_in::new_key`] to SEC 1, as an `EC PRIVATE KEY` in PEM form.
 pub fn sec1(pem: &str) -> Option<String> {
-    let parts =
-        |der: &[u8]| yasna::parse_der(der, |it| it.collect_sequence_of(|it| it.read_der())).ok();
-    let inner = yasna::parse_der(parts(&pkcs8(pem)?)?.get(2)?, |it| it.read_bytes()).ok()?;
-    let [version, secret, public] = parts(&inner)?.try_into().ok()?;
+    // The third field of PKCS #8 contains the SEC 1 key, but without the name of its curve.
+    let outer_fields = sequence_fields(&pkcs8(pem)?)?;
+    let inner = yasna::parse_der(outer_fields.get(2)?, |reader| reader.read_bytes()).ok()?;
+    let [version, secret, public] = sequence_fields(&inner)?.try_into().ok()?;
+
     let der = yasna::construct_der(|out| {
         out.write_sequence(|out| {
             out.next().write_der(&version);
             out.next().write_der(&secret);
-            out.next().write_tagged(Tag::context(0), |it| {
-                it.write_oid(&ObjectIdentifier::from_slice(P256))
+            out.next().write_tagged(Tag::context(0), |writer| {
+                writer.write_oid(&ObjectIdentifier::from_slice(P256))
             });
             out.next().write_der(&public);
         });
     });
     Some(to_pem("EC PRIVATE KEY", &der))
+}
+
+/// Splits a DER sequence into its fields, each still encoded as DER.
+fn sequence_fields(der: &[u8]) -> Option<Vec<Vec<u8>>> {
+    yasna::parse_der(der, |reader| {
+        reader.collect_sequence_of(|field| field.read_der())
+    })
+    .ok()
 }
 
 pub fn to_pem(label: &str, der: &[u8]) -> String {

@@ -6,35 +6,32 @@ use rustls::{ClientConnection, Connection, Error, ServerConnection};
 use super::{PortTls, TlsFault};
 use crate::server_port::verify_chain;
 
-/// TLS 1.2 needs four flights.
+/// The most flights of messages in a trial handshake. TLS 1.2 needs four.
 const FLIGHTS_MAX: usize = 6;
 
-/// Why agents with the same settings would refuse this one; none if they would not.
+/// Explains why agents with the same TLS settings would refuse this agent. Returns `None` if they
+/// would accept it, or if there is no certificate or no CA to test.
 pub fn trial(tls: &PortTls, is_server: bool) -> Option<String> {
-    let own = tls
-        .settings
-        .own
-        .0
-        .borrow()
-        .clone()
-        .filter(|_| !tls.settings.roots.is_empty())?;
+    let certificate = tls.settings.own.0.borrow().clone()?;
+    if tls.settings.roots.is_empty() {
+        return None;
+    }
+
     let name = &tls.settings.server_name;
     if !is_server {
-        return Some(
-            verify_chain(&own.cert, &tls.settings.roots, UnixTime::now())
-                .err()?
-                .explain("this agent", name),
-        );
+        let fault = verify_chain(&certificate.cert, &tls.settings.roots, UnixTime::now()).err()?;
+        return Some(fault.explain("this agent", name));
     }
     let Err(error) = handshake(tls) else {
         return tls.own_fault();
     };
-    Some(
-        TlsFault::of(&error)
-            .map_or_else(|| error.to_string(), |it| it.explain("this server", name)),
-    )
+    match TlsFault::of(&error) {
+        Some(fault) => Some(fault.explain("this server", name)),
+        None => Some(error.to_string()),
+    }
 }
 
+/// Runs a handshake in memory between this agent's client and server configurations.
 fn handshake(tls: &PortTls) -> Result<(), Error> {
     let mut from = Connection::from(ClientConnection::new(
         tls.connector.clone(),

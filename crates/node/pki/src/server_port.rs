@@ -1,4 +1,5 @@
-//! TLS on the server port: what an agent shows, whom it trusts, and what a certificate allows.
+//! TLS on the server port: which certificate an agent presents, whom it trusts, and what a peer's
+//! certificate allows.
 //!
 //! Invariant: over TLS, only a certificate of the configured CA with the name of a server opens a
 //! connection between servers.
@@ -20,20 +21,21 @@ use tribune_state::connect::CaRoot;
 use super::verifiers::{LaterVerifier, ServerVerifier};
 use super::{CertificateInfo, OwnCertificate, TlsFault};
 
-/// The block `tls.internal_rpc`, with the content of its files.
+/// The settings of the `tls.internal_rpc` block, with the content of the files that it refers to.
 #[derive(Debug)]
 pub struct PortTlsSettings {
     pub provider: Arc<CryptoProvider>,
     pub versions: &'static [&'static SupportedProtocolVersion],
-    /// The configured CAs. With any, this agent tries TLS first.
+    /// The configured CAs. If there are any, this agent tries TLS first when it connects.
     pub roots: Arc<RootCertStore>,
     pub own: Arc<OwnCertificate>,
-    /// As [`super::server_name`] makes it.
+    /// The name in the certificates of this datacenter's servers, from [`super::server_name`].
     pub server_name: String,
     pub verifies_incoming: bool,
     pub verifies_outgoing: bool,
     pub verifies_server_name: bool,
-    /// On a client agent: it gets its certificate from the servers. On a server: it signs those.
+    /// True if `auto_encrypt` is on: a client agent then gets its certificate from the servers, and
+    /// a server signs such certificates.
     pub has_auto_encrypt: bool,
 }
 
@@ -46,21 +48,23 @@ pub struct PortTls {
     verifier: Arc<ServerVerifier>,
 }
 
-/// What a peer wants of a server.
+/// Why a peer connects to a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// Consensus, snapshots, and other messages between servers.
     Servers,
+    /// The requests of a client agent.
     Requests,
+    /// A client agent's request for its certificate.
     Certificate,
 }
 
-/// What the certificate of an accepted peer says.
+/// What the certificate of an accepted peer restricts it to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerRole {
-    /// Nothing more than that its purpose is allowed.
+    /// The peer may do whatever the purpose of its connection allows.
     Any,
-    /// It is from the built-in CA, and only for one node.
+    /// The peer's certificate is from the built-in CA, and is only valid for one node.
     Node(CertificateInfo),
 }
 
@@ -96,7 +100,7 @@ impl PortTls {
             .dangerous()
             .with_custom_certificate_verifier(verifier.clone())
             .with_client_cert_resolver(own.clone());
-        // A resumed session would skip the certificates.
+        // Disable session resumption, because a resumed session would skip the certificate checks.
         acceptor.send_tls13_tickets = 0;
         acceptor.session_storage = Arc::new(NoServerSessionStorage {});
         connector.resumption = Resumption::disabled();
@@ -114,20 +118,22 @@ impl PortTls {
         !self.settings.roots.is_empty() || self.settings.own.0.borrow().is_some()
     }
 
-    /// Why other servers with the same CA would refuse this one; none if they would not.
+    /// Explains why other servers with the same CA would refuse this server. Returns `None` if they
+    /// would accept it, or if it has no certificate.
     pub fn own_fault(&self) -> Option<String> {
-        let own = self.settings.own.0.borrow().clone();
-        let chain = own.as_ref().map(|own| own.cert.as_slice());
-        let admitted = self.admit(Some(chain?), Purpose::Servers, UnixTime::now(), &[]);
-        Some(
-            admitted
-                .err()?
-                .explain("this server", &self.settings.server_name),
-        )
+        let certificate = self.settings.own.0.borrow().clone()?;
+        let admitted = self.admit(
+            Some(&certificate.cert),
+            Purpose::Servers,
+            UnixTime::now(),
+            &[],
+        );
+        let fault = admitted.err()?;
+        Some(fault.explain("this server", &self.settings.server_name))
     }
 
-    /// Decides on a peer that has dialled. Its chain is none without TLS, and empty without a
-    /// certificate.
+    /// Decides whether to accept a peer that has connected. `chain` is `None` without TLS, and
+    /// empty if the peer has presented no certificate.
     pub fn admit(
         &self,
         chain: Option<&[CertificateDer<'_>]>,
@@ -141,33 +147,26 @@ impl PortTls {
             roots,
             ..
         } = &self.settings;
-        let is_open = match purpose {
+        let allows_plain_text = match purpose {
             Purpose::Certificate => false,
             Purpose::Servers => !verifies_incoming && !self.settings.verifies_server_name,
             Purpose::Requests => !verifies_incoming,
         };
         let Some(chain) = chain else {
-            return is_open.then_some(PeerRole::Any).ok_or(TlsFault::NoTls);
+            return if allows_plain_text {
+                Ok(PeerRole::Any)
+            } else {
+                Err(TlsFault::NoTls)
+            };
         };
         if purpose == Purpose::Certificate {
-            return has_auto_encrypt
-                .then_some(PeerRole::Any)
-                .ok_or(TlsFault::NoAutoEncrypt);
+            return if *has_auto_encrypt {
+                Ok(PeerRole::Any)
+            } else {
+                Err(TlsFault::NoAutoEncrypt)
+            };
         }
-        let by_built_in = || {
-            let mut roots = RootCertStore::empty();
-            let pems = built_in.iter().map(|root| root.root_cert.as_bytes());
-            roots.add_parsable_certificates(pems.flat_map(CertificateDer::from_pem_slice));
-            // The intermediates of other datacenters sign only for services.
-            let info = CertificateInfo::parse(verify_chain(
-                chain.get(..1).unwrap_or_default(),
-                &roots,
-                now,
-            )?);
-            info.filter(super::built_in::is_of_agent)
-                .map(PeerRole::Node)
-                .ok_or(TlsFault::Unusable)
-        };
+
         let role = match (verify_chain(chain, roots, now), purpose) {
             (Ok(certificate), Purpose::Servers) => {
                 ParsedCertificate::try_from(&readable(certificate))
@@ -175,21 +174,33 @@ impl PortTls {
                     .map_or(Err(TlsFault::NotServer), |()| Ok(PeerRole::Any))
             }
             (Ok(_), _) => Ok(PeerRole::Any),
+            // A certificate from the built-in CA never admits a server. It is only verified here to
+            // report the more precise fault.
             (Err(TlsFault::OtherCa), Purpose::Servers) => {
-                by_built_in().and(Err(TlsFault::NotServer))
+                verify_with_built_in(chain, built_in, now).and(Err(TlsFault::NotServer))
             }
-            (Err(TlsFault::OtherCa), _) if *has_auto_encrypt => by_built_in(),
-            // The wrong date may be that of a cross-signature, which this server does not need.
+            (Err(TlsFault::OtherCa), _) if *has_auto_encrypt => {
+                verify_with_built_in(chain, built_in, now)
+            }
+            // The invalid date may belong to a cross-signed certificate in the chain, which this
+            // server does not need.
             (Err(TlsFault::Expired), Purpose::Requests) if *has_auto_encrypt => {
-                by_built_in().or(Err(TlsFault::Expired))
+                verify_with_built_in(chain, built_in, now).or(Err(TlsFault::Expired))
             }
             (Err(fault), _) => Err(fault),
         };
-        let needs_none = is_open && (purpose == Purpose::Requests || roots.is_empty());
-        role.or_else(|fault| needs_none.then_some(PeerRole::Any).ok_or(fault))
+
+        // Once a CA is configured, a peer that connects as a server over TLS needs a valid
+        // certificate, even if plain text is allowed.
+        let is_certificate_optional = purpose == Purpose::Requests || roots.is_empty();
+        match role {
+            Err(_) if allows_plain_text && is_certificate_optional => Ok(PeerRole::Any),
+            role => role,
+        }
     }
 
-    /// The name of the servers of another datacenter, or of this one.
+    /// Returns the certificate name of the servers in a datacenter, or in this agent's own for
+    /// `None`.
     pub fn name_in(&self, datacenter: Option<&str>) -> Option<ServerName<'static>> {
         let Some(datacenter) = datacenter else {
             return Some(self.name.clone());
@@ -198,7 +209,7 @@ impl PortTls {
         ServerName::try_from(super::server_name(datacenter, domain)).ok()
     }
 
-    /// True if this agent would dial a server with this chain; it is none without TLS.
+    /// True if this agent would accept a server that presents `chain`, which is `None` without TLS.
     pub fn trusts(
         &self,
         chain: Option<&[CertificateDer<'_>]>,
@@ -208,16 +219,36 @@ impl PortTls {
         let Some((first, others)) = chain.and_then(<[_]>::split_first) else {
             return !self.settings.verifies_outgoing;
         };
-        let verify = |name| {
-            self.verifier
-                .verify_server_cert(first, others, &name, &[], now)
+        let Some(name) = self.name_in(datacenter) else {
+            return false;
         };
-        self.name_in(datacenter)
-            .is_some_and(|name| verify(name).is_ok())
+        self.verifier
+            .verify_server_cert(first, others, &name, &[], now)
+            .is_ok()
     }
 }
 
-/// The first certificate of a chain that leads to one of these roots.
+/// Verifies that the first certificate of a chain is an agent certificate from the built-in CA.
+fn verify_with_built_in(
+    chain: &[CertificateDer<'_>],
+    built_in: &[Arc<CaRoot>],
+    now: UnixTime,
+) -> Result<PeerRole, TlsFault> {
+    let mut roots = RootCertStore::empty();
+    let pems = built_in.iter().map(|root| root.root_cert.as_bytes());
+    roots.add_parsable_certificates(pems.flat_map(CertificateDer::from_pem_slice));
+
+    // Ignore intermediate CAs: those of other datacenters may only sign for services.
+    let leaf_only = chain.get(..1).unwrap_or_default();
+    let leaf = verify_chain(leaf_only, &roots, now)?;
+    match CertificateInfo::parse(leaf) {
+        Some(info) if super::built_in::is_of_agent(&info) => Ok(PeerRole::Node(info)),
+        _ => Err(TlsFault::Unusable),
+    }
+}
+
+/// Verifies that a chain leads to one of these roots, and does not belong to a mesh service.
+/// Returns the first certificate of the chain.
 pub fn verify_chain<'a, 'der>(
     chain: &'a [CertificateDer<'der>],
     roots: &RootCertStore,
@@ -231,7 +262,7 @@ pub fn verify_chain<'a, 'der>(
         .map_err(|error| TlsFault::of(&error).unwrap_or(TlsFault::Unusable))
 }
 
-/// No TLS.
+/// The default settings turn TLS off.
 impl Default for PortTlsSettings {
     fn default() -> PortTlsSettings {
         PortTlsSettings {

@@ -1,8 +1,8 @@
-//! What servers sign for agents, with the key of the built-in CA: the lists that keepers hold, and
-//! the notes that let agents take part.
+//! The statements that servers sign for agents with the key of the built-in CA: the instance lists
+//! that keepers store for outages, and the notes that allow an agent to use keepers or be one.
 //!
-//! Invariant: each kind of statement begins with its own text, so none passes as another, or as a
-//! certificate.
+//! Invariant: each kind of statement is signed with its own prefix, so that no signature is valid
+//! for another kind of statement, or for a certificate.
 
 use bytes::Bytes;
 use ring::rand::SystemRandom;
@@ -23,13 +23,14 @@ impl Statement for Seal {
     const KIND: &[u8] = b"tribune seal 1\0";
 }
 
-/// The agent with a certificate may be a keeper, and may ask keepers.
+/// States that the agent with a given certificate may be a keeper, and may ask keepers for
+/// services.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Note {
-    /// The SHA-256 of the certificate, which the agent has made itself.
+    /// The SHA-256 hash of the agent's self-signed certificate.
     pub certificate: [u8; 32],
     pub until_ms: u64,
-    /// True if access control is on, and its token may read all services and nodes.
+    /// True if access control is on, and the agent's token may read all services and nodes.
     pub is_checked: bool,
 }
 
@@ -37,7 +38,7 @@ impl Statement for Note {
     const KIND: &[u8] = b"tribune note 1\0";
 }
 
-/// The public keys of the roots.
+/// The public keys of the built-in CA's roots, with which agents verify what servers have signed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ServerKeys(Vec<Bytes>);
 
@@ -58,8 +59,10 @@ impl ServerKeys {
 }
 
 pub fn sign<S: Statement>(root: &CaRoot, statement: &S) -> Option<Bytes> {
-    let signed = key_of(root)?.sign(&SystemRandom::new(), &append(statement, S::KIND.to_vec()));
-    Some(Bytes::copy_from_slice(signed.ok()?.as_ref()))
+    let key = key_of(root)?;
+    let message = append(statement, S::KIND.to_vec());
+    let signature = key.sign(&SystemRandom::new(), &message).ok()?;
+    Some(Bytes::copy_from_slice(signature.as_ref()))
 }
 
 fn key_of(root: &CaRoot) -> Option<EcdsaKeyPair> {

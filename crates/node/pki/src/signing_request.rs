@@ -1,4 +1,5 @@
-//! The names in a signing request that another program has made. Nothing here grants one.
+//! Reads the names from a signing request that another program has made. This file does not decide
+//! whether they are granted.
 
 use std::net::IpAddr;
 

@@ -3,7 +3,7 @@
 
 use super::CertificateInfo;
 
-/// The time in which peers accept a certificate, in seconds since 1970.
+/// The period in which peers accept a certificate, in seconds since 1970.
 #[derive(Clone, Debug)]
 pub struct Validity {
     issuer: String,
@@ -20,7 +20,7 @@ impl Validity {
         }
     }
 
-    /// Delays the start until the CA that has signed the certificate is valid too.
+    /// If `signer` issued the certificate, delays the start of the period until it is valid too.
     #[must_use]
     pub fn below(mut self, signer: &CertificateInfo) -> Validity {
         if signer.subject == self.issuer {
@@ -34,7 +34,7 @@ impl Validity {
     }
 }
 
-/// A new certificate is not valid by the clock of this machine.
+/// The error for a new certificate that is not valid according to this machine's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the new certificate {0} by this machine's clock: check the time here and on the servers, \
@@ -79,25 +79,30 @@ impl<T: Clone> EarlyCertificate<T> {
         }
     }
 
-    /// Fails if neither certificate is valid. The one that starts first is then held.
+    /// Returns the new or the held certificate, whichever is valid now. If neither is, fails and
+    /// holds the one that becomes valid first.
     fn choose_valid(&mut self, new: T, validity: Validity, now_s: i64) -> Result<T, WrongDate> {
         if validity.contains(now_s) {
             self.0 = None;
             return Ok(new);
         }
+
+        // Drop a held certificate that has expired, or is from another CA than the new one.
         self.0
             .take_if(|(held, _)| held.not_after_s <= now_s || held.issuer != validity.issuer);
-        if let Some((_, certificate)) = self.0.take_if(|(held, _)| held.contains(now_s)) {
+        let now_valid = self.0.take_if(|(held, _)| held.contains(now_s));
+        if let Some((_, certificate)) = now_valid {
             return Ok(certificate);
         }
         if validity.not_after_s <= now_s {
             return Err(WrongDate::EXPIRED);
         }
-        if self
+
+        let starts_first = self
             .0
             .as_ref()
-            .is_none_or(|(held, _)| validity.not_before_s < held.not_before_s)
-        {
+            .is_none_or(|(held, _)| validity.not_before_s < held.not_before_s);
+        if starts_first {
             self.0 = Some((validity, new));
         }
         Err(WrongDate::EARLY)

@@ -1,4 +1,4 @@
-//! What rustls checks during a handshake between agents, or with a client of HTTPS.
+//! The certificate verifiers for TLS handshakes between agents, and with HTTPS clients.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use x509_parser::public_key::PublicKey;
 
 const RSA_MODULUS_BYTES_MIN: usize = 2048 / 8;
 
-/// The peer must prove that it has the key of its certificate.
+/// Implements the verifier methods that check that the peer has the private key of its certificate.
 macro_rules! verify_signatures {
     () => {
         fn verify_tls12_signature(
@@ -45,7 +45,8 @@ macro_rules! verify_signatures {
     };
 }
 
-/// rustls reports a key that is too short as a bad signature, which would point to the CA.
+/// Replaces the error if the certificate's key is too short. rustls reports that as a bad
+/// signature, which would wrongly point to the CA.
 fn with_cause(error: Error, certificate: &CertificateDer<'_>) -> Error {
     let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else {
         return error;
@@ -58,21 +59,23 @@ fn with_cause(error: Error, certificate: &CertificateDer<'_>) -> Error {
     }
 }
 
-/// A service of the mesh is no agent, even if a CA file contains the root of the mesh.
+/// Refuses the certificate of a mesh service. A service must never pass as an agent, even if a CA
+/// file contains the root of the mesh.
 pub(super) fn refuse_service(certificate: &CertificateDer<'_>) -> Result<(), Error> {
     let uris = super::CertificateInfo::parse(certificate)
-        .map(|it| it.uris)
+        .map(|info| info.uris)
         .unwrap_or_default();
     let mut services = uris
         .iter()
         .filter_map(|uri| tribune_mesh_model::identity::ServiceIdentity::parse(uri));
-    if services.any(|it| it.trust_domain.ends_with(".consul")) {
+    if services.any(|service| service.trust_domain.ends_with(".consul")) {
         return Err(rustls::CertificateError::ApplicationVerificationFailure.into());
     }
     Ok(())
 }
 
-/// Verifies a server by the CA, and by its name only with `verify_server_hostname`.
+/// Verifies a server's certificate against the CAs. The server's name is only checked if
+/// `verify_server_hostname` is set.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     pub roots: Arc<RootCertStore>,
@@ -100,7 +103,7 @@ impl ServerCertVerifier for ServerVerifier {
     verify_signatures!();
 }
 
-/// Demands a certificate from one of the CAs.
+/// Requires a client to present a certificate from one of the given CAs.
 #[derive(Debug)]
 pub struct ClientVerifier {
     roots: RootCertStore,
@@ -119,7 +122,7 @@ impl ClientVerifier {
         }
     }
 
-    /// With false, a client may also show no certificate.
+    /// Sets whether a certificate is required. If not, a client may also connect without one.
     pub fn with_required(self, is_required: bool) -> ClientVerifier {
         ClientVerifier {
             is_required,
@@ -127,7 +130,7 @@ impl ClientVerifier {
         }
     }
 
-    /// True if both have the same CAs, and treat a client without a certificate alike.
+    /// True if both verifiers have the same CAs, and treat a client without a certificate alike.
     pub fn is_like(&self, other: &ClientVerifier) -> bool {
         self.roots.roots == other.roots.roots && self.is_required == other.is_required
     }
@@ -155,9 +158,9 @@ impl ClientCertVerifier for ClientVerifier {
     verify_signatures!();
 }
 
-/// Lets the handshake end with any certificate, or with none. What it is worth depends on the
-/// purpose of the connection, which comes later: `PortTls::admit` verifies it then, or a keeper
-/// its note.
+/// Lets the handshake succeed with any certificate, or with none, so that it can be verified later.
+/// On the server port, `PortTls::admit` does that once the purpose of the connection is known.
+/// Between keepers and agents, the peer's signed note vouches for the certificate.
 #[derive(Debug)]
 pub struct LaterVerifier {
     pub algorithms: WebPkiSupportedAlgorithms,
@@ -199,11 +202,11 @@ impl ServerCertVerifier for LaterVerifier {
     verify_signatures!();
 }
 
-/// Decides on a certificate, with the rest of its chain.
+/// A function that accepts or refuses a certificate, given the rest of its chain and the time.
 type Check =
     dyn Fn(&CertificateDer<'_>, &[CertificateDer<'_>], UnixTime) -> Result<(), Error> + Send + Sync;
 
-/// Demands a certificate, and lets a function decide on it.
+/// Requires a certificate, and lets a custom function accept or refuse it.
 pub struct CheckVerifier {
     check: Box<Check>,
     /// True if a server that is dialled by a host name must have a certificate for that name.
@@ -216,7 +219,8 @@ impl CheckVerifier {
         CheckVerifier::build(check, false)
     }
 
-    /// Also verifies the name of a server, unless it is dialled by its IP address.
+    /// Creates a verifier that runs `check`, and also verifies the name of a server unless the
+    /// server is dialled by its IP address.
     pub fn with_host_names(check: Box<Check>) -> Arc<CheckVerifier> {
         CheckVerifier::build(check, true)
     }

@@ -18,52 +18,53 @@ use tribune_replica::{MessageError, Signal, SignalOutcome};
 use tribune_state::feed::Seal;
 use tribune_state::{Caller, Command, Origin, Outcome};
 
-/// The number of a status that answers no request.
+/// The request number of a status message that the server sends without being asked.
 pub const UNSOLICITED: u64 = 0;
 
-/// The introduction of an agent.
+/// The first message that an agent sends on a connection, to introduce itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Greeting {
-    /// Identifies this start of the agent.
+    /// A random number that identifies this run of the agent's process.
     pub process: u64,
-    /// The name of its node.
+    /// The name of the agent's node.
     pub node: String,
     pub datacenter: String,
 }
 
-/// Follows a greeting that concerns two datacenters. That names the one that is to answer.
+/// Follows the `Greeting` on a connection between two datacenters. The greeting then contains the
+/// name of the datacenter that should answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Hop {
-    /// A client agent wants its server to pass the connection on to this one.
+    /// A client agent asks its server to relay the connection to the server at this address.
     To(SocketAddr),
     /// A server of another datacenter has dialled, for itself or for one of its agents.
     FromServer,
 }
 
-/// The server's answer to it.
+/// The server's answer to a `Greeting`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Welcome {
-    /// Why the server does not accept the agent.
+    /// Why the server refuses the agent, or `None` if it accepts the agent.
     pub refusal: Option<String>,
 }
 
 /// A request of an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AgentRequest {
-    /// The number of the request at this agent. A repeated one has the same.
+    /// Identifies the request among those of this agent. A retry uses the same number.
     pub number: u64,
     /// The agent needs no answer to its writes up to this number.
     pub answered: u64,
-    /// The agent waits for the answer for this time.
+    /// How much longer the agent will wait for the answer.
     pub remaining_ms: u64,
-    /// The work, as [`encode`] writes an [`AgentWork`].
+    /// An [`AgentWork`], encoded with [`encode`].
     pub work: Bytes,
 }
 
-/// The work of a request.
+/// What an agent asks a server to do in one request.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum AgentWork {
-    /// Nobody waits for the answer to the request with this number any more.
+    /// Cancel the request that has the same number, because nobody waits for its answer any more.
     Cancel,
     /// Return the status of the cluster.
     Status,
@@ -73,30 +74,30 @@ pub enum AgentWork {
     Signal(Signal),
     /// Return why there is no leader.
     WhyNoLeader,
-    /// Read for the agent itself: no limit of the configuration holds. A server of an earlier
-    /// version does not know it.
+    /// Read on behalf of the agent itself, exempt from the configured rate limits. A server of an
+    /// earlier version does not know this variant.
     OwnRead(AgentRead),
-    /// Go on with the backup that has this id.
+    /// Run one step of the backup that has this id.
     Export(u64, ExportStep),
-    /// This agent can read the refusals of access control. It needs no answer.
+    /// Tells the server that this agent can decode access control errors. No answer is needed.
     KnowsTokens,
-    /// A signal with a token.
+    /// Send a signal with the token of a caller.
     SignalOf(Caller, Signal),
-    /// A step of a backup with a token.
+    /// Run one step of a backup with the token of a caller.
     ExportOf(Caller, u64, ExportStep),
     Login(Box<Login>),
     Call(Caller, ServerCall),
-    /// Send the answer to this read of the feed, and then each batch.
+    /// Answer this read of the change feed, and then keep sending each new batch.
     Follow {
-        /// As in [`AgentRead`].
+        /// The feed query, encoded like the query of an [`AgentRead`].
         query: Bytes,
-        /// True for a keeper: sign the instances of the service too.
+        /// True if the agent is a keeper, which needs the server to sign the service's instances.
         wants_seals: bool,
     },
     /// The write of another agent, which a secondary datacenter passes on to the primary.
     WriteOf(Origin, Command, Write),
-    /// The same, or the write of a secondary's own client. A datacenter that is not the primary
-    /// names the one that is.
+    /// A write that a secondary datacenter forwards to the primary, for another agent or for its
+    /// own client. A datacenter that is not the primary refuses it, and reports which one is.
     WriteIfOwner(Option<Origin>, Command, Write),
 }
 
@@ -113,79 +114,79 @@ pub enum ExportStep {
 pub struct AgentRead {
     /// The query, as [`tribune_state::codec::encode_query`] writes it.
     pub query: Bytes,
-    /// The consistency mode.
     pub consistency: Consistency,
     /// Wait until the index of the answer is above this one; 0 to answer at once.
     pub after: u64,
-    /// The agent has seen the state after the entry at this index. An older one must not answer.
+    /// The newest log position that the agent has seen. The answer must not be from an older state.
     pub seen_at: u64,
 }
 
 /// The start of an answer, or of a part of one. The content follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AnswerHead {
-    /// As in the request.
+    /// The number of the request that is being answered.
     pub number: u64,
-    /// What follows.
+    /// The kind of content that follows this head.
     pub content: Content,
-    /// The last entry of the server's state after the answer.
+    /// The log position of the server's state after it produced the answer.
     pub at: u64,
     /// The Raft id of the leader; 0 if the server knows none.
     pub leader: u64,
-    /// The time since the server heard the leader.
+    /// The time since the server last heard from the leader.
     pub last_contact_ms: u64,
 }
 
-/// The content of an answer.
+/// The kind of content that follows an `AnswerHead`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Content {
-    /// A part of a long answer. More follows.
+    /// A part of a long answer, which further parts follow.
     Part,
-    /// The last part, or all, as [`tribune_state::codec::encode_answer`] writes it.
+    /// The answer to a read, or its last part, from [`tribune_state::codec::encode_answer`].
     Rows,
-    /// The last part, or all, of a [`Reply`].
+    /// A whole [`Reply`], or its last part.
     Reply,
 }
 
-/// Every other answer.
+/// A server's answer that is not the rows of a read.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum Reply {
     /// The request failed.
     Failed(ClusterError),
-    /// A waiting query has ended without a change.
+    /// A blocking query has ended without a change.
     Unchanged,
     /// The status of the cluster.
     Status(Box<Status>),
     /// The outcome of a write.
     Written(Outcome),
     Signalled(SignalOutcome),
-    /// Why there is no leader; none if there is one.
+    /// Why there is no leader, or `None` if there is one.
     NoLeader(Option<String>),
     /// A backup has begun.
     ExportHead(ExportHead),
-    /// Its next part; none if this server has no more.
+    /// The next part of a backup, or `None` if this server has no more parts.
     ExportPart(Option<Bytes>),
     Login(LoginOutcome),
     Called(CallOutcome),
-    /// A seal and its signature, in a stream.
+    /// A server's statement of a service's instances, with its signature. Sent in a feed stream.
     Seal(Seal, Bytes),
 }
 
-/// The maximum size of the content of one frame with a part of an answer. Others pass in between.
+/// The most bytes of an answer in one frame. Splitting a long answer into such parts lets other
+/// answers be sent in between.
 pub const PART_BYTES: usize = 64 << 10;
 
-/// The format that this program writes.
+/// The version of the message format that this program writes.
 const FORMAT: u8 = 1;
 
-/// The bytes of a message or of its start.
+/// Encodes a message, or the head of one, preceded by the version of the format.
 pub fn encode(message: &impl Serialize) -> Vec<u8> {
-    // Most are short.
+    // Most messages are short enough to fit without a second allocation.
     let mut bytes = Vec::with_capacity(64);
     bytes.push(FORMAT);
     tribune_state::codec::append(message, bytes)
 }
 
-/// Reads a message back.
+/// Decodes a message that `encode` has written.
 ///
 /// # Errors
 /// If the format is unknown, or the bytes are not exactly one message.
@@ -196,7 +197,7 @@ pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, MessageError
     }
 }
 
-/// Reads the start of a message back, and returns it with the rest.
+/// Decodes the message at the start of `bytes`, and returns it with the remaining bytes.
 ///
 /// # Errors
 /// If the format is unknown, or the bytes do not begin with a message.

@@ -12,11 +12,11 @@ use super::{OpenConnection, PortAccess, Stream, frame};
 
 /// The time in which a server must accept a connection and introduce itself.
 pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
-/// The delay after a first failure. It doubles with each further one.
+/// The delay after the first failed attempt. It doubles with each further failure.
 pub(crate) const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
 /// The longest delay before a server is dialled again.
 pub const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
-/// A server that does not answer for this long is reported.
+/// A warning is logged for a server that has not answered for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Connects to an address and begins a connection for this purpose.
@@ -40,9 +40,8 @@ pub async fn greet(
     }
     frame::write_frame(stream, &first).await?;
     let welcome = frame::read_frame(stream).await?;
-    Ok(agent_message::decode::<Welcome>(&welcome)
-        .map_err(io::Error::other)?
-        .refusal)
+    let welcome: Welcome = agent_message::decode(&welcome).map_err(io::Error::other)?;
+    Ok(welcome.refusal)
 }
 
 /// Sends one request on a new connection. Returns the head and the content of a short answer.
@@ -65,11 +64,11 @@ pub async fn ask_once(
     Ok((head, content.to_vec()))
 }
 
-/// The delays between attempts to reach an address.
+/// Exponential backoff between attempts to reach an address.
 pub struct Retry {
     delay: Duration,
     delay_max: Duration,
-    /// When the address is reported; none if it has been.
+    /// When to warn that the address does not answer; `None` once the warning has been logged.
     report_at: Option<Instant>,
 }
 
@@ -83,18 +82,19 @@ impl Retry {
         }
     }
 
-    /// Reports an address that has not answered for long, once. Returns the time to wait.
-    pub fn failed(&mut self, address: &str, error: &io::Error, is_reported: bool) -> Duration {
+    /// Records a failed attempt, and returns how long to wait before the next. If `may_warn` is
+    /// true, logs one warning once the address has not answered for `SILENCE_MAX`.
+    pub fn failed(&mut self, address: &str, error: &io::Error, may_warn: bool) -> Duration {
         tracing::debug!(address, %error, "cannot reach a server");
-        // A refusal has been reported.
-        let is_reported = is_reported && error.kind() != ErrorKind::PermissionDenied;
-        if is_reported && self.report_at.is_some_and(|at| Instant::now() >= at) {
+        // `PortAccess` has already logged a refusal, so it needs no second warning.
+        let is_refusal = error.kind() == ErrorKind::PermissionDenied;
+        if may_warn && !is_refusal && self.report_at.is_some_and(|at| Instant::now() >= at) {
             self.report_at = None;
             tracing::warn!(address, %error, "a server does not answer; trying again until it does");
         }
         let delay = self.delay;
         self.delay = (delay * 2).min(self.delay_max);
-        // Servers that lost each other at the same time do not all return at the same time.
+        // Add jitter, so that servers that lost each other together do not all retry together.
         let [random] = random_bytes();
         delay.mul_f64(1.0 - f64::from(random) / 512.0)
     }

@@ -9,38 +9,40 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 use tribune_replica::ENTRY_BYTES_MAX;
 
-/// The longest content of a frame: 1 MiB of Raft's entries, one entry more, and the fields around
-/// them.
+/// The size limit for the content of a frame: 1 MiB of Raft entries, one more entry of the maximum
+/// size, and the fields around them.
 pub(crate) const FRAME_BYTES_MAX: usize = (1 << 20) + ENTRY_BYTES_MAX + (64 << 10);
 
-/// The most memory that a frame gets before its content arrives.
+/// The most memory that is allocated for a frame before its content arrives.
 const RESERVED_BYTES_MAX: usize = 1000;
 
-/// The bytes before the content.
+/// The size of the length prefix that precedes the content of a frame.
 pub const HEAD_BYTES: usize = 4;
 
 /// A write that makes no progress for this long fails, and with it its connection.
 pub const WRITE_STALL_MAX: Duration = Duration::from_secs(10);
 
-/// Appends a frame. False if the content is too long; `into` is unchanged then.
+/// Appends a frame to `into`. Returns false, and appends nothing, if the content is too long.
 pub fn put_frame(into: &mut impl BufMut, content: &[u8]) -> bool {
-    let length = u32::try_from(content.len())
-        .ok()
-        .filter(|_| content.len() <= FRAME_BYTES_MAX);
-    if let Some(length) = length {
-        into.put_u32_le(length);
-        into.put_slice(content);
+    if content.len() > FRAME_BYTES_MAX {
+        return false;
     }
-    length.is_some()
+    let Ok(length) = u32::try_from(content.len()) else {
+        return false;
+    };
+    into.put_u32_le(length);
+    into.put_slice(content);
+    true
 }
 
-/// One frame with a head and a part of an answer, which are far shorter than the limit.
+/// Builds one frame from the head and one part of an answer. The size is not checked, because both
+/// are far shorter than the limit.
 pub fn of_parts(head: &[u8], part: &[u8]) -> Vec<u8> {
     let length = u32::try_from(head.len() + part.len()).unwrap_or(u32::MAX);
     [&length.to_le_bytes(), head, part].concat()
 }
 
-/// Reads the length of the next frame; none if the connection ended before it.
+/// Reads the length of the next frame. Returns `None` if the connection ends between two frames.
 ///
 /// # Errors
 /// If the length exceeds the limit, or the connection failed.
@@ -75,7 +77,7 @@ pub async fn read_content(
     }
 }
 
-/// Writes all bytes.
+/// Writes all of `bytes`, and flushes the connection.
 ///
 /// # Errors
 /// If the connection failed, or the peer accepts nothing for [`WRITE_STALL_MAX`].
@@ -94,14 +96,14 @@ pub async fn write(into: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Re
 /// Writes one frame.
 ///
 /// # Errors
-/// As [`write()`].
+/// The same errors as [`write()`].
 pub async fn write_frame(into: &mut (impl AsyncWrite + Unpin), content: &[u8]) -> io::Result<()> {
     let mut frame = Vec::new();
     put_frame(&mut frame, content);
     write(into, &frame).await
 }
 
-/// Reads one frame that must come.
+/// Reads one whole frame, and treats the end of the connection as an error.
 ///
 /// # Errors
 /// If the connection ended or failed.

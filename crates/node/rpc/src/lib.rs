@@ -1,7 +1,7 @@
 //! The protocol of the server port, for both ends of a connection: who may connect, the frames, and
 //! the messages between client agents and servers.
 //!
-//! It keeps no connection open: `server` and `client-agent` do.
+//! This crate keeps no connections open. The `server` and `client-agent` crates do that.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 

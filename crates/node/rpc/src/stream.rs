@@ -27,7 +27,7 @@ impl Stream {
         }
     }
 
-    /// The address of the other end, as IPv4 if it is one.
+    /// Returns the peer's IP address. An IPv4-mapped address is returned as plain IPv4.
     ///
     /// # Errors
     /// If the connection has ended.
@@ -35,7 +35,7 @@ impl Stream {
         Ok(self.socket().peer_addr()?.ip().to_canonical())
     }
 
-    /// The certificates of the peer; none without TLS.
+    /// Returns the certificates that the peer presented, if any, or `None` without TLS.
     pub fn certificates(&self) -> Option<&[CertificateDer<'static>]> {
         let Stream::Tls(stream) = self else {
             return None;
@@ -43,7 +43,7 @@ impl Stream {
         Some(stream.get_ref().1.peer_certificates().unwrap_or_default())
     }
 
-    /// Lets the runtime of the caller drive the connection from now on.
+    /// Moves the connection to the caller's tokio runtime, which drives it from now on.
     pub fn move_here(&mut self) -> io::Result<()> {
         let socket = match self {
             Stream::Plain(socket) => socket,
@@ -53,7 +53,7 @@ impl Stream {
         Ok(())
     }
 
-    /// The socket, and what encrypts for it.
+    /// Splits the stream into its socket and, with TLS, the state of the TLS session.
     pub fn into_parts(self) -> (TcpStream, Option<rustls::Connection>) {
         let stream = match self {
             Stream::Plain(socket) => return (socket, None),
@@ -88,7 +88,8 @@ impl AsyncRead for Stream {
         match self.get_mut() {
             Stream::Plain(socket) => Pin::new(socket).poll_read(context, buffer),
             Stream::Tls(stream) => match Pin::new(stream).poll_read(context, buffer) {
-                // TLS need not announce its end: the length of a frame shows a cut.
+                // Accept a TLS connection that closes without `close_notify`. Truncated data is
+                // still detected, because each frame carries its length.
                 Poll::Ready(Err(error)) if error.kind() == ErrorKind::UnexpectedEof => {
                     Ok(()).into()
                 }
@@ -116,7 +117,7 @@ impl AsyncWrite for Stream {
     }
 }
 
-/// Sends small messages at once, and notices a peer that is gone.
+/// Turns on `TCP_NODELAY` to send small messages immediately, and keepalives to detect a dead peer.
 pub fn set_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     KEEPALIVE.enable(stream)

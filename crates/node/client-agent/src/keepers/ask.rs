@@ -1,9 +1,9 @@
-//! Gets a service from its keepers, and checks its signature.
+//! Fetches a service's instances from its keepers, and verifies that a server has signed them.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -20,22 +20,22 @@ use tribune_state::cache::Cache;
 use super::credentials;
 use super::credentials::Pass;
 
-/// The time for the answer of a keeper.
+/// How long an agent waits for the answer of a keeper.
 const ASK_TIME_MAX: Duration = Duration::from_secs(1);
 /// Keepers are asked for a service again after this time.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The memory for the lists from keepers: twice that of the largest one.
+/// The memory for caching instance lists from keepers: twice the size of the largest possible list.
 const LISTS_BYTES_MAX: usize = 32 << 20;
-/// The memory of one besides its rows.
+/// The estimated memory of a cached list, in addition to its rows.
 const LIST_FIXED_BYTES: usize = 1 << 10;
 
-type Lists = Cache<ServiceName, Arc<List>, LISTS_BYTES_MAX>;
+type Rounds = Cache<ServiceName, Arc<Round>, LISTS_BYTES_MAX>;
 
-/// One round of questions, which all reads of the service share.
-struct List {
+/// One round of requests to the keepers of a service. All reads of that service share the result.
+struct Round {
     asked_at: Duration,
-    /// From the round before. It stays unless this one brings a newer list.
+    /// The result of the previous round, which is kept unless this round brings a newer list.
     earlier: Option<SealedRows>,
     newest: OnceCell<Option<SealedRows>>,
 }
@@ -43,12 +43,13 @@ struct List {
 /// The keepers of the pool, as this agent knows them.
 #[derive(Default)]
 pub struct Keepers {
-    /// By their names.
+    /// The addresses of the keepers that are alive in the gossip pool, by node name.
     pub(super) living: ArcSwap<BTreeMap<String, SocketAddr>>,
-    /// The last ones while there was a server. An agent that has left the pool knows no others.
+    /// The keepers that were alive when a server was last known. An agent that has left the gossip
+    /// pool knows no other keepers.
     pub(super) remembered: ArcSwap<BTreeMap<String, SocketAddr>>,
     pub(super) pass: ArcSwapOption<Pass>,
-    lists: Mutex<Lists>,
+    rounds: Mutex<Rounds>,
 }
 
 impl Keepers {
@@ -60,45 +61,58 @@ impl Keepers {
         })
     }
 
-    /// The newest list of a service's instances that a server has signed.
+    /// Returns the newest list of a service's instances that a server has signed.
     pub async fn list(&self, now: Duration, service: &ServiceName) -> Option<SealedRows> {
         let pass = &self.pass.load_full()?;
-        let lists = || self.lists.lock().unwrap_or_else(PoisonError::into_inner);
-        let bytes = |list: Option<&SealedRows>| {
-            LIST_FIXED_BYTES + service.as_str().len() + list.map_or(0, |list| list.rows.bytes())
-        };
-        let list = {
-            let mut lists = lists();
-            match lists.find(service, |list| Some(list.clone())) {
-                Some(list) if now < list.asked_at + ASK_INTERVAL => list,
-                old => {
-                    let earlier =
-                        old.and_then(|old| old.newest.get().unwrap_or(&old.earlier).clone());
-                    let list = Arc::new(List {
-                        asked_at: now,
-                        earlier,
-                        newest: OnceCell::new(),
-                    });
-                    lists.insert(service.clone(), list.clone(), bytes(list.earlier.as_ref()));
-                    list
-                }
-            }
-        };
+        let round = self.current_round(now, service);
         let ask_all = async || {
-            let living = Some(self.living.load_full()).filter(|living| !living.is_empty());
-            let living = living.unwrap_or_else(|| self.remembered.load_full());
-            let holders = holders(service, living.keys().map(String::as_str));
-            let addresses = holders.into_iter().filter_map(|name| living.get(name));
+            let mut keepers = self.living.load_full();
+            if keepers.is_empty() {
+                keepers = self.remembered.load_full();
+            }
+            let holders = holders(service, keepers.keys().map(String::as_str));
+            let addresses = holders.into_iter().filter_map(|name| keepers.get(name));
             let answers = join_all(addresses.map(|address| ask(pass, *address, service))).await;
-            let all = answers.into_iter().flatten().chain(list.earlier.clone());
-            let newest = all.max_by_key(SealedRows::recency);
-            lists().insert(service.clone(), list.clone(), bytes(newest.as_ref()));
+
+            let candidates = answers.into_iter().flatten().chain(round.earlier.clone());
+            let newest = candidates.max_by_key(SealedRows::recency);
+            // Insert the round again, so that the cache counts the size of the new list.
+            let bytes = cached_bytes(service, newest.as_ref());
+            self.rounds().insert(service.clone(), round.clone(), bytes);
             newest
         };
-        list.newest.get_or_init(ask_all).await.clone()
+        round.newest.get_or_init(ask_all).await.clone()
+    }
+
+    /// Returns the latest round for a service, or begins a new one if that is too old.
+    fn current_round(&self, now: Duration, service: &ServiceName) -> Arc<Round> {
+        let mut rounds = self.rounds();
+        let earlier = match rounds.find(service, |round| Some(round.clone())) {
+            Some(round) if now < round.asked_at + ASK_INTERVAL => return round,
+            Some(round) => round.newest.get().unwrap_or(&round.earlier).clone(),
+            None => None,
+        };
+        let bytes = cached_bytes(service, earlier.as_ref());
+        let round = Arc::new(Round {
+            asked_at: now,
+            earlier,
+            newest: OnceCell::new(),
+        });
+        rounds.insert(service.clone(), round.clone(), bytes);
+        round
+    }
+
+    fn rounds(&self) -> MutexGuard<'_, Rounds> {
+        self.rounds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
+/// Estimates the memory of one cache entry.
+fn cached_bytes(service: &ServiceName, list: Option<&SealedRows>) -> usize {
+    LIST_FIXED_BYTES + service.as_str().len() + list.map_or(0, |list| list.rows.bytes())
+}
+
+/// Asks one keeper for a service. Returns `None` unless it sends a list that a server has signed.
 async fn ask(pass: &Pass, keeper: SocketAddr, service: &ServiceName) -> Option<SealedRows> {
     let exchange = async {
         let mut stream = pass.dial(keeper).await?;
@@ -109,15 +123,22 @@ async fn ask(pass: &Pass, keeper: SocketAddr, service: &ServiceName) -> Option<S
         .await
         .map_err(io::Error::from)
         .flatten();
-    let failed = |error: &io::Error| tracing::debug!(%keeper, %error, "a keeper does not answer");
-    let list = answer.inspect_err(failed).ok()??;
-    let is_true = pass.servers.have_signed(&list.seal, &list.signature)
+    let list = match answer {
+        Ok(list) => list?,
+        Err(error) => {
+            tracing::debug!(%keeper, %error, "a keeper does not answer");
+            return None;
+        }
+    };
+
+    let is_authentic = pass.servers.have_signed(&list.seal, &list.signature)
         && list.seal.covers(service, &Vec::from(list.rows.clone()));
-    if !is_true {
+    if !is_authentic {
         tracing::warn!(
             %keeper, %service,
             "a keeper sent instances that no server has signed: check that machine"
         );
+        return None;
     }
-    is_true.then_some(list)
+    Some(list)
 }

@@ -1,5 +1,5 @@
-//! What an agent needs to meet keepers: a certificate of its own, the note of a server for it, and
-//! the keys of the servers.
+//! The credentials for connections between agents and keepers: a self-signed certificate, a note in
+//! which a server vouches for that certificate, and the public keys of the servers.
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,9 +31,10 @@ use crate::cache_file;
 const FILE: &str = "keeper-note.bin";
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// The longest note, and the longest question to a keeper.
+/// The size limit for a signed note, and for a request to a keeper.
 pub(super) const SHORT_BYTES_MAX: usize = 4 << 10;
 
+/// The credentials with which this agent connects to keepers, or accepts connections as a keeper.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Pass {
     certificate: Vec<u8>,
@@ -44,25 +45,26 @@ pub(super) struct Pass {
 }
 
 impl Pass {
-    /// That of an earlier process, if it can be read.
+    /// Loads the credentials that an earlier process saved, if the file can be read.
     pub fn load(data_dir: &Path) -> Option<Pass> {
         cache_file::read(&data_dir.join(FILE), FILE_BYTES_MAX)
     }
 
     pub fn remove(data_dir: &Path) {
-        // Usually there is none.
+        // Ignore errors, because the file usually does not exist.
         let _ = std::fs::remove_file(data_dir.join(FILE));
     }
 
-    /// Makes a certificate, and asks a server for its note.
+    /// Creates a certificate, asks a server for a signed note for it, and saves both.
     pub async fn request(
         agent: &dyn Cluster,
         caller: Caller,
         data_dir: Option<PathBuf>,
     ) -> Result<Pass, ClusterError> {
-        let made = rcgen::generate_simple_self_signed([]).map_err(|_| ClusterError::Overloaded)?;
-        let certificate = made.cert.der().to_vec();
-        let key = made.signing_key.serialize_der();
+        let generated =
+            rcgen::generate_simple_self_signed([]).map_err(|_| ClusterError::Overloaded)?;
+        let certificate = generated.cert.der().to_vec();
+        let key = generated.signing_key.serialize_der();
         let call = agent.call(ServerCall::KeeperNote(hash(&certificate)), caller);
         let CallOutcome::KeeperNote(note, signature, servers) = call.await? else {
             return Err(ClusterError::UnknownRequest);
@@ -75,9 +77,9 @@ impl Pass {
             servers,
         };
         let save = move || {
-            data_dir
-                .iter()
-                .for_each(|dir| cache_file::write(&dir.join(FILE), &pass));
+            if let Some(data_dir) = &data_dir {
+                cache_file::write(&data_dir.join(FILE), &pass);
+            }
             pass
         };
         spawn_blocking(save)
@@ -86,12 +88,19 @@ impl Pass {
     }
 
     pub async fn dial(&self, address: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
-        let (provider, verifier, chain, key) = self.tls_parts()?;
-        let config = ClientConfig::builder_with_provider(provider)
+        let TlsParts {
+            provider,
+            verifier,
+            chain,
+            key,
+        } = self.tls_parts()?;
+        let mut config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .map(|it| it.dangerous().with_custom_certificate_verifier(verifier))
-            .and_then(|it| it.with_client_auth_cert(chain, key));
-        let mut config = config.map_err(io::Error::other)?;
+            .map_err(io::Error::other)?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier)
+            .with_client_auth_cert(chain, key)
+            .map_err(io::Error::other)?;
         config.resumption = Resumption::disabled();
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
@@ -102,11 +111,17 @@ impl Pass {
     }
 
     pub async fn accept(&self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let (provider, verifier, chain, key) = self.tls_parts()?;
+        let TlsParts {
+            provider,
+            verifier,
+            chain,
+            key,
+        } = self.tls_parts()?;
         let config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .and_then(|it| {
-                it.with_client_cert_verifier(verifier)
+            .and_then(|builder| {
+                builder
+                    .with_client_cert_verifier(verifier)
                     .with_single_cert(chain, key)
             });
         socket.set_nodelay(true)?;
@@ -120,27 +135,28 @@ impl Pass {
             algorithms: provider.signature_verification_algorithms,
         };
         let key = PrivateKeyDer::try_from(self.key.clone()).map_err(io::Error::other)?;
-        Ok((
-            provider.into(),
-            verifier.into(),
-            vec![self.certificate.clone().into()],
+        Ok(TlsParts {
+            provider: provider.into(),
+            verifier: verifier.into(),
+            chain: vec![self.certificate.clone().into()],
             key,
-        ))
+        })
     }
 
+    /// Sends this agent's note and verifies the peer's. This authenticates the peer, because the
+    /// TLS handshake accepts any certificate.
     async fn exchange_notes(
         &self,
         mut stream: TlsStream<TcpStream>,
     ) -> io::Result<TlsStream<TcpStream>> {
-        let own = agent_message::encode(&(&self.note, &self.signature));
-        frame::write_frame(&mut stream, &own).await?;
+        let own_note = agent_message::encode(&(&self.note, &self.signature));
+        frame::write_frame(&mut stream, &own_note).await?;
         let (note, signature): (Note, Bytes) = read(&mut stream, SHORT_BYTES_MAX).await?;
-        let certificate = stream
-            .get_ref()
-            .1
-            .peer_certificates()
-            .and_then(<[_]>::first);
-        if certificate.is_some_and(|it| self.admits(it, &note, &signature, wall_ms())) {
+        let (_, tls) = stream.get_ref();
+        let certificate = tls.peer_certificates().and_then(<[_]>::first);
+        if certificate
+            .is_some_and(|certificate| self.admits(certificate, &note, &signature, wall_ms()))
+        {
             Ok(stream)
         } else {
             Err(io::Error::other(
@@ -152,33 +168,36 @@ impl Pass {
     fn admits(&self, certificate: &[u8], note: &Note, signature: &[u8], wall_ms: u64) -> bool {
         note.certificate == hash(certificate)
             && wall_ms < note.until_ms
-            // One from the time before access control does not count with it.
+// Once access control is on, a note that was issued without it is no longer accepted.
             && note.is_checked >= self.note.is_checked
             && self.servers.have_signed(note, signature)
     }
 }
 
-type TlsParts = (
-    Arc<CryptoProvider>,
-    Arc<LaterVerifier>,
-    Vec<CertificateDer<'static>>,
-    PrivateKeyDer<'static>,
-);
+/// What both the client and the server configuration of TLS are built from.
+struct TlsParts {
+    provider: Arc<CryptoProvider>,
+    verifier: Arc<LaterVerifier>,
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+}
 
-/// Reads one message.
+/// Reads and decodes one length-prefixed message of at most `bytes_max` bytes.
 pub(super) async fn read<T: DeserializeOwned>(
     stream: &mut TlsStream<TcpStream>,
     bytes_max: usize,
 ) -> io::Result<T> {
     let length = stream.read_u32_le().await?;
-    let length = usize::try_from(length)
-        .ok()
-        .filter(|length| *length <= bytes_max);
-    let length = length.ok_or_else(|| io::Error::other("the message is too long"))?;
-    agent_message::decode(&frame::read_content(stream, length).await?).map_err(io::Error::other)
+    let length = match usize::try_from(length) {
+        Ok(length) if length <= bytes_max => length,
+        _ => return Err(io::Error::other("the message is too long")),
+    };
+    let content = frame::read_content(stream, length).await?;
+    agent_message::decode(&content).map_err(io::Error::other)
 }
 
 fn hash(certificate: &[u8]) -> [u8; 32] {
+    // The conversion cannot fail, because a SHA-256 digest always has 32 bytes.
     digest(&SHA256, certificate)
         .as_ref()
         .try_into()

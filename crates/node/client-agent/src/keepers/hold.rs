@@ -26,12 +26,13 @@ use super::credentials::SHORT_BYTES_MAX;
 
 /// The shortest time between two reads of the names of all services.
 const NAMES_PAUSE: Duration = Duration::from_secs(1);
-/// Its share follows a change of the keepers within this time.
+/// The longest wait for a change in the list of services. A keeper also recomputes its share after
+/// this time, and so adapts when other keepers join or leave.
 const NAMES_WAIT: Duration = Duration::from_secs(3);
 
-/// The most agents that it answers at a time. Others wait.
+/// The most agents that a keeper serves at a time. Further agents have to wait.
 const ASKERS_MAX: usize = 1024;
-/// The time for one of them, which does not wait longer either.
+/// The time limit for serving one agent, which would not wait any longer for the answer anyway.
 const ASKER_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
@@ -45,12 +46,13 @@ impl Keeper {
         &self.store.link.dialer.greeting.node
     }
 
+    /// Keeps a local view of each service that is assigned to this keeper.
     pub async fn hold(&self, agent: &dyn Cluster, tokens: &watch::Receiver<AgentTokens>) {
         let mut index = Index(0);
         let mut held = SortedSet::<FeedTopic>::new();
         loop {
-            let own = tokens.borrow().clone();
-            let caller = own.agent.or(&own.default);
+            let agent_tokens = tokens.borrow().clone();
+            let caller = agent_tokens.agent.or(&agent_tokens.default);
             let wait = Some(Wait {
                 index,
                 max: NAMES_WAIT,
@@ -61,24 +63,25 @@ impl Keeper {
                 ..Read::stale(&caller)
             };
             let names = agent.read(query::services(), read).await;
-            // Without a server it could not get another share, so it keeps its own.
+            // Without a leader, the keeper could not fetch other services, so it keeps its share.
             let may_hold = self.keepers.pass.load().is_some() && agent.contact().known_leader;
-            if let (Ok(names), true) = (names, may_hold) {
+            if may_hold && let Ok(names) = names {
                 index = names.shared().answer().index;
                 let living = self.keepers.living.load_full();
-                let is_own = |name: &&ServiceName| {
+                let is_assigned = |name: &&ServiceName| {
                     holders(name, living.keys().map(String::as_str)).contains(&self.name())
                 };
                 let share = names
                     .keys()
-                    .filter(is_own)
+                    .filter(is_assigned)
                     .map(|name| FeedTopic::Service(name.folded()));
                 let before = std::mem::replace(&mut held, share.collect());
                 self.store.step(|state, moment| {
                     let views = &mut state.copies.views;
                     let now = moment.now;
-                    held.iter()
-                        .for_each(|topic| views.want(now, topic.clone(), &caller));
+                    for topic in held.iter() {
+                        views.want(now, topic.clone(), &caller);
+                    }
                     for topic in before.iter().filter(|topic| !held.contains(*topic)) {
                         views.revoke(Some(topic), &caller);
                     }
@@ -88,7 +91,7 @@ impl Keeper {
         }
     }
 
-    /// The number of services that it would hand out now.
+    /// Counts the services that this keeper could serve to other agents right now.
     pub fn held_count(&self) -> usize {
         let living = self.keepers.living.load_full();
         let own_name = self.name();
@@ -108,13 +111,17 @@ impl Keeper {
             .len()
     }
 
+    /// Accepts connections from other agents, and answers each in a task of its own.
     pub async fn serve(&self, listener: std::net::TcpListener) {
         let listener = listener
             .set_nonblocking(true)
             .and_then(|()| TcpListener::from_std(listener));
         let listener = match listener {
             Ok(listener) => listener,
-            Err(error) => return tracing::error!(%error, "this keeper cannot listen: restart it"),
+            Err(error) => {
+                tracing::error!(%error, "this keeper cannot listen: restart it");
+                return;
+            }
         };
         let mut askers = JoinSet::new();
         loop {
@@ -157,9 +164,8 @@ impl Keeper {
             .hand_out(&service, self.name(), names)
             .cloned();
         let bytes = agent_message::encode(&sealed);
-        stream
-            .write_u32_le(u32::try_from(bytes.len()).map_err(io::Error::other)?)
-            .await?;
+        let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
+        stream.write_u32_le(length).await?;
         stream.write_all(&bytes).await?;
         stream.shutdown().await
     }

@@ -1,8 +1,10 @@
-//! Keepers: client agents that hold services for others, for the time without a server.
+//! Keepers: client agents that store services for other agents to use while no server is reachable.
 //!
-//! Nobody has to trust a keeper. Servers sign each list (`Seal`), and a note for each agent that
-//! may take part. Two agents meet over TLS with certificates of their own, which their notes name.
-//! Invariant: no token goes to a keeper, and no list to an agent without a note.
+//! Nobody has to trust a keeper. Servers sign each list of instances (a `Seal`), and a `Note` for
+//! each agent that may take part. Two agents connect over TLS with self-signed certificates, and
+//! each agent's note contains the hash of its certificate.
+//!
+//! Invariant: no token is sent to a keeper, and no list is sent to an agent without a note.
 
 mod ask;
 mod credentials;
@@ -33,12 +35,13 @@ use crate::keepers::credentials::Pass;
 const FILE: &str = "keepers.bin";
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// A note is renewed this often. So it outlasts the servers by most of its life.
+/// How often an agent renews its signed note. Frequent renewal leaves the note most of its lifetime
+/// when the servers become unreachable.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_TIME: Duration = Duration::from_secs(1);
-/// The same after a refusal.
+/// The pause before the agent asks for a note again after a server has refused one.
 const REFUSED_RETRY_TIME: Duration = Duration::from_secs(30);
-/// In a large pool, members change all the time.
+/// The minimum pause between scans of the gossip pool. In a large pool, members change constantly.
 const POOL_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
@@ -46,10 +49,12 @@ pub struct KeeperConfig {
     pub members: watch::Receiver<Members>,
     pub tokens: watch::Receiver<AgentTokens>,
     pub data_dir: Option<PathBuf>,
-    /// Only a keeper has one.
+    /// The socket on which a keeper serves other agents; `None` if this agent is not a keeper.
     pub listener: Option<TcpListener>,
 }
 
+/// Tracks the keepers of the pool, keeps this agent's note valid, and, if this agent is a keeper,
+/// stores and serves its share of the services.
 pub(super) async fn run(
     agent: &dyn Cluster,
     store: &Arc<CopyStore>,
@@ -92,17 +97,19 @@ pub(super) async fn run(
     tokio::join!(follow, renew, keep);
 }
 
+/// Keeps the list of living keepers current, and saves it for the next start of the agent.
 async fn follow_pool(
     keepers: &Keepers,
-    Dialer {
-        own_cluster,
-        greeting,
-        ..
-    }: &Dialer,
+    dialer: &Dialer,
     mut members: watch::Receiver<Members>,
     has_keepers: &watch::Sender<bool>,
     data_dir: Option<PathBuf>,
 ) {
+    let Dialer {
+        own_cluster,
+        greeting,
+        ..
+    } = dialer;
     let file = data_dir.map(|dir| dir.join(FILE));
     let saved = file
         .as_ref()
@@ -110,20 +117,30 @@ async fn follow_pool(
     keepers
         .remembered
         .store(Arc::new(saved.unwrap_or_default()));
+
     loop {
         let cluster = own_cluster.borrow().id().map(|cluster| cluster.id);
         let living = agents::keepers(&members.borrow_and_update(), &greeting.datacenter, cluster);
-        has_keepers.send_if_modified(|has| !living.is_empty() && !std::mem::replace(has, true));
+        if !living.is_empty() {
+            has_keepers.send_if_modified(|has_keepers| {
+                let is_first_keeper = !*has_keepers;
+                *has_keepers = true;
+                is_first_keeper
+            });
+        }
         let living = Arc::new(living);
         keepers.living.store(living.clone());
+
         let has_server = !own_cluster.borrow().servers.is_empty();
-        if has_server
-            && !living.is_empty()
-            && keepers.remembered.swap(living.clone()) != living
-            && let Some(file) = file.clone()
-        {
-            let _ = spawn_blocking(move || cache_file::write(&file, &*living)).await;
+        if has_server && !living.is_empty() {
+            let previous = keepers.remembered.swap(living.clone());
+            if previous != living
+                && let Some(file) = file.clone()
+            {
+                let _ = spawn_blocking(move || cache_file::write(&file, &*living)).await;
+            }
         }
+
         sleep(POOL_PAUSE).await;
         if members.changed().await.is_err() {
             return;
@@ -131,7 +148,7 @@ async fn follow_pool(
     }
 }
 
-/// Keeps the note of this agent valid, once the pool has a keeper.
+/// Waits until the pool has a keeper, and from then on keeps this agent's signed note valid.
 async fn renew(
     agent: &dyn Cluster,
     store: &Arc<CopyStore>,
@@ -141,24 +158,28 @@ async fn renew(
     data_dir: Option<PathBuf>,
 ) {
     let mut is_reported = false;
-    // The sender outlives this.
+    // The wait cannot fail, because `run` holds the sender for longer than this function runs.
     let _ = has_keepers.wait_for(|has| *has).await.map(drop);
     loop {
-        let own = tokens.borrow_and_update().clone();
+        let agent_tokens = tokens.borrow_and_update().clone();
+        let caller = agent_tokens.agent.or(&agent_tokens.default);
         let began = Instant::now();
-        let pause = match Pass::request(agent, own.agent.or(&own.default), data_dir.clone()).await {
+        let pause = match Pass::request(agent, caller, data_dir.clone()).await {
             Ok(pass) => {
                 keepers.pass.store(Some(Arc::new(pass)));
-                own_rights::renew(store, &own, data_dir.as_deref()).await;
+                own_rights::renew(store, &agent_tokens, data_dir.as_deref()).await;
                 is_reported = false;
                 RENEWAL_INTERVAL
             }
             Err(error @ (ClusterError::Denied(_) | ClusterError::UnknownRequest)) => {
                 if matches!(error, ClusterError::Denied(_)) {
                     keepers.pass.store(None);
-                    data_dir.as_deref().into_iter().for_each(Pass::remove);
+                    if let Some(data_dir) = &data_dir {
+                        Pass::remove(data_dir);
+                    }
                 }
-                if !std::mem::replace(&mut is_reported, true) {
+                if !is_reported {
+                    is_reported = true;
                     tracing::info!(
                         %error,
                         "this agent cannot be or ask a keeper: acl.tokens.agent must read all \

@@ -1,5 +1,6 @@
-//! Saves the rules of the agent's tokens for DNS and for requests without a token. Without a
-//! server only known permissions count, so a restart must not forget them. The file has no secret.
+//! Saves the ACL rules of the agent's DNS token and default token. While no server is reachable,
+//! the agent can only use permissions that it already knows, so they must survive a restart. The
+//! file contains hashes of the tokens, and no secrets.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,24 +21,26 @@ const FILE: &str = "keeper-rights.bin";
 /// The hashes of the tokens in ascending order, each once, with their rules.
 type SavedRules = Vec<(Vec<u8>, TokenRules)>;
 
+/// Resolves the permissions of the DNS token and the default token, and saves their rules.
 pub(super) async fn renew(store: &Arc<CopyStore>, tokens: &AgentTokens, data_dir: Option<&Path>) {
     let mut by_hash = SortedMap::new();
     for (hash, caller) in callers(tokens) {
         let _ = store.rights(&caller, Consistency::Stale).await;
-        let confirmed = store.step(|it, moment| it.copies.rights.last(moment, &caller));
+        let confirmed = store.step(|state, moment| state.copies.rights.last(moment, &caller));
         if let Some(rules) = confirmed.and_then(|rights| Some(rights.rules()?.clone())) {
             by_hash.insert(hash, rules);
         }
     }
     let all: SavedRules = by_hash.into_iter().collect();
-    if let Some(file) = data_dir
-        .filter(|_| store.resolver.settings.is_enabled)
-        .map(|dir| dir.join(FILE))
+    if store.resolver.settings.is_enabled
+        && let Some(data_dir) = data_dir
     {
+        let file = data_dir.join(FILE);
         let _ = spawn_blocking(move || cache_file::write(&file, &all)).await;
     }
 }
 
+/// Restores the saved rules of the tokens that the agent still uses.
 pub(super) fn load(store: &CopyStore, tokens: &AgentTokens, data_dir: &Path) {
     let all: SavedRules =
         cache_file::read(&data_dir.join(FILE), FILE_BYTES_MAX).unwrap_or_default();
@@ -49,11 +52,11 @@ pub(super) fn load(store: &CopyStore, tokens: &AgentTokens, data_dir: &Path) {
     }
 }
 
+/// Returns the DNS token and the default token, each with its SHA-256 hash.
 fn callers(tokens: &AgentTokens) -> [(Vec<u8>, Caller); 2] {
-    [tokens.dns.or(&tokens.default), tokens.default.clone()].map(|it| {
-        (
-            digest(&SHA256, it.expose().as_bytes()).as_ref().to_vec(),
-            it,
-        )
+    let callers = [tokens.dns.or(&tokens.default), tokens.default.clone()];
+    callers.map(|caller| {
+        let hash = digest(&SHA256, caller.expose().as_bytes());
+        (hash.as_ref().to_vec(), caller)
     })
 }

@@ -10,7 +10,7 @@ use tribune_rpc::agent_message::Reply;
 use tribune_state::codec::decode_answer;
 use tribune_state::{Outcome, Refusal};
 
-/// A longer answer is decoded on a thread for blocking work.
+/// An answer above this size is decoded on a thread for blocking work.
 const LONG_ANSWER_BYTES: usize = 256 << 10;
 
 pub type ReadResult = Result<Arc<SharedAnswer>, ClusterError>;
@@ -20,7 +20,7 @@ pub type ReadResult = Result<Arc<SharedAnswer>, ClusterError>;
 pub enum ReceivedAnswer {
     /// The answer to a read.
     Rows(Arc<ReceivedRows>),
-    /// Another answer.
+    /// The answer to any request other than a read, or an error.
     Reply(Arc<Reply>),
 }
 
@@ -30,8 +30,8 @@ impl ReceivedAnswer {
         matches!(self, ReceivedAnswer::Reply(reply) if matches!(**reply, Reply::Failed(_)))
     }
 
-    /// True if a write belongs to another datacenter.
-    pub fn names_owner(&self) -> bool {
+    /// True if the server refused a write because another datacenter owns the data.
+    pub fn is_owned_elsewhere(&self) -> bool {
         let ReceivedAnswer::Reply(reply) = self else {
             return false;
         };
@@ -41,20 +41,23 @@ impl ReceivedAnswer {
         )
     }
 
-    /// The same, or the error of the request. If another server may have carried out the request
-    /// too, an error does not say whether it was applied. Nor may a write be sent on to the owner
-    /// that a refusal names: the first datacenter can be the primary when the other copy arrives.
+    /// Turns a failure reply into an `Err`.
+    ///
+    /// `is_uncertain` means that the request was also sent to another server, which may have
+    /// applied it. A failure then becomes `LeadershipLost`, whose outcome is unknown. So does a
+    /// refusal that points to another datacenter: the write must not be forwarded there, because
+    /// this datacenter may have become the primary by the time the other copy arrives.
     pub fn into_result(self, is_uncertain: bool) -> Result<ReceivedAnswer, ClusterError> {
-        match &self {
-            ReceivedAnswer::Reply(reply) => match &**reply {
-                _ if is_uncertain && (self.is_failure() || self.names_owner()) => {
-                    Err(ClusterError::LeadershipLost)
-                }
-                Reply::Failed(error) => Err(error.clone()),
-                _ => Ok(self),
-            },
-            _ => Ok(self),
+        let is_rejected = self.is_failure() || self.is_owned_elsewhere();
+        if is_uncertain && is_rejected {
+            return Err(ClusterError::LeadershipLost);
         }
+        if let ReceivedAnswer::Reply(reply) = &self
+            && let Reply::Failed(error) = &**reply
+        {
+            return Err(error.clone());
+        }
+        Ok(self)
     }
 }
 
@@ -62,7 +65,7 @@ impl ReceivedAnswer {
 #[derive(Debug)]
 pub struct ReceivedRows {
     pub bytes: Bytes,
-    /// The contact of the server with the leader.
+    /// The answering server's contact with the leader.
     pub contact: Contact,
     answer: OnceLock<Option<Arc<SharedAnswer>>>,
 }
@@ -76,7 +79,7 @@ impl ReceivedRows {
         }
     }
 
-    /// Fails if the server runs another version.
+    /// Decodes the rows. Fails if the server runs a version whose answer this agent cannot read.
     pub async fn decode(self: &Arc<Self>) -> ReadResult {
         if self.bytes.len() <= LONG_ANSWER_BYTES {
             return self.answer();

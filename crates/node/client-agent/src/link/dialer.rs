@@ -23,12 +23,13 @@ use uuid::Uuid;
 
 use super::lock;
 
-/// The time in which a server must accept a connection and answer the introduction. Usually, the
-/// core gives up earlier.
+/// The time in which a server must accept a connection and answer the greeting. `ServerRequests`
+/// usually gives up on a connection earlier.
 pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The time for a server of this datacenter that is to pass a connection on, and between tries.
+/// The time limit for connecting to a local server that relays a connection to another datacenter.
 const HOME_TIME_MAX: Duration = Duration::from_secs(1);
+/// The pause between attempts to connect to a local server as a relay.
 const HOME_RETRY_TIME: Duration = Duration::from_millis(100);
 const NO_WAY_OUT: &str = "no server of this agent's own datacenter answers, and only they reach it";
 
@@ -43,78 +44,88 @@ pub enum NoCertificate {
     Other(String),
 }
 
-/// The start of a server's refusal that ends once a new cluster is set up.
+/// The prefix of the error that a server sends while a new cluster is still being set up.
 pub const CLUSTER_NOT_READY: &str = "the cluster is not ready yet";
 
 impl NoCertificate {
     pub fn is_cluster_not_ready(&self) -> bool {
-        matches!(self, Self::Refused(_, why) if why.starts_with(CLUSTER_NOT_READY))
+        matches!(self, Self::Refused(_, reason) if reason.starts_with(CLUSTER_NOT_READY))
     }
 
     /// The reason without the server's address.
     pub fn reason(&self) -> &str {
-        let (Self::Refused(_, why) | Self::Unusable(_, why) | Self::Other(why)) = self;
-        why
+        let (Self::Refused(_, reason) | Self::Unusable(_, reason) | Self::Other(reason)) = self;
+        reason
     }
 }
 
+/// Opens connections to servers, and remembers why the last attempt was refused.
 pub struct Dialer {
     pub access: Arc<PortAccess>,
     pub greeting: Greeting,
     /// The cluster of this agent, and its servers.
     pub own_cluster: watch::Receiver<OwnCluster>,
-    /// Why a server does not accept this agent.
+    /// Why this agent could not use a server, for error messages. Cleared once a server accepts it.
     pub refusal: Mutex<Option<String>>,
     /// The last server that had the data of another cluster.
     pub foreign_server: watch::Sender<Option<SocketAddr>>,
-    /// None for the agent's own datacenter.
+    /// Set if the servers are in another datacenter, and `None` for the agent's own datacenter.
     pub remote: Option<Remote>,
 }
 
 /// How an agent uses another datacenter.
 pub struct Remote {
-    /// On a client agent: its own datacenter, whose current server passes the connection on.
+    /// A client agent's own cluster, whose current server relays the connection. `None` on a
+    /// server, which connects to the other datacenter directly.
     pub through: Option<Arc<dyn Cluster>>,
-    /// Ends all waiting queries.
+    /// Cancelled when the agent is about to stop, to end all blocking queries.
     pub ending: CancellationToken,
 }
 
 impl Dialer {
+    /// Connects to a server, greets it, and checks that it belongs to this agent's cluster.
     pub async fn open(&self, address: SocketAddr) -> io::Result<OpenConnection> {
         if let Some(remote) = &self.remote {
-            return Box::pin(self.open_remote(remote, address))
-                .await
-                .inspect_err(|why| {
-                    *lock(&self.refusal) = Some(format!("cannot use the server {address}: {why}"));
-                });
+            let opened = Box::pin(self.open_remote(remote, address)).await;
+            if let Err(error) = &opened {
+                self.record_refusal(format!("cannot use the server {address}: {error}"));
+            }
+            return opened;
         }
-        let mut open = self
-            .access
-            .dial(address, CLIENT_AGENTS)
-            .await
-            .inspect_err(|why| {
-                if why.kind() == ErrorKind::PermissionDenied {
-                    *lock(&self.refusal) = Some(format!("cannot use the server {address}: {why}"));
+
+        let mut open = match self.access.dial(address, CLIENT_AGENTS).await {
+            Ok(open) => open,
+            Err(error) => {
+                if error.kind() == ErrorKind::PermissionDenied {
+                    self.record_refusal(format!("cannot use the server {address}: {error}"));
                 }
-            })?;
-        if let Some(why) = greet(&mut open.stream, &self.greeting, None).await? {
-            tracing::error!(%address, "the server refuses this agent: {why}");
-            *lock(&self.refusal) = Some(format!("the server {address} refuses this agent: {why}"));
-            return Err(io::Error::other(why));
+                return Err(error);
+            }
+        };
+        if let Some(reason) = greet(&mut open.stream, &self.greeting, None).await? {
+            tracing::error!(%address, "the server refuses this agent: {reason}");
+            self.record_refusal(format!("the server {address} refuses this agent: {reason}"));
+            return Err(io::Error::other(reason));
         }
-        // A server that lost its data keeps its address and name, so the pool may not know yet.
+
+        // Ask the server itself for its cluster. A server that has lost its data keeps its address
+        // and name, so the gossip pool may still list it for the old cluster.
         let knows_cluster = self.own_cluster.borrow().id().is_some();
         if knows_cluster
             && let Some(cluster) = cluster_of(&mut open.stream).await?
             && !self.own_cluster.borrow().may_use(cluster)
         {
-            let why =
+            let reason =
                 format!("the server {address} does not have the data of this agent's cluster");
-            *lock(&self.refusal) = Some(why.clone());
+            self.record_refusal(reason.clone());
             self.foreign_server.send_replace(Some(address));
-            return Err(io::Error::other(why));
+            return Err(io::Error::other(reason));
         }
         Ok(open)
+    }
+
+    fn record_refusal(&self, reason: String) {
+        *lock(&self.refusal) = Some(reason);
     }
 
     async fn open_remote(
@@ -130,11 +141,14 @@ impl Dialer {
                 Hop::FromServer,
             ),
         };
-        let refusal = greet(&mut open.stream, &self.greeting, Some(hop)).await?;
-        refusal.map_or(Ok(open), |why| Err(io::Error::other(why)))
+        match greet(&mut open.stream, &self.greeting, Some(hop)).await? {
+            Some(refusal) => Err(io::Error::other(refusal)),
+            None => Ok(open),
+        }
     }
 
-    /// Tries until the caller gives up: the agent may be moving to another one of its servers.
+    /// Connects to the local server that this agent currently uses. Retries until the caller gives
+    /// up, because the agent may be switching to another server.
     async fn dial_current_server(&self, home: &dyn Cluster) -> OpenConnection {
         loop {
             if let Some(server) = home.current_server()
@@ -143,7 +157,7 @@ impl Dialer {
             {
                 return open;
             }
-            *lock(&self.refusal) = Some(NO_WAY_OUT.to_owned());
+            self.record_refusal(NO_WAY_OUT.to_owned());
             sleep(HOME_RETRY_TIME).await;
         }
     }
@@ -153,31 +167,32 @@ impl Dialer {
         request: &CertificateRequest,
     ) -> Result<String, NoCertificate> {
         let mut cluster = self.own_cluster.clone();
-        let known = cluster
+        let mut servers: Vec<SocketAddr> = cluster
             .wait_for(|cluster| !cluster.servers.is_empty())
-            .await;
-        let mut servers = Vec::from_iter(
-            known
-                .map_err(|why| NoCertificate::Other(why.to_string()))?
-                .servers
-                .clone(),
-        );
+            .await
+            .map_err(|error| NoCertificate::Other(error.to_string()))?
+            .servers
+            .iter()
+            .copied()
+            .collect();
+        // Shuffle the servers, so that agents do not all ask the same one first.
         servers.order_by_cached_key(|_| tribune_base::entropy::random_u64());
+
         let mut refusal = None;
         let mut failure = NoCertificate::Other(String::new());
         for address in servers {
             match self.ask_for_certificate(address, request).await {
                 Ok(Ok(certificate)) => return Ok(certificate),
-                Ok(Err(why)) => refusal = Some(NoCertificate::Refused(address, why)),
+                Ok(Err(reason)) => refusal = Some(NoCertificate::Refused(address, reason)),
                 Err(error) => failure = NoCertificate::Unusable(address, error.to_string()),
             }
         }
-        let why = refusal.unwrap_or(failure);
-        *lock(&self.refusal) = Some(format!("this agent cannot get a certificate: {why}"));
-        Err(why)
+        let error = refusal.unwrap_or(failure);
+        self.record_refusal(format!("this agent cannot get a certificate: {error}"));
+        Err(error)
     }
 
-    /// The inner error is the server's reason.
+    /// Asks one server for a certificate. The inner error is the server's reason for refusing.
     async fn ask_for_certificate(
         &self,
         address: SocketAddr,
@@ -192,7 +207,7 @@ impl Dialer {
     }
 }
 
-/// Asks a server to which cluster its data belongs. None if it does not say it.
+/// Asks a server which cluster its data belongs to. Returns `None` if the server does not say.
 async fn cluster_of(stream: &mut Stream) -> io::Result<Option<Uuid>> {
     let system = query::system();
     let query = encode_query(&system.query, &Caller::Anonymous);

@@ -1,7 +1,8 @@
 //! The link of a client agent to its servers. It knows nothing of the agent's copies.
 //!
 //! [`ServerRequests`] decides which server gets a request, when it is sent again, and which
-//! requests share one. This carries that out.
+//! requests share one. This module carries out those decisions.
+//!
 //! Invariant: the state is never locked while a request waits.
 
 mod answer;
@@ -44,17 +45,18 @@ use self::dialer::CONNECT_TIME_MAX;
 pub use self::dialer::{CLUSTER_NOT_READY, Dialer, NoCertificate, Remote};
 use self::traffic::{Connection, LastContact, Receipt, Recipient, Traffic};
 
+/// Sends the requests of a client agent to its servers, and owns the connections to them.
 pub struct ServerLink {
     clock: Clock,
     pub dialer: Dialer,
-    /// Runs the connections, also those that a thread of another runtime needs.
+    /// The runtime for all connections, even if a thread of another runtime caused them to open.
     pub runtime: Handle,
     state: Mutex<Traffic>,
-    /// Wakes the timer's task if something is due earlier.
+    /// Wakes the `run` loop when a deadline comes up that is earlier than the one it sleeps for.
     is_due_earlier: Notify,
-    /// Notified when a server is reachable after a time without any.
+    /// Notified when a server is reachable again after a period in which none was.
     pub server_returned: Notify,
-    /// True once a server was reachable.
+    /// True once this link has connected to any server.
     pub has_found_server: watch::Sender<bool>,
     metrics: ClientMetrics,
 }
@@ -83,7 +85,7 @@ impl ServerLink {
         }
     }
 
-    /// Passes the time and the addresses of the servers to the requests.
+    /// Drives `ServerRequests`: fires its timers, and tells it when the list of servers changes.
     pub async fn run(self: &Arc<Self>) {
         let mut servers = self.dialer.own_cluster.clone();
         let mut has_list = true;
@@ -96,17 +98,20 @@ impl ServerLink {
                     has_list = changed.is_ok();
                     let own_cluster = servers.borrow_and_update().clone();
                     let id = own_cluster.id().map(|cluster| cluster.id);
-                    if std::mem::replace(&mut cluster, id) != id {
-                        // The indexes of another cluster mean nothing here.
+                    if cluster != id {
+                        cluster = id;
+                        // Log positions from the previous cluster mean nothing in the new one.
                         let contact = &mut self.state().contact;
-                        (contact.seen_at, contact.shown_at) = (0, 0);
+                        contact.seen_at = 0;
+                        contact.shown_at = 0;
                     }
-                    let (list, foreign) = (own_cluster.servers, own_cluster.foreign_addresses);
-                    self.step(|it, now| it.requests.set_servers(now, list, &foreign));
+                    let addresses = own_cluster.servers;
+                    let foreign = own_cluster.foreign_addresses;
+                    self.step(|state, now| state.requests.set_servers(now, addresses, &foreign));
                 }
                 () = self.is_due_earlier.notified() => {}
                 () = sleep(deadline.unwrap_or_default()), if deadline.is_some() => {
-                    self.step(|it, now| it.requests.tick(now));
+                    self.step(|state, now| state.requests.tick(now));
                 }
             }
         }
@@ -116,14 +121,14 @@ impl ServerLink {
         lock(&self.state)
     }
 
-    /// The time until the next tick, for which the timer's task sleeps now.
+    /// Returns how long the `run` loop should sleep, and records when it will wake up.
     fn next_deadline(&self) -> Option<Duration> {
         let mut state = self.state();
         state.wakes_at = state.requests.next_deadline();
         state.wakes_at.map(|at| at.saturating_sub(self.clock.now()))
     }
 
-    /// Changes the requests, and carries out what follows.
+    /// Runs `change` on the locked state, and then carries out the resulting effects.
     fn step<T>(self: &Arc<Self>, change: impl FnOnce(&mut Traffic, Duration) -> T) -> T {
         let mut state = self.state();
         let result = change(&mut state, self.clock.now());
@@ -180,8 +185,11 @@ impl ServerLink {
     ) -> Result<ReceivedAnswer, ClusterError> {
         self.metrics.rpc.incr();
         let (caller, answer) = oneshot::channel();
-        let ticket =
-            self.step(|it, now| it.requests.begin(now, kind, work, Recipient::Once(caller)));
+        let ticket = self.step(|state, now| {
+            state
+                .requests
+                .begin(now, kind, work, Recipient::Once(caller))
+        });
         let _active = ActiveRequest { link: self, ticket };
         let answer = answer.await.unwrap_or(Err(ClusterError::Stopping));
         if answer.is_err() {
@@ -190,7 +198,7 @@ impl ServerLink {
         answer
     }
 
-    /// Sends work that has many answers. They end with the connection.
+    /// Sends a request that has a stream of answers. The stream ends when the connection closes.
     pub fn stream<'a>(
         self: &'a Arc<Self>,
         work: &AgentWork,
@@ -198,23 +206,26 @@ impl ServerLink {
         let (sender, answers) = mpsc::channel(STREAM_ANSWERS_MAX);
         let work = agent_message::encode(work).into();
         let caller = Recipient::Stream(sender);
-        let ticket = self.step(|it, now| it.requests.begin(now, RequestKind::Stream, work, caller));
+        let ticket =
+            self.step(|state, now| state.requests.begin(now, RequestKind::Stream, work, caller));
         (answers, ActiveRequest { link: self, ticket })
     }
 
-    /// A program gets an answer of a server: no later one may be older.
+    /// Records that a server's answer is being returned to a client, so that no later answer from a
+    /// local view is older.
     pub fn note_shown(&self) {
         let contact = &mut self.state().contact;
         contact.shown_at = contact.seen_at;
     }
 
-    /// The same for a view. One of an earlier process may be of another cluster.
+    /// Records that a client is getting an answer from a local view at log position `at`. The
+    /// position is capped, because a view saved by an earlier process may be from another cluster.
     pub fn note_shown_at(&self, at: u64) {
         let contact = &mut self.state().contact;
         contact.shown_at = contact.shown_at.max(at.min(contact.seen_at));
     }
 
-    /// The contact with the leader, as the last server has said it.
+    /// Returns the contact with the leader, as the last message from a server reported it.
     pub fn contact(&self) -> Contact {
         let state = self.state();
         let LastContact {
@@ -236,6 +247,7 @@ impl ServerLink {
         }
     }
 
+    /// Refuses a request if too many bytes of requests are already waiting for its priority.
     pub fn admit(&self, priority: Priority, bytes: usize) -> Result<(), ClusterError> {
         let waiting = self.state().requests.bytes();
         let has_room = priority.has_room(waiting + bytes, REQUESTS_BYTES_MAX);
@@ -246,23 +258,24 @@ impl ServerLink {
         }
     }
 
-    /// Counts a request against the limit of the configuration, unless it has none.
+    /// Counts a request against the configured rate limit, unless `has_limit` is false.
     pub fn check_rate(&self, has_limit: bool) -> Result<(), ClusterError> {
         let now = self.clock.now();
-        if !has_limit
-            || self
-                .state()
-                .rate
-                .as_mut()
-                .is_none_or(|limit| limit.allows(now))
-        {
+        if !has_limit {
+            return Ok(());
+        }
+        let is_allowed = match &mut self.state().rate {
+            Some(limit) => limit.allows(now),
+            None => true,
+        };
+        if is_allowed {
             return Ok(());
         }
         self.metrics.rpc_exceeded.incr();
         Err(ClusterError::RateLimited)
     }
 
-    /// The time and the state of the servers, for a decision about a copy.
+    /// Returns the current time and connection state, which decide whether a local copy is usable.
     pub fn moment(&self) -> Moment {
         let state = self.state();
         let contact = state.contact;
@@ -282,7 +295,8 @@ impl ServerLink {
         }
     }
 
-    /// A server of an earlier version cannot read a token, and needs none.
+    /// Runs `request` with the caller's token. Retries without the token if the server has an
+    /// earlier version, which cannot read tokens and needs none.
     pub async fn with_token<T, F: Future<Output = Result<T, ClusterError>>>(
         self: &Arc<Self>,
         caller: &Caller,
@@ -291,14 +305,14 @@ impl ServerLink {
         match request(caller.clone()).await {
             Err(ClusterError::UnknownRequest) if !caller.is_anonymous() => {
                 let rules = self.request_rules(caller, Consistency::Stale).await;
-                let has_tokens = !matches!(rules, Err(ClusterError::UnknownRequest));
-                // The agent may have moved to an upgraded server meanwhile.
-                request(if has_tokens {
+                let supports_tokens = !matches!(rules, Err(ClusterError::UnknownRequest));
+                // The agent may have moved to an upgraded server meanwhile, which needs the token.
+                let caller = if supports_tokens {
                     caller.clone()
                 } else {
                     Caller::Anonymous
-                })
-                .await
+                };
+                request(caller).await
             }
             result => result,
         }
@@ -329,20 +343,22 @@ impl ServerLink {
         })
     }
 
-    /// Returns once the status is current. A server answers that question before later ones.
+    /// Asks the server for the cluster's status, and returns once it has arrived. A server answers
+    /// a status request before later requests, so the answer to a following read proves that.
     pub async fn refresh_status(self: &Arc<Self>) -> Result<(), ClusterError> {
         let read = || self.request_own(&Query::System, &Caller::Anonymous, Consistency::Stale);
         if !self.state().requests.is_connected() {
             read().await?;
         }
-        self.step(|it, now| {
-            it.requests.refresh_status(now);
-            it.requests.tick(now);
+        self.step(|state, now| {
+            state.requests.refresh_status(now);
+            state.requests.tick(now);
         });
         read().await.map(drop)
     }
 
-    /// A read for the agent itself, which ends at once without a server and is not remembered.
+    /// Reads on behalf of the agent itself. The read fails immediately if no server is reachable,
+    /// and its answer is not cached.
     pub async fn request_own(
         self: &Arc<Self>,
         query: &Query,
@@ -370,16 +386,16 @@ impl ServerLink {
         source: Source,
         read: AgentRead,
     ) -> Result<Arc<ReceivedRows>, ClusterError> {
-        let request = async |work| match self
-            .request(kind, agent_message::encode(&work).into())
-            .await?
-        {
-            ReceivedAnswer::Rows(rows) => Ok(rows),
-            _ => Err(ClusterError::UnknownRequest),
+        let request = async |work| {
+            let work = agent_message::encode(&work).into();
+            match self.request(kind, work).await? {
+                ReceivedAnswer::Rows(rows) => Ok(rows),
+                _ => Err(ClusterError::UnknownRequest),
+            }
         };
         if source == Source::Agent {
             match request(AgentWork::OwnRead(read.clone())).await {
-                // The server has an earlier version.
+                // A server of an earlier version does not know `OwnRead`, so send a plain read.
                 Err(ClusterError::UnknownRequest) => {}
                 result => return result,
             }
@@ -426,23 +442,26 @@ impl ServerLink {
             match self.step(|state, now| state.receive(now, id, content))? {
                 Receipt::Handled => {}
                 Receipt::Status => *lock(&self.dialer.refusal) = None,
-                Receipt::Answer(all, result) => {
-                    all.into_iter().for_each(|it| it.finish(result.clone()))
+                Receipt::Answer(recipients, result) => {
+                    for recipient in recipients {
+                        recipient.finish(result.clone());
+                    }
                 }
             }
         }
         Ok(())
     }
 
-    /// The datacenter of the servers, if it is another one.
+    /// Returns the name of the servers' datacenter, unless that is this agent's own datacenter.
     fn remote_name(&self) -> Option<&str> {
-        self.dialer
-            .remote
-            .as_ref()
-            .map(|_| self.dialer.greeting.datacenter.as_str())
+        if self.dialer.remote.is_some() {
+            Some(&self.dialer.greeting.datacenter)
+        } else {
+            None
+        }
     }
 
-    /// A connection is open.
+    /// Handles a connection that has just been opened.
     fn connected(self: &Arc<Self>, id: ConnectionId, address: SocketAddr, has_tls: bool) {
         let datacenter = self.remote_name();
         let tls = has_tls.then_some(true);
@@ -451,25 +470,28 @@ impl ServerLink {
         let was_lost = std::mem::take(&mut self.state().is_loss_reported);
         self.state()
             .send_work(id, u64::MAX, &AgentWork::KnowsTokens);
-        self.step(|it, now| it.requests.connected(now, id));
+        self.step(|state, now| state.requests.connected(now, id));
         self.has_found_server.send_replace(true);
         if was_lost {
             self.server_returned.notify_one();
         }
     }
 
-    /// A connection has ended, or could not be opened.
+    /// Handles a connection that has closed, or could not be opened.
     fn ended(self: &Arc<Self>, id: ConnectionId, address: SocketAddr, error: &io::Error) {
-        let is_unreachable = {
+        let is_new_outage = {
             let mut state = self.state();
             state.requests.closed(self.clock.now(), id);
             self.carry_out(&mut state);
-            // Drop the connection last: that ends the task which runs this.
-            let is_unreachable = state.requests.is_unreachable();
+            let is_new_outage = state.requests.is_unreachable() && !state.is_loss_reported;
+            if is_new_outage {
+                state.is_loss_reported = true;
+            }
+            // Drop the connection last, because that aborts the task that runs this function.
             let _ = state.connections.remove(&id);
-            is_unreachable && !std::mem::replace(&mut state.is_loss_reported, is_unreachable)
+            is_new_outage
         };
-        if is_unreachable {
+        if is_new_outage {
             tracing::warn!(
                 %address, datacenter = self.remote_name(), %error,
                 "no server is reachable: the agent tries all of them until one answers"
@@ -480,6 +502,8 @@ impl ServerLink {
     }
 }
 
+/// The counters of a client agent's requests, under Consul's names.
+///
 /// Source: Consul 2.1 documentation, "Agent telemetry reference".
 struct ClientMetrics {
     rpc: Counter,
@@ -495,7 +519,7 @@ pub struct ActiveRequest<'a> {
 
 impl Drop for ActiveRequest<'_> {
     fn drop(&mut self) {
-        self.link.step(|it, _| it.requests.leave(self.ticket));
+        self.link.step(|state, _| state.requests.leave(self.ticket));
     }
 }
 
@@ -514,15 +538,16 @@ async fn send(
     Ok(())
 }
 
-/// The state of a client agent is consistent even after a panic.
+/// Locks a mutex and ignores poisoning: a client agent's state stays consistent after a panic.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The maximum bytes of the requests that have no answer. Requests of a low priority are refused
-/// earlier.
+/// The maximum total size of all unanswered requests. Requests with a low priority are refused
+/// before this limit is reached.
 const REQUESTS_BYTES_MAX: usize = 64 << 20;
-/// The most answers of a stream that wait for its task, which seldom waits for anything else.
+/// The most answers that are queued for one stream. The task that reads them rarely waits for
+/// anything else, so a short queue is enough.
 const STREAM_ANSWERS_MAX: usize = 32;
-/// The bytes after which short requests are sent together.
+/// Queued requests are combined into one socket write until they reach this size.
 const WRITE_BYTES: usize = 64 << 10;

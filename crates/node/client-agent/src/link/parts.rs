@@ -1,6 +1,6 @@
-//! The parts of a long answer, and the memory that all such answers share until they are used.
+//! Collects the parts of a long answer, and limits the memory that all huge answers use together.
 //!
-//! Invariant: an answer that is alone always has room, and so has one that is not huge.
+//! Invariant: an answer always fits if it is the only huge one, or is no longer than `FREE_BYTES`.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,13 +8,16 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 
-/// The bytes of an answer that count for nothing. Servers send one long answer after the other.
+/// This many bytes of each answer do not count against the memory budget. That is safe, because a
+/// server sends its long answers one after the other.
 const FREE_BYTES: usize = 8 << 20;
 
-/// Decoding takes as much again, and the responses that are made of the rows twice as much.
-static OF_PROCESS: LazyLock<Arc<HugeAnswers>> =
+/// The process-wide budget for huge answers is a sixteenth of the available memory. Decoding an
+/// answer takes as much again, and the responses built from its rows take twice as much.
+static PROCESS_BUDGET: LazyLock<Arc<HugeAnswers>> =
     LazyLock::new(|| HugeAnswers::new(tribune_os::machine::allowance::bytes() / 16));
 
+/// A memory budget for the bytes by which answers exceed `FREE_BYTES`.
 struct HugeAnswers {
     bytes_max: usize,
     used_bytes: AtomicUsize,
@@ -29,17 +32,18 @@ impl HugeAnswers {
     }
 }
 
-/// They count until they are dropped, also as the [`Bytes`] of the whole answer.
+/// The received parts of one answer. They count against the budget until they are dropped, even
+/// after they have been turned into the [`Bytes`] of the complete answer.
 pub struct Parts {
     bytes: Vec<u8>,
-    all: Arc<HugeAnswers>,
+    budget: Arc<HugeAnswers>,
 }
 
 impl Default for Parts {
     fn default() -> Parts {
         Parts {
             bytes: Vec::new(),
-            all: OF_PROCESS.clone(),
+            budget: PROCESS_BUDGET.clone(),
         }
     }
 }
@@ -48,16 +52,17 @@ impl Parts {
     pub fn add(&mut self, part: &[u8]) {
         let before = self.counted_bytes();
         self.bytes.extend_from_slice(part);
-        self.all
+        self.budget
             .used_bytes
             .fetch_add(self.counted_bytes() - before, Relaxed);
     }
 
     /// False if other huge answers have left too little memory for this one.
     pub fn has_room(&self) -> bool {
-        let own = self.counted_bytes();
-        let used = self.all.used_bytes.load(Relaxed);
-        own == 0 || own == used || used <= self.all.bytes_max
+        let own_bytes = self.counted_bytes();
+        let used_bytes = self.budget.used_bytes.load(Relaxed);
+        let is_only_huge_answer = own_bytes == used_bytes;
+        own_bytes == 0 || is_only_huge_answer || used_bytes <= self.budget.bytes_max
     }
 
     pub fn complete(mut self, last: &[u8]) -> Bytes {
@@ -79,7 +84,9 @@ impl AsRef<[u8]> for Parts {
 
 impl Drop for Parts {
     fn drop(&mut self) {
-        self.all.used_bytes.fetch_sub(self.counted_bytes(), Relaxed);
+        self.budget
+            .used_bytes
+            .fetch_sub(self.counted_bytes(), Relaxed);
     }
 }
 
@@ -93,7 +100,7 @@ mod tests {
         let received = |bytes| {
             let mut parts = Parts {
                 bytes: Vec::new(),
-                all: all.clone(),
+                budget: all.clone(),
             };
             parts.add(&vec![0; FREE_BYTES + bytes]);
             parts

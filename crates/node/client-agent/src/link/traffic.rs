@@ -23,19 +23,21 @@ use super::parts::Parts;
 /// The maximum bytes of the incomplete answers of a connection.
 const PARTS_BYTES_MAX: usize = 4 * ANSWER_BYTES_MAX;
 
+/// The mutable state of the link to the servers: its requests, its connections, and the latest news
+/// from a server.
 pub struct Traffic {
     pub requests: ServerRequests<Recipient>,
     pub connections: SortedMap<ConnectionId, Connection>,
-    /// When the timer's task wakes.
+    /// When the link's timer loop will next wake up.
     pub wakes_at: Option<Duration>,
     pub contact: LastContact,
-    /// True once the log says that no server is reachable.
+    /// True if the current outage of all servers has already been logged.
     pub is_loss_reported: bool,
     /// The limit on the requests of this agent.
     pub rate: Option<RateLimit>,
     /// What a server last reported of the cluster.
     pub status: Status,
-    /// The Raft id of the leader when a server last answered a question for the status.
+    /// The Raft id of the leader at the time when a server last answered a status request.
     pub status_leader: u64,
 }
 
@@ -62,8 +64,8 @@ impl Traffic {
     ) -> io::Result<Receipt> {
         let (head, rest) =
             agent_message::decode_begin::<AnswerHead>(&content).map_err(io::Error::other)?;
-        let rest = content.len() - rest.len();
-        let bytes = Bytes::from(content).slice(rest..);
+        let head_bytes = content.len() - rest.len();
+        let bytes = Bytes::from(content).slice(head_bytes..);
         if head.number == agent_message::UNSOLICITED {
             return self.receive_report(now, id, &head, &bytes);
         }
@@ -74,6 +76,7 @@ impl Traffic {
         if head.content == Content::Part {
             return self.add_part(now, id, head.number, &bytes);
         }
+
         let bytes = self.complete(id, head.number, bytes);
         let received = if head.content == Content::Rows {
             let known_leader = head.leader != 0;
@@ -84,7 +87,8 @@ impl Traffic {
             ReceivedAnswer::Rows(Arc::new(ReceivedRows::new(bytes, contact)))
         } else {
             let reply = agent_message::decode(&bytes);
-            // The first parts of an answer are dropped with its request.
+            // When a request is cancelled, the earlier parts of its answer are dropped. The last
+            // part then cannot be decoded, which is not an error.
             if reply.is_err() && self.requests.kind(head.number).is_none() {
                 return Ok(Receipt::Handled);
             }
@@ -103,17 +107,26 @@ impl Traffic {
                 reply => ReceivedAnswer::Reply(Arc::new(reply)),
             }
         };
+
         let is_stream = match self.requests.stream(id, head.number) {
-            Some(Recipient::Stream(stream)) if stream.try_send(received.clone()).is_ok() => {
-                return Ok(Receipt::Handled);
+            Some(Recipient::Stream(stream)) => {
+                let sent = stream.try_send(received.clone());
+                if sent.is_ok() {
+                    return Ok(Receipt::Handled);
+                }
+                true
             }
-            caller => caller.is_some(),
+            Some(Recipient::Once(_)) => true,
+            None => false,
         };
-        // A stream that is full ends, and its reader goes on from its position.
-        let answered = match received.is_failure() && !is_stream {
-            true => self.requests.refused(id, head.number),
-            false if received.names_owner() => self.requests.declined(id, head.number),
-            false => self.requests.answered(id, head.number),
+        // A stream gets here if its queue is full. The stream then ends, and its reader resumes
+        // from its last position.
+        let answered = if received.is_failure() && !is_stream {
+            self.requests.refused(id, head.number)
+        } else if received.is_owned_elsewhere() {
+            self.requests.declined(id, head.number)
+        } else {
+            self.requests.answered(id, head.number)
         };
         if is_stream {
             self.send_work(id, head.number, &AgentWork::Cancel);
@@ -145,8 +158,8 @@ impl Traffic {
         Ok(Receipt::Status)
     }
 
-    /// Keeps a part of a long answer until the rest arrives. Without memory for it, a read fails
-    /// at once: to wait would hold up the short answers behind it.
+    /// Stores a part of a long answer until the rest arrives. If there is no memory for the part, a
+    /// read fails immediately, because waiting would hold up the short answers behind it.
     fn add_part(
         &mut self,
         now: Duration,
@@ -154,19 +167,22 @@ impl Traffic {
         number: u64,
         part: &[u8],
     ) -> io::Result<Receipt> {
-        // The caller may have gone while the server sent it.
+        // The caller may have stopped waiting while the server was sending this part.
         let is_wanted = self.requests.received_part(now, id, number);
-        let Some(Connection { parts, .. }) = self.connections.get_mut(&id).filter(|_| is_wanted)
-        else {
+        if !is_wanted {
+            return Ok(Receipt::Handled);
+        }
+        let Some(Connection { parts, .. }) = self.connections.get_mut(&id) else {
             return Ok(Receipt::Handled);
         };
-        let own = parts.entry(number).or_default();
-        own.add(part);
+        let answer = parts.entry(number).or_default();
+        answer.add(part);
+
         let is_read = matches!(
             self.requests.kind(number),
             Some(RequestKind::Read | RequestKind::Stale | RequestKind::Wait)
         );
-        if is_read && !own.has_room() {
+        if is_read && !answer.has_room() {
             parts.remove(&number);
             self.send_work(id, number, &AgentWork::Cancel);
             let callers = self
@@ -178,12 +194,9 @@ impl Traffic {
                 Err(ClusterError::Overloaded),
             ));
         }
-        if parts
-            .values()
-            .map(|parts| parts.as_ref().len())
-            .sum::<usize>()
-            > PARTS_BYTES_MAX
-        {
+
+        let total_bytes: usize = parts.values().map(|parts| parts.as_ref().len()).sum();
+        if total_bytes > PARTS_BYTES_MAX {
             return Err(io::Error::other(
                 "the server sends too many long answers at a time",
             ));
@@ -202,7 +215,7 @@ impl Traffic {
         };
     }
 
-    /// The whole answer, of which these bytes are the last part.
+    /// Joins the last part of an answer to its earlier parts, if any, and returns the whole answer.
     fn complete(&mut self, id: ConnectionId, number: u64, last: Bytes) -> Bytes {
         let connection = self.connections.get_mut(&id);
         match connection.and_then(|connection| connection.parts.remove(&number)) {
@@ -227,31 +240,27 @@ impl Traffic {
         };
         let content = agent_message::encode(&request);
         let mut framed = Vec::with_capacity(frame::HEAD_BYTES + content.len());
-        // Longer requests are refused before.
+        // The content always fits in a frame, because oversized requests are refused earlier.
         frame::put_frame(&mut framed, &content);
         if let Some(connection) = self.connections.get(&id) {
-            // The task reports its end.
+            // If the connection's task has ended, that task reports the closed connection itself.
             let _ = connection.outgoing.send(framed);
         }
     }
 
+    /// Sends a control message, such as a cancellation, that has no caller and no deadline.
     pub fn send_work(&self, id: ConnectionId, number: u64, work: &AgentWork) {
-        let answered = 0;
-        let remaining = Duration::ZERO;
-        let body = agent_message::encode(work).into();
-        self.send(
-            id,
-            SentRequest {
-                number,
-                answered,
-                remaining,
-                body,
-            },
-        );
+        let request = SentRequest {
+            number,
+            answered: 0,
+            remaining: Duration::ZERO,
+            body: agent_message::encode(work).into(),
+        };
+        self.send(id, request);
     }
 }
 
-/// What remains to be done about a message once the traffic is unlocked.
+/// What remains to be done about a received message once the lock on `Traffic` is released.
 pub enum Receipt {
     Handled,
     /// The server has sent its status, so it accepts this agent.
@@ -259,10 +268,10 @@ pub enum Receipt {
     Answer(Vec<Recipient>, Result<ReceivedAnswer, ClusterError>),
 }
 
-/// Gets the answer to a request.
+/// The channel on which a caller receives the answer to its request.
 pub enum Recipient {
     Once(oneshot::Sender<Result<ReceivedAnswer, ClusterError>>),
-    /// It ends when this is dropped.
+    /// Receives many answers. The stream ends when this sender is dropped.
     Stream(mpsc::Sender<ReceivedAnswer>),
 }
 
@@ -275,26 +284,28 @@ impl Recipient {
     }
 }
 
-/// A connection to a server. Dropping it ends it.
+/// A connection to a server, which closes when this value is dropped.
 pub struct Connection {
-    /// Frames to send. The limit on all requests also limits them.
+    /// The frames to send. The channel needs no bound, because the size of all requests is limited.
     pub outgoing: mpsc::UnboundedSender<Vec<u8>>,
-    /// The first parts of long answers.
+    /// The parts of long answers that have arrived so far, by request number.
     pub parts: HashMap<u64, Parts>,
     pub _task: AbortOnDropHandle<()>,
 }
 
-/// The last message of a server.
+/// What the agent knows from the last message that a server sent.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LastContact {
-    /// When it came; none if there was none.
+    /// When the last message arrived, or `None` if no server has sent one yet.
     pub at: Option<Duration>,
-    /// The Raft id of the leader, and the silence of the leader.
+    /// The Raft id of the leader, or 0 if the server knows none.
     pub leader: u64,
+    /// How long the server had not heard from the leader.
     pub last_contact_ms: u64,
-    /// The newest state that this agent may have seen.
+    /// The log position of the newest state that this agent may have seen.
     pub seen_at: u64,
-    /// The newest one that a program may have seen. A view must have it before it answers.
+    /// The log position of the newest state that a client of this agent may have seen. A local view
+    /// must reach this position before it answers.
     pub shown_at: u64,
 }
 

@@ -1,8 +1,9 @@
-//! Readers to which their group sends a batch itself. To wake a task for each of 1,000 client
-//! agents costs as much as their packets. So a reader that is up to date sleeps. It wakes only for
-//! a batch that is long, does not fit its position, or finds its connection busy.
+//! Lets a group of feed readers send a batch directly to its readers' connections. Waking a task
+//! for each of 1,000 client agents costs as much as sending their packets, so a reader that is up
+//! to date sleeps. It is only woken for a batch that is long, does not follow its position, or
+//! finds its connection busy.
 //!
-//! Invariant: while a reader is in the list, only the list has its position.
+//! Invariant: while a reader is in the list, only the list knows its current position.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,10 +13,10 @@ use tribune_state::feed::{Batch, Fit, Position};
 
 use crate::shared_answer::Rows;
 
-/// Other tasks can run after so many readers.
+/// After offering a batch to this many readers, the group yields to other tasks.
 const READERS_PER_TURN: usize = 64;
 
-/// Sends the bytes of a batch without a wait. False if it has sent nothing.
+/// Sends the bytes of a batch without waiting. Returns false if it could not, and sent nothing.
 pub(crate) type SendNow = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
 /// The sleeping readers of a group.
@@ -25,11 +26,12 @@ pub(super) struct DirectReaders(Mutex<BTreeMap<u64, SleepingReader>>);
 struct SleepingReader {
     position: Position,
     send_now: SendNow,
-    /// Dropped to wake it. Then it gets no further batch.
+    /// Dropping this sender wakes the reader. Once it is `None`, no more batches are sent directly.
     waker: Option<oneshot::Sender<()>>,
 }
 
-/// A reader in the list. When this is dropped, the reader has its position back.
+/// A guard for a reader's entry in the list. Dropping it removes the entry, and writes the entry's
+/// position back to the reader.
 pub(super) struct DirectReader<'a> {
     list: &'a DirectReaders,
     number: u64,
@@ -44,9 +46,9 @@ impl DirectReaders {
 
     pub fn add<'a>(&'a self, position: &'a mut Position, send_now: SendNow) -> DirectReader<'a> {
         let (waker, woken) = oneshot::channel();
-        let mut all = self.lock();
-        let number = all.last_key_value().map_or(0, |(last, _)| last + 1);
-        all.insert(
+        let mut readers = self.lock();
+        let number = readers.last_key_value().map_or(0, |(last, _)| last + 1);
+        readers.insert(
             number,
             SleepingReader {
                 position: *position,
@@ -67,13 +69,17 @@ impl DirectReaders {
         let Some(last) = self.lock().last_key_value().map(|(last, _)| *last) else {
             return;
         };
-        let is_short = batch.shared().is_short();
-        let bytes = is_short
-            .then(|| batch.shared().encoded_for_agents(None).ok())
-            .flatten();
+        let bytes = if batch.shared().is_short() {
+            batch.shared().encoded_for_agents(None).ok()
+        } else {
+            None
+        };
+
         let mut next = 0;
         while next <= last {
-            let first = std::mem::replace(&mut next, u64::MAX);
+            let first = next;
+            // If no reader is left in the range, this value ends the loop.
+            next = u64::MAX;
             for (number, reader) in self.lock().range_mut(first..=last).take(READERS_PER_TURN) {
                 next = number + 1;
                 reader.offer(from, batch, bytes.as_deref());
@@ -83,9 +89,9 @@ impl DirectReaders {
     }
 
     pub fn wake_all(&self) {
-        self.lock()
-            .values_mut()
-            .for_each(|reader| reader.waker = None);
+        for reader in self.lock().values_mut() {
+            reader.waker = None;
+        }
     }
 }
 
@@ -93,8 +99,13 @@ impl SleepingReader {
     fn offer(&mut self, from: Position, batch: &Batch, bytes: Option<&[u8]>) {
         match batch.fit(from, self.position) {
             Fit::Known => {}
-            Fit::Next if self.waker.is_some() && bytes.is_some_and(&*self.send_now) => {
-                self.position = batch.end;
+            Fit::Next if self.waker.is_some() => {
+                let is_sent = bytes.is_some_and(&*self.send_now);
+                if is_sent {
+                    self.position = batch.end;
+                } else {
+                    self.waker = None;
+                }
             }
             Fit::Next | Fit::Gap => self.waker = None,
         }

@@ -1,5 +1,5 @@
-//! Follows the feed for many readers. Those with the same topics and token form a group: one task
-//! waits for the next batch, and all of them get it and share its encodings.
+//! Follows the change feed for many readers. Readers with the same topics and token form a group:
+//! one task waits for the next batch, and all readers share that batch and its encodings.
 //!
 //! A group keeps only its last batch. A reader that has missed one reads for itself, from its own
 //! position, so a slow reader needs no queue.
@@ -26,25 +26,28 @@ pub(crate) use self::direct::SendNow;
 use crate::shared_answer::{Rows, SharedAnswer};
 use crate::{Cluster, ClusterError, Read, Wait};
 
-/// The position of a quiet feed is at most this old. Views do not need that.
+/// How often a quiet feed advances its position although nothing has changed. Feeds for the local
+/// views of client agents do not need that, and wait for `VIEW_WAIT_TIME` instead.
 pub const BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
 const VIEW_WAIT_TIME: Duration = Duration::from_secs(600);
 
-/// The next read begins no sooner after one that failed or brought nothing.
+/// The minimum time between the start of a read that failed or brought nothing, and the next read.
 const RETRY_TIME: Duration = Duration::from_millis(200);
 
-/// A group waits this long for each reader before it reads on, so that all get the last batch.
+/// After each batch, a group pauses this long per reader, so that every reader can take the batch
+/// before the next one replaces it.
 const READER_TIME: Duration = Duration::from_micros(20);
-/// Timers are no more exact than this.
+/// A pause shorter than this is skipped, because timers are not precise enough for it.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// Topics without a position, and a token.
+/// Identifies a group of readers: their query without its position, and their token.
 type GroupKey = (FeedQuery, Caller);
 
-/// The groups of an agent. A clone shares them.
+/// All groups of feed readers in one agent. Clones share the same groups.
 #[derive(Clone, Default)]
 pub struct Feeds(Arc<Mutex<HashMap<GroupKey, Weak<Group>>>>);
 
+/// The readers with the same topics and token, and the task that reads the feed for them.
 struct Group {
     source: FeedSource,
     latest: watch::Receiver<Latest>,
@@ -58,17 +61,19 @@ struct FeedSource {
     key: GroupKey,
 }
 
+/// What the task of a group has read most recently.
 struct Latest {
     /// The last batch, with the position before it. An error ends the group.
     batch: Result<Option<(Position, Rows<Batch>)>, ClusterError>,
-    /// Nothing has changed between these two.
+    /// A range of positions, from the first to the second, in which nothing has changed.
     quiet: (Position, Position),
     /// Counts the times that the servers may have lost writes which the group had seen.
     rewinds: u64,
 }
 
 impl Latest {
-    /// Without a batch, a reader from before the start of the group would not notice its gap.
+    /// True if a reader at this position may join the group. While the group has no batch yet, a
+    /// reader from before the group's start must not join, because it would not notice its gap.
     fn serves(&self, reader: Position) -> bool {
         match &self.batch {
             Ok(batch) => batch.is_some() || self.quiet.0.index <= reader.whole_index(),
@@ -77,7 +82,7 @@ impl Latest {
     }
 }
 
-/// Where a reader begins.
+/// The position from which a `FeedReader` starts to follow the feed.
 #[derive(Clone, Copy, Debug)]
 pub struct ReaderStart {
     position: Position,
@@ -85,7 +90,7 @@ pub struct ReaderStart {
 }
 
 impl ReaderStart {
-    /// The end of a batch that [`read`] has returned.
+    /// Starts at the end of a batch that [`read`] has returned.
     pub fn after(first: &Rows<Batch>) -> ReaderStart {
         ReaderStart {
             position: first.end,
@@ -94,14 +99,15 @@ impl ReaderStart {
     }
 }
 
-/// Gets each batch after a position.
+/// Receives, in order, each batch of changes after a starting position.
 pub struct FeedReader {
     group: Arc<Group>,
     latest: watch::Receiver<Latest>,
     position: Position,
-    /// The rewinds of its group after which it has checked its own position.
+    /// The value of `Latest::rewinds` for which this reader has checked its own position.
     rewinds: u64,
-    /// Its own read after a gap. It may take longer than the caller waits for one batch.
+    /// A read that this reader makes alone to close a gap. It is stored here because it may take
+    /// longer than the caller is willing to wait for one batch.
     catching_up: Option<BoxFuture<'static, Result<Option<Rows<Batch>>, ClusterError>>>,
     send_now: Option<SendNow>,
 }
@@ -118,6 +124,7 @@ pub async fn read(
     batch_of(cluster.ask(Query::Feed(Box::new(query)), read).await?)
 }
 
+/// Gives access to the batch in the answer to a feed query.
 pub fn batch_of(answer: Arc<SharedAnswer>) -> Result<Rows<Batch>, ClusterError> {
     let batch = Rows::of(answer, |body| {
         if let Body::Feed(batch) = body {
@@ -134,7 +141,8 @@ fn is_reader_ahead(batch: &Rows<Batch>) -> bool {
 }
 
 impl FeedReader {
-    /// Goes on after the end of a batch that [`read`] has returned for this query.
+    /// Continues after a batch that [`read`] has returned for this query. The reader joins an
+    /// existing group if it can, and otherwise starts a new one.
     pub fn new(
         cluster: Arc<dyn Cluster>,
         query: FeedQuery,
@@ -150,37 +158,11 @@ impl FeedReader {
             },
             caller,
         );
-        let known = feeds.lock().get(&key).and_then(Weak::upgrade);
-        let group = known
+        let existing = feeds.lock().get(&key).and_then(Weak::upgrade);
+        let group = existing
             .filter(|group| group.latest.borrow().serves(position))
-            .unwrap_or_else(|| {
-                let source = FeedSource {
-                    cluster,
-                    key: key.clone(),
-                };
-                let first = Latest {
-                    batch: Ok(None),
-                    quiet: (position, position),
-                    rewinds: 0,
-                };
-                let (sender, latest) = watch::channel(first);
-                let direct = Arc::<DirectReaders>::default();
-                let task = spawn(boxed(follow(
-                    source.clone(),
-                    sender,
-                    direct.clone(),
-                    position,
-                )));
-                let _task = AbortOnDropHandle::new(task);
-                let group = Arc::new(Group {
-                    source,
-                    latest,
-                    direct,
-                    _task,
-                });
-                feeds.lock().insert(key, Arc::downgrade(&group));
-                group
-            });
+            .unwrap_or_else(|| feeds.start_group(cluster, key, position));
+
         let latest = group.latest.clone();
         let rewinds = latest.borrow().rewinds;
         let mut reader = FeedReader {
@@ -197,7 +179,8 @@ impl FeedReader {
         reader
     }
 
-    /// Takes its next batch from the leader, because its position may be in a lost history.
+    /// Makes the reader fetch its next batch from the leader, because its position may refer to
+    /// writes that the cluster has lost.
     fn check_position(&mut self) {
         let source = self.group.source.clone();
         let after = self.position;
@@ -206,13 +189,13 @@ impl FeedReader {
         }));
     }
 
-    /// Lets the group send batches itself while [`FeedReader::next`] waits. That then returns only
-    /// the others.
+    /// Lets the group send batches through `send_now` while [`FeedReader::next`] is waiting. `next`
+    /// then returns only the batches that could not be sent that way.
     pub fn send_directly(&mut self, send_now: SendNow) {
         self.send_now = Some(send_now);
     }
 
-    /// The newest position up to which it has all changes.
+    /// Returns the newest position up to which this reader has received all changes.
     pub fn position(&mut self) -> Position {
         let Latest {
             quiet: (from, until),
@@ -234,7 +217,7 @@ impl FeedReader {
     /// The next batch that is not empty. Dropping the future loses nothing.
     ///
     /// # Errors
-    /// If the token may not read on, or no server can send the topics.
+    /// If the token may no longer read the topics, or no server can send them.
     pub async fn next(&mut self) -> Result<Rows<Batch>, ClusterError> {
         loop {
             let batch = match &mut self.catching_up {
@@ -254,17 +237,16 @@ impl FeedReader {
         }
     }
 
-    /// The last batch of the group if it fits. Otherwise waits for another, or begins to catch up.
+    /// Returns the group's last batch if it directly follows this reader's position. Otherwise
+    /// waits for another batch or begins to catch up, and returns `None`.
     async fn next_of_group(&mut self) -> Result<Option<Rows<Batch>>, ClusterError> {
         let (last_batch, rewinds) = {
             let latest = self.latest.borrow_and_update();
             let last_batch = latest.batch.as_ref().map_err(ClusterError::clone)?;
-            (
-                last_batch
-                    .as_ref()
-                    .map(|(from, batch)| (*from, batch.share())),
-                latest.rewinds,
-            )
+            let last_batch = last_batch
+                .as_ref()
+                .map(|(from, batch)| (*from, batch.share()));
+            (last_batch, latest.rewinds)
         };
         if rewinds != self.rewinds {
             self.rewinds = rewinds;
@@ -286,12 +268,9 @@ impl FeedReader {
         }
         if let Some(send_now) = &self.send_now {
             let mut reader = self.group.direct.add(&mut self.position, send_now.clone());
-            // A batch from before `add` was not offered to it.
-            if self
-                .latest
-                .has_changed()
-                .is_ok_and(|has_changed| !has_changed)
-            {
+            // A batch that arrived before `add` was not offered to this reader, so the reader may
+            // only sleep if there is no such batch.
+            if matches!(self.latest.has_changed(), Ok(false)) {
                 reader.woken().await;
                 return Ok(None);
             }
@@ -305,6 +284,39 @@ impl FeedReader {
 }
 
 impl Feeds {
+    /// Starts a group that follows the feed from `position`, and registers it under `key`.
+    fn start_group(
+        &self,
+        cluster: Arc<dyn Cluster>,
+        key: GroupKey,
+        position: Position,
+    ) -> Arc<Group> {
+        let source = FeedSource {
+            cluster,
+            key: key.clone(),
+        };
+        let (sender, latest) = watch::channel(Latest {
+            batch: Ok(None),
+            quiet: (position, position),
+            rewinds: 0,
+        });
+        let direct = Arc::<DirectReaders>::default();
+        let task = spawn(boxed(follow(
+            source.clone(),
+            sender,
+            direct.clone(),
+            position,
+        )));
+        let group = Arc::new(Group {
+            source,
+            latest,
+            direct,
+            _task: AbortOnDropHandle::new(task),
+        });
+        self.lock().insert(key, Arc::downgrade(&group));
+        group
+    }
+
     fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<GroupKey, Weak<Group>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -314,7 +326,7 @@ impl Drop for Group {
     fn drop(&mut self) {
         let feeds = self.source.cluster.feeds();
         let mut groups = feeds.lock();
-        // A new group may have its place.
+        // A new group may already have replaced this one under the same key, and must stay.
         if groups
             .get(&self.source.key)
             .is_some_and(|group| group.strong_count() == 0)
@@ -325,7 +337,8 @@ impl Drop for Group {
 }
 
 impl FeedSource {
-    /// None after a pause, if the read has failed for now or brought no progress.
+    /// Reads the batch after a position. If the read fails temporarily or makes no progress, pauses
+    /// and returns `None`.
     async fn read(
         &self,
         after: Position,
@@ -337,16 +350,11 @@ impl FeedSource {
             max,
         });
         let began = Instant::now();
-        match self
-            .ask(
-                after,
-                Read {
-                    wait,
-                    ..Read::stale(caller)
-                },
-            )
-            .await
-        {
+        let options = Read {
+            wait,
+            ..Read::stale(caller)
+        };
+        match self.ask(after, options).await {
             Ok(batch) if is_reader_ahead(&batch) => {
                 return self.await_leader(after).await.map(Some);
             }
@@ -358,7 +366,7 @@ impl FeedSource {
         Ok(None)
     }
 
-    /// The batch from a position to the newest state of the cluster, once there is a leader. The
+    /// Waits for a leader, and reads from it the batch between a position and the newest state. The
     /// pause comes first, so that a server that keeps lagging does not flood the leader.
     async fn await_leader(&self, after: Position) -> Result<Rows<Batch>, ClusterError> {
         loop {
@@ -388,25 +396,23 @@ impl FeedSource {
             after: Some(after),
             ..query.clone()
         };
-        read(
-            &*self.cluster,
-            query,
-            Read {
-                source: Source::Agent,
-                ..options
-            },
-        )
-        .await
+        let options = Read {
+            source: Source::Agent,
+            ..options
+        };
+        read(&*self.cluster, query, options).await
     }
 }
 
+/// The task of a group: reads the feed, and publishes each batch to the group's readers.
 async fn follow(
     source: FeedSource,
     latest: watch::Sender<Latest>,
     direct: Arc<DirectReaders>,
     mut position: Position,
 ) {
-    let wait_max = if source.key.0.is_for_view {
+    let (query, _) = &source.key;
+    let wait_max = if query.is_for_view {
         VIEW_WAIT_TIME
     } else {
         BOOKMARK_INTERVAL
@@ -417,7 +423,8 @@ async fn follow(
             Ok(None) => continue,
             Err(error) => {
                 latest.send_modify(|latest| latest.batch = Err(error));
-                return direct.wake_all();
+                direct.wake_all();
+                return;
             }
         };
         let from = latest.borrow().quiet.0;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use rcgen::{CertificateParams, KeyPair};
 use tribune_pki::built_in::{
-    CertificateRequest, cluster_of, is_of_agent, is_of_node, may_be_of_client, new_key, new_root,
-    renew_at_s, sign,
+    CertificateRequest, SignError, cluster_of, is_of_agent, is_of_node, may_be_of_client, new_key,
+    new_root, renew_at_s, root_row, root_spec, sign,
 };
 use tribune_pki::{Authority, CertificateInfo, LeafSpec, verify_chain};
 use uuid::Uuid;
@@ -194,6 +194,20 @@ fn a_root_belongs_to_the_cluster_in_its_trust_domain() {
         assert_eq!(cluster_of(&root.pem()), expected, "{case}");
     }
     assert_eq!(cluster_of("not a certificate"), None);
+}
+
+#[test]
+fn a_root_without_a_cluster_id_signs_no_agent_certificate() {
+    for uri in [None, Some("spiffe://example.consul")] {
+        let mut spec = root_spec(CLUSTER.parse().unwrap(), DAY);
+        spec.uri = uri.map(str::to_owned);
+        let root = root_row(spec.create(None).unwrap()).unwrap();
+        let result = sign(&root, &request(), HOUR);
+        assert!(
+            matches!(result, Err(SignError::NoClusterId)),
+            "{uri:?}: {result:?}"
+        );
+    }
 }
 
 #[test]

@@ -1,8 +1,8 @@
-//! The connections of Consul's agents, up to the byte that says what they are for. `consul-rpc`
-//! serves the rest.
+//! Accepts the connections of Consul's agents, up to the byte that identifies their protocol. The
+//! `consul-rpc` crate serves the rest.
 //!
-//! Invariant: these connections get no further than requests and certificates, whatever
-//! certificate they show. Consul's agents cannot prove that they know the gossip key.
+//! Invariant: these connections may only make requests and ask for certificates, whatever
+//! certificate they present, because Consul's agents cannot prove that they know the gossip key.
 //! Source: recordings of Consul 1.8.7 and 1.21.4 on the server port.
 
 use std::io::{self, ErrorKind};
@@ -18,11 +18,11 @@ use tribune_replica::consul_members::is_consul;
 use super::{PortAccess, REFUSAL, Session};
 use crate::Stream;
 
-/// The first byte of Consul's Raft.
+/// The first byte of a connection for Consul's Raft protocol.
 const RAFT: u8 = 1;
 /// The first byte of a connection on which TLS follows, and then a request for a certificate.
 pub(super) const AUTO_ENCRYPT: u8 = 7;
-/// The most connections that wait until this server has time for them.
+/// The most connections of Consul agents that may be queued until this server handles them.
 pub(super) const WAITING_MAX: usize = 1024;
 
 const IS_OFF: &str =
@@ -30,7 +30,7 @@ const IS_OFF: &str =
 const WANTS_RAFT: &str = "it is a Consul server that treats this server as a member of \
     its own Raft cluster; remove this server there with `consul operator raft remove-peer`";
 
-/// A connection that this server has accepted.
+/// A connection from a Consul agent that this server has accepted.
 #[derive(Debug)]
 pub struct ConsulConnection {
     pub stream: Stream,
@@ -40,18 +40,18 @@ pub struct ConsulConnection {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConsulProtocol {
-    /// yamux, with calls in its streams.
+    /// RPC calls, in streams that are multiplexed with yamux.
     Calls,
-    /// One save or restore.
+    /// Saves or restores one snapshot.
     Snapshot,
-    /// One call for a certificate.
+    /// A single call that asks for a certificate.
     AutoEncrypt,
     /// gRPC, which Consul 1.10 and later use to stream the health of services.
     Streaming,
 }
 
 impl ConsulProtocol {
-    /// The protocol that begins with this byte, after TLS if there is any.
+    /// Identifies the protocol by its first byte, which follows the TLS handshake if there is one.
     async fn of(byte: u8, stream: &mut Stream) -> io::Result<Option<ConsulProtocol>> {
         let has_tls = stream.certificates().is_some();
         Ok(match byte {
@@ -60,7 +60,10 @@ impl ConsulProtocol {
             AUTO_ENCRYPT => Some(ConsulProtocol::AutoEncrypt),
             8 => Some(ConsulProtocol::Streaming),
             // gRPC directly in TLS begins with `PRI`, the preface of HTTP/2.
-            b'P' if has_tls && stream.read_u8().await? == b'R' => Some(ConsulProtocol::Streaming),
+            b'P' if has_tls => {
+                let second_byte = stream.read_u8().await?;
+                (second_byte == b'R').then_some(ConsulProtocol::Streaming)
+            }
             _ => None,
         })
     }
@@ -74,7 +77,8 @@ impl ConsulProtocol {
     }
 }
 
-/// Decides on a connection whose protocol is not ours, and passes it on.
+/// Checks a connection that does not use Tribune's protocol, and queues it for the code that serves
+/// Consul's agents.
 pub(super) async fn accept(
     access: &PortAccess,
     tls: &PortTls,
@@ -83,7 +87,7 @@ pub(super) async fn accept(
     byte: u8,
 ) -> io::Result<()> {
     let peer = stream.peer_ip()?;
-    let refuse = |why: &str| access.report(peer, REFUSAL, why);
+    let refuse = |reason: &str| access.report(peer, REFUSAL, reason);
     let protocol = match ConsulProtocol::of(byte, &mut stream).await? {
         Some(protocol) => protocol,
         None if byte == RAFT => return Err(refuse(WANTS_RAFT)),
@@ -95,10 +99,16 @@ pub(super) async fn accept(
         }
     };
     let connections = access.consul_agents.get().ok_or_else(|| refuse(IS_OFF))?;
-    let role = access.admit(tls, &stream, protocol.purpose());
-    let role = role.inspect_err(|_| access.note_uncertified(peer));
-    let role =
-        role.map_err(|fault| refuse(&fault.explain("the agent", &tls.settings.server_name)))?;
+    let role = match access.admit(tls, &stream, protocol.purpose()) {
+        Ok(role) => role,
+        Err(fault) => {
+            access.note_uncertified(peer);
+            return Err(refuse(
+                &fault.explain("the agent", &tls.settings.server_name),
+            ));
+        }
+    };
+
     let session = Session::new(&stream, changes, Some((protocol.purpose(), role)));
     let passed = connections.try_send(ConsulConnection {
         stream,
@@ -112,10 +122,8 @@ pub(super) async fn accept(
 
 /// The name of the Consul agent at an address, for the log.
 pub fn consul_node_at(members: &Members, address: IpAddr) -> Option<String> {
-    let mut found = members
+    members
         .values()
-        .filter(|member| member.address.ip().to_canonical() == address);
-    found
-        .find(|member| is_consul(member))
+        .find(|member| member.address.ip().to_canonical() == address && is_consul(member))
         .map(|member| member.name.to_string())
 }

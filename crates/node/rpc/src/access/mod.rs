@@ -1,9 +1,10 @@
-//! Who may use the server port. Both ends of a connection check the certificate of the other, as
-//! far as the settings ask for it, and prove that they know the key of gossip: see
+//! Decides who may use the server port. Both ends of a connection check the other's certificate, as
+//! far as the settings require, and prove that they know the gossip key: see
 //! [ADR 17](../../../../../../docs/adr/0017-access-to-the-server-port.md).
 //!
-//! Invariants: nothing else is read from a peer before that, unless an agent of its kind that can
-//! prove nothing is in the pool at its address. Both ends log why they cannot use a connection.
+//! Invariants: nothing else is read from a peer before those checks. The exception is a peer at the
+//! address of a gossip member of the same kind (server or client agent) whose version cannot send a
+//! proof. Both ends log why they cannot use a connection.
 
 mod consul;
 mod proof;
@@ -40,38 +41,42 @@ use super::stream::{Stream, set_options};
 
 /// The first byte of a connection on which TLS follows, as in Consul.
 const TLS: u8 = 3;
-/// The first byte of TLS itself, with which tools such as `openssl s_client` begin.
+/// The first byte of a bare TLS handshake, which tools such as `openssl s_client` begin with.
 const TLS_HANDSHAKE: u8 = 22;
-/// The first byte of a connection of this protocol. Consul's own protocols have 0 to 9, TLS has 22.
+/// The first byte of a connection in Tribune's protocol. Consul's protocols use 0 to 9, and TLS 22.
 pub const PROTOCOL: u8 = 0xA7;
-/// The purpose of a connection of a client agent, where servers have their channel.
+/// The purpose byte of a client agent's connection. Between servers, this byte is the channel.
 pub const CLIENT_AGENTS: u8 = 4;
-/// The purpose of a connection on which a client agent asks for its certificate.
+/// The purpose byte of a connection on which a client agent asks for its certificate.
 pub const CERTIFICATES: u8 = 6;
-/// Stands for `CLIENT_AGENTS` in proofs with a key of the WAN pool.
+/// The purpose byte that replaces `CLIENT_AGENTS` when the proofs use a key of the WAN pool.
 const WITH_WAN_KEY: u8 = 7;
-/// The second byte of a connection that begins with proofs. The purpose follows it.
+/// The second byte of a connection that begins with proofs. The purpose byte follows it.
 const PROOFS: u8 = 5;
-/// Stands in place of the acceptor's random number, with that of a fault as the last byte.
+/// A server that refuses a peer sends this instead of its random number, followed by one byte with
+/// the number of the `TlsFault`.
 const REFUSED: &[u8; NUMBER_BYTES - 1] = b"the server refuses this agent: ";
-/// The pool is read again after this time. In a large pool, members change all the time.
+/// The minimum time between scans of the gossip pool. In a large pool, members change constantly.
 const POOL_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// Decides who may use the server port. Both ends of a connection need it.
 pub struct PortAccess {
     keyring: watch::Receiver<Keyring>,
-    /// On a server. Two datacenters share it even if only one has rotated its key.
+    /// On a server: the keys of the WAN pool. Two datacenters still share these keys if only one of
+    /// them has rotated the key of its own pool.
     pub wan_keyring: OnceLock<watch::Receiver<Keyring>>,
-    /// The datacenters that have needed that key. Both ends would log each attempt with the other.
+    /// The datacenters that only accepted the WAN pool's key. That key is tried first for them,
+    /// because both ends would log every failed attempt with the local key.
     wan_key_users: Mutex<BTreeSet<String>>,
     tls: watch::Receiver<Arc<PortTls>>,
-    /// On a server: its newest state, which has the roots of the built-in CA.
+    /// On a server: returns the newest state, which contains the roots of the built-in CA.
     pub state: OnceLock<Box<dyn Fn() -> Arc<View> + Send + Sync>>,
     /// Notified when a server refuses the certificate of this agent.
     pub certificate_refused: Notify,
-    /// On a server that serves Consul's agents: where their connections go.
+    /// On a server that serves Consul's agents: the channel that receives their connections.
     consul_agents: OnceLock<mpsc::Sender<ConsulConnection>>,
-    /// On such a server: it gets the address of each peer that is refused for its certificate.
+    /// On a server that serves Consul's agents: called with the address of each peer that is
+    /// refused because of its certificate.
     pub on_uncertified: OnceLock<Box<dyn Fn(IpAddr) + Send + Sync>>,
     datacenter: String,
     pool: Mutex<Pool>,
@@ -88,7 +93,7 @@ impl fmt::Debug for PortAccess {
     }
 }
 
-/// The proof of the other end has failed.
+/// The error for a peer that could not prove that it has this agent's gossip key.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "another agent has a different gossip key, or only one of the two has a key; set encrypt to \
@@ -102,7 +107,7 @@ impl OtherKey {
     }
 }
 
-/// The agents in the gossip pool that can prove nothing.
+/// Tracks the agents in the gossip pool whose version is too old to prove the gossip key.
 #[derive(Debug)]
 struct Pool {
     members: watch::Receiver<Members>,
@@ -115,27 +120,33 @@ struct Pool {
 pub struct OpenConnection {
     pub stream: Stream,
     pub purpose: u8,
-    /// False if the agent at the other end has the first version.
+    /// True if the peer has proved the gossip key. Agents of Tribune's first version cannot.
     pub is_proven: bool,
     pub session: Session,
 }
 
 /// The addresses of an accepted connection.
 #[derive(Clone, Copy, Debug)]
-struct Ends {
+struct Endpoints {
     pub peer: IpAddr,
     pub own: IpAddr,
 }
 
-impl Ends {
-    /// True if the peer may be an agent with one of these addresses. On this machine it dials from
-    /// the address of the server, or from 127.0.0.1, whatever its own address is.
+impl Endpoints {
+    /// True if the peer may be an agent with one of these addresses. An agent on this machine
+    /// connects from the server's address or from 127.0.0.1, whatever its own address is.
     fn may_be(self, addresses: &BTreeSet<IpAddr>) -> bool {
         let peer = self.peer.to_canonical();
         let own_ip = self.own.to_canonical();
-        let is_here = |address: &IpAddr| UdpSocket::bind((*address, 0)).is_ok();
-        let dials_here = peer == own_ip || peer == Ipv4Addr::LOCALHOST;
-        addresses.contains(&peer) || (dials_here && addresses.iter().any(is_here))
+        if addresses.contains(&peer) {
+            return true;
+        }
+        let is_from_this_machine = peer == own_ip || peer == Ipv4Addr::LOCALHOST;
+        // Binding a socket only succeeds for an address of this machine.
+        is_from_this_machine
+            && addresses
+                .iter()
+                .any(|address| UdpSocket::bind((*address, 0)).is_ok())
     }
 }
 
@@ -167,8 +178,8 @@ impl PortAccess {
         })
     }
 
-    /// Connects to a server. With a CA it tries TLS, and goes without only if the settings allow
-    /// that.
+    /// Connects to a server. If a CA is configured, tries TLS first, and falls back to plain text
+    /// only if the settings allow that.
     ///
     /// # Errors
     /// If the connection fails; `PermissionDenied` if one end refuses the other.
@@ -180,18 +191,14 @@ impl PortAccess {
         self.open(None, address, purpose).await
     }
 
-    /// The same for requests to another datacenter, whose certificates have another name.
+    /// Connects to a server of another datacenter, whose certificate has that datacenter's name.
+    /// If one gossip key fails, tries the other: the key of the local pool, or of the WAN pool.
     pub async fn dial_in(
         &self,
         datacenter: &str,
         address: impl ToSocketAddrs + Copy,
     ) -> io::Result<OpenConnection> {
-        let users = || {
-            self.wan_key_users
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
-        let (first, second) = if users().contains(datacenter) {
+        let (first, second) = if self.wan_key_users().contains(datacenter) {
             (WITH_WAN_KEY, CLIENT_AGENTS)
         } else {
             (CLIENT_AGENTS, WITH_WAN_KEY)
@@ -203,14 +210,23 @@ impl PortAccess {
                     .await
                     .or(Err(error))?;
                 if second == CLIENT_AGENTS {
-                    users().remove(datacenter);
-                } else if users().insert(datacenter.to_owned()) {
+                    self.wan_key_users().remove(datacenter);
+                    return Ok(open);
+                }
+                let is_new = self.wan_key_users().insert(datacenter.to_owned());
+                if is_new {
                     tracing::info!(datacenter, "connected with the gossip key of the WAN pool");
                 }
                 Ok(open)
             }
             result => result,
         }
+    }
+
+    fn wan_key_users(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.wan_key_users
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn open(
@@ -222,14 +238,10 @@ impl PortAccess {
         let mut changes = self.tls.clone();
         let tls = changes.borrow_and_update().clone();
         if tls.settings.has_auto_encrypt && purpose == CLIENT_AGENTS {
-            // The sender exists as long as the settings.
-            let _ = tls
-                .settings
-                .own
-                .0
-                .subscribe()
-                .wait_for(Option::is_some)
-                .await;
+            // Wait until this agent has received its certificate. The wait cannot fail, because the
+            // sender lives as long as the settings.
+            let mut certificate = tls.settings.own.0.subscribe();
+            let _ = certificate.wait_for(Option::is_some).await;
         }
         let socket = connect(address).await?;
         self.handshake(socket, &tls, changes, datacenter, purpose)
@@ -261,7 +273,11 @@ impl PortAccess {
             if tls.settings.roots.is_empty() && !needs_tls {
                 return open(Stream::Plain(socket)).await;
             }
-            match async { open(self.begin_tls(tls, datacenter, socket).await?).await }.await {
+            let over_tls = async {
+                let stream = self.begin_tls(tls, datacenter, socket).await?;
+                open(stream).await
+            };
+            match over_tls.await {
                 Err(error) if !needs_tls => {
                     tracing::debug!(%address, %error, "connecting to a server without TLS");
                     open(Stream::Plain(connect(address).await?)).await
@@ -290,18 +306,19 @@ impl PortAccess {
             let text = format!("no TLS, as with a server of an earlier version: {error}");
             return Err(io::Error::other(text));
         };
-        let why = fault.explain("the server", &name.to_str());
-        Err(self.report(address, "cannot use TLS with a server", &why))
+        let reason = fault.explain("the server", &name.to_str());
+        Err(self.report(address, "cannot use TLS with a server", &reason))
     }
 
-    /// Says the purpose and exchanges proofs. False if the server can prove nothing.
+    /// Sends the purpose of the connection, and exchanges proofs of the gossip key. Returns false
+    /// if the server's version is too old for proofs.
     async fn prove(&self, tls: &PortTls, stream: &mut Stream, purpose: u8) -> io::Result<bool> {
         let address = stream.socket().peer_addr()?;
         if self.old_agents().has_server_at(&address) {
-            return frame::write(stream, &[PROTOCOL, purpose])
-                .await
-                .map(|()| false);
+            frame::write(stream, &[PROTOCOL, purpose]).await?;
+            return Ok(false);
         }
+
         let dialler: [u8; NUMBER_BYTES] = random_bytes();
         frame::write(
             stream,
@@ -311,9 +328,11 @@ impl PortAccess {
         let acceptor = read_number(stream).await?;
         if let Some(&[fault]) = acceptor.strip_prefix(REFUSED) {
             self.certificate_refused.notify_one();
-            let why = TlsFault::of_number(fault).explain("this agent", &tls.settings.server_name);
-            return Err(self.report(address.ip(), "a server refuses this agent", &why));
+            let reason =
+                TlsFault::of_number(fault).explain("this agent", &tls.settings.server_name);
+            return Err(self.report(address.ip(), "a server refuses this agent", &reason));
         }
+
         let proof = read_number(stream).await?;
         let own_claim = Claim {
             purpose,
@@ -322,17 +341,15 @@ impl PortAccess {
             acceptor,
         };
         let own_proof = own_claim.prove(&self.keys_for(purpose));
-        // Also with another key, so that the server can report it too.
+        // Send this agent's proof before verifying the server's, so that if the keys differ, the
+        // server can log that too.
         frame::write(stream, own_proof.as_ref()).await?;
-        self.verify(
-            &Claim {
-                is_dialler: false,
-                ..own_claim
-            },
-            &proof,
-            address.ip(),
-        )
-        .map(|()| true)
+        let server_claim = Claim {
+            is_dialler: false,
+            ..own_claim
+        };
+        self.verify(&server_claim, &proof, address.ip())?;
+        Ok(true)
     }
 
     /// Admits Consul's agents from now on, and returns their connections.
@@ -342,14 +359,14 @@ impl PortAccess {
         connections
     }
 
-    /// Begins a connection that this server has accepted. None for that of a Consul agent, which
-    /// it passes on.
+    /// Runs the handshake on a connection that this server has accepted. Returns `None` for the
+    /// connection of a Consul agent, which is passed to the receiver from `admit_consul_agents`.
     ///
     /// # Errors
     /// If the connection fails or has another protocol, or the other agent may not use the port.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<Option<OpenConnection>> {
         let peer = socket.peer_addr()?.ip().to_canonical();
-        let ends = Ends {
+        let endpoints = Endpoints {
             peer,
             own: socket.local_addr()?.ip(),
         };
@@ -357,25 +374,26 @@ impl PortAccess {
         let tls = changes.borrow_and_update().clone();
         let (mut stream, protocol) = self.accept_tls(&tls, socket, peer).await?;
         if protocol != PROTOCOL {
-            return consul::accept(self, &tls, changes, stream, protocol)
-                .await
-                .map(|()| None);
+            consul::accept(self, &tls, changes, stream, protocol).await?;
+            return Ok(None);
         }
+
         let (purpose, dialler) = read_purpose(&mut stream).await?;
-        let wish = match purpose {
+        let tls_purpose = match purpose {
             CLIENT_AGENTS | WITH_WAN_KEY => Purpose::Requests,
             CERTIFICATES => Purpose::Certificate,
             _ => Purpose::Servers,
         };
-        let role = match self.admit(&tls, &stream, wish) {
+        let role = match self.admit(&tls, &stream, tls_purpose) {
             Ok(role) => role,
             Err(fault) => {
-                let why = fault.explain("the agent", &tls.settings.server_name);
-                let error = self.report(ends.peer, REFUSAL, &why);
+                let reason = fault.explain("the agent", &tls.settings.server_name);
+                let error = self.report(peer, REFUSAL, &reason);
                 frame::write(&mut stream, &[&REFUSED[..], &[fault as u8]].concat()).await?;
                 return Err(error);
             }
         };
+
         match dialler {
             Some(dialler) => {
                 let claim = Claim {
@@ -387,23 +405,21 @@ impl PortAccess {
                 let proof = claim.prove(&self.keys_for(purpose));
                 frame::write(&mut stream, &[&claim.acceptor[..], proof.as_ref()].concat()).await?;
                 let proof = read_number(&mut stream).await?;
-                self.verify(
-                    &Claim {
-                        is_dialler: true,
-                        ..claim
-                    },
-                    &proof,
-                    ends.peer,
-                )?;
+                let peer_claim = Claim {
+                    is_dialler: true,
+                    ..claim
+                };
+                self.verify(&peer_claim, &proof, peer)?;
             }
-            None => self.admit_old(purpose, ends)?,
+            None => self.admit_old(purpose, endpoints)?,
         }
+
         let purpose = if purpose == WITH_WAN_KEY {
             CLIENT_AGENTS
         } else {
             purpose
         };
-        let session = Session::new(&stream, changes, Some((wish, role)));
+        let session = Session::new(&stream, changes, Some((tls_purpose, role)));
         Ok(Some(OpenConnection {
             stream,
             purpose,
@@ -412,13 +428,19 @@ impl PortAccess {
         }))
     }
 
-    fn admit(&self, tls: &PortTls, stream: &Stream, wish: Purpose) -> Result<PeerRole, TlsFault> {
+    fn admit(
+        &self,
+        tls: &PortTls,
+        stream: &Stream,
+        purpose: Purpose,
+    ) -> Result<PeerRole, TlsFault> {
         let view = self.state.get().map(|state| state());
         let built_in = view.as_ref().map_or(&[][..], |view| view.connect().roots());
-        tls.admit(stream.certificates(), wish, UnixTime::now(), built_in)
+        tls.admit(stream.certificates(), purpose, UnixTime::now(), built_in)
     }
 
-    /// Answers TLS if the peer begins with it. Returns the byte that names the protocol.
+    /// Runs a TLS handshake if the peer begins with one. Returns the stream, and the byte that
+    /// identifies the protocol.
     async fn accept_tls(
         &self,
         tls: &PortTls,
@@ -428,22 +450,23 @@ impl PortAccess {
         let mut first = [0];
         socket.peek(&mut first).await?;
         match first {
-            [TLS] => drop(socket.read_u8().await?),
+            [TLS] => {
+                socket.read_u8().await?;
+            }
             [consul::AUTO_ENCRYPT] if self.consul_agents.get().is_some() => {
                 socket.read_u8().await?;
             }
             [TLS_HANDSHAKE] => {}
             _ => {
-                return socket
-                    .read_u8()
-                    .await
-                    .map(|byte| (Stream::Plain(socket), byte));
+                let byte = socket.read_u8().await?;
+                return Ok((Stream::Plain(socket), byte));
             }
         }
+
         let error = match TlsAcceptor::from(tls.acceptor.clone()).accept(socket).await {
             Ok(mut stream) => {
-                let is_named = first == [consul::AUTO_ENCRYPT];
-                let byte = if is_named {
+                // For Consul's auto-encrypt, the byte before the handshake identified the protocol.
+                let byte = if first == [consul::AUTO_ENCRYPT] {
                     consul::AUTO_ENCRYPT
                 } else {
                     stream.read_u8().await?
@@ -452,38 +475,48 @@ impl PortAccess {
             }
             Err(error) => error,
         };
-        let lacks_own = tls.settings.own.0.borrow().is_none();
-        let fault = lacks_own
-            .then_some(TlsFault::NoCertificate)
-            .or_else(|| fault_of(&error));
-        // rustls also refuses a certificate of the peer that it cannot read.
-        let is_of_peer = matches!(
+
+        let lacks_certificate = tls.settings.own.0.borrow().is_none();
+        let fault = if lacks_certificate {
+            Some(TlsFault::NoCertificate)
+        } else {
+            fault_of(&error)
+        };
+        // The handshake does not verify the peer's certificate, but rustls still refuses one that
+        // it cannot parse.
+        let is_peer_at_fault = matches!(
             rustls_error(&error),
             Some(rustls::Error::InvalidCertificate(_))
         );
-        if is_of_peer {
+        if is_peer_at_fault {
             self.note_uncertified(peer);
         }
-        let who = if is_of_peer {
+        let who = if is_peer_at_fault {
             "the agent"
         } else {
             "this server"
         };
-        let why = fault.ok_or(error)?.explain(who, &tls.settings.server_name);
-        Err(self.report(peer, "cannot use TLS with an agent", &why))
+        let reason = fault.ok_or(error)?.explain(who, &tls.settings.server_name);
+        Err(self.report(peer, "cannot use TLS with an agent", &reason))
     }
 
-    /// Decides on a peer that sends no proof.
-    fn admit_old(&self, purpose: u8, ends: Ends) -> io::Result<()> {
+    /// Admits a peer that sends no proof, but only if it may be an agent of an earlier version in
+    /// the gossip pool.
+    fn admit_old(&self, purpose: u8, endpoints: Endpoints) -> io::Result<()> {
         let old = self.old_agents();
         let running = old.running(purpose == CLIENT_AGENTS);
-        let is_open = self.keyring.borrow().accepts_plain_text();
-        if ends.may_be(running) || (is_open && !running.is_empty()) {
+        let accepts_plain_gossip = self.keyring.borrow().accepts_plain_text();
+        if endpoints.may_be(running) {
             return Ok(());
         }
-        let why = "it did not prove that it has the gossip key; if it is an agent of this cluster \
-                   with an earlier version, upgrade it";
-        Err(self.report(ends.peer, REFUSAL, why))
+        // While gossip accepts plain text, anybody could send a valid proof, so the address of the
+        // peer need not match.
+        if accepts_plain_gossip && !running.is_empty() {
+            return Ok(());
+        }
+        let reason = "it did not prove that it has the gossip key; if it is an agent of this \
+                      cluster with an earlier version, upgrade it";
+        Err(self.report(endpoints.peer, REFUSAL, reason))
     }
 
     /// Checks the proof of the agent at an address.
@@ -495,28 +528,34 @@ impl PortAccess {
         Err(io::Error::new(ErrorKind::PermissionDenied, OtherKey))
     }
 
-    /// A WAN pool without a key must not open the port of a datacenter that has one.
+    /// Returns the keyring for the proofs of a purpose. The WAN keyring is not used while it
+    /// accepts plain text: a WAN pool without a key must not open the port of a datacenter that has
+    /// one.
     fn keys_for(&self, purpose: u8) -> watch::Ref<'_, Keyring> {
-        let wan = self.wan_keyring.get().filter(|_| purpose == WITH_WAN_KEY);
-        let wan = wan
-            .map(watch::Receiver::borrow)
-            .filter(|keys| !keys.accepts_plain_text());
-        wan.unwrap_or_else(|| self.keyring.borrow())
+        if purpose == WITH_WAN_KEY
+            && let Some(wan_keyring) = self.wan_keyring.get()
+        {
+            let keys = wan_keyring.borrow();
+            if !keys.accepts_plain_text() {
+                return keys;
+            }
+        }
+        self.keyring.borrow()
     }
 
-    /// Logs a refusal, but not each time. Returns its error.
-    fn report(&self, address: IpAddr, what: &str, why: &str) -> io::Error {
-        if self
+    /// Logs a refusal unless it was logged recently, and returns the error for it.
+    fn report(&self, address: IpAddr, what: &str, reason: &str) -> io::Error {
+        let should_log = self
             .reported
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .claim_report(address, why)
-        {
+            .claim_report(address, reason);
+        if should_log {
             let pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
             let node = consul_node_at(&pool.members.borrow(), address);
-            tracing::warn!(node, %address, "{what}: {why}");
+            tracing::warn!(node, %address, "{what}: {reason}");
         }
-        io::Error::new(ErrorKind::PermissionDenied, why)
+        io::Error::new(ErrorKind::PermissionDenied, reason)
     }
 
     fn note_uncertified(&self, address: IpAddr) {
@@ -544,8 +583,11 @@ impl PortAccess {
 
     fn old_agents(&self) -> Arc<OldAgents> {
         let mut pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = pool.read_at.is_none_or(|at| at.elapsed() >= POOL_AGE_MAX);
-        if is_due && (pool.read_at.is_none() || pool.members.has_changed().unwrap_or_default()) {
+        let needs_scan = match pool.read_at {
+            None => true,
+            Some(at) => at.elapsed() >= POOL_AGE_MAX && pool.members.has_changed().unwrap_or(false),
+        };
+        if needs_scan {
             let old = OldAgents::of(&pool.members.borrow_and_update(), &self.datacenter);
             pool.old = Arc::new(old);
             pool.read_at = Some(Instant::now());
@@ -558,7 +600,8 @@ const REFUSAL: &str = "refused an agent at the server port";
 
 async fn connect(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
     let socket = TcpStream::connect(address).await?;
-    set_options(&socket).map(|()| socket)
+    set_options(&socket)?;
+    Ok(socket)
 }
 
 fn rustls_error(error: &io::Error) -> Option<&rustls::Error> {
@@ -569,7 +612,7 @@ fn fault_of(error: &io::Error) -> Option<TlsFault> {
     TlsFault::of(rustls_error(error)?)
 }
 
-/// The purpose of a connection, and the random number of a dialler that offers a proof.
+/// Reads the purpose of a connection and, if the dialling peer offers a proof, its random number.
 async fn read_purpose(stream: &mut Stream) -> io::Result<(u8, Option<[u8; NUMBER_BYTES]>)> {
     Ok(match stream.read_u8().await? {
         PROOFS => (stream.read_u8().await?, Some(read_number(stream).await?)),

@@ -1,9 +1,9 @@
-//! Proofs that an agent knows a key of gossip. Each end of a connection chooses a random number,
-//! and sends an HMAC of both numbers and of the purpose of the connection. So no proof is valid
-//! twice, or for another purpose.
+//! Proofs that an agent knows a gossip key. Each end of a connection chooses a random number, and
+//! sends an HMAC of both numbers and of the purpose of the connection. A proof therefore cannot be
+//! replayed, or used for another purpose.
 //!
-//! An agent proves the key with which it gossips, and accepts the keys that its gossip accepts. For
-//! plain text that is the empty key, which everybody can prove.
+//! An agent proves the key with which it sends gossip, and accepts the keys that its gossip
+//! accepts. Unencrypted gossip counts as the empty key, which everybody can prove.
 
 use ring::hmac;
 use tribune_gossip::{GossipKey, Keyring};
@@ -24,16 +24,17 @@ pub(super) struct Claim {
 
 impl Claim {
     pub fn prove(&self, keyring: &Keyring) -> hmac::Tag {
-        hmac::sign(
-            &derived(keyring.outgoing().map_or(&[], GossipKey::bytes)),
-            &self.bytes(),
-        )
+        let gossip_key: &[u8] = keyring.outgoing().map_or(&[], GossipKey::bytes);
+        hmac::sign(&derive_key(gossip_key), &self.bytes())
     }
 
     pub fn is_proven(&self, keyring: &Keyring, proof: &[u8]) -> bool {
-        let empty = keyring.accepts_plain_text().then_some(&[][..]);
-        let mut keys = keyring.keys.iter().map(GossipKey::bytes).chain(empty);
-        keys.any(|key| hmac::verify(&derived(key), &self.bytes(), proof).is_ok())
+        let is_signed_with =
+            |key: &[u8]| hmac::verify(&derive_key(key), &self.bytes(), proof).is_ok();
+        if keyring.keys.iter().any(|key| is_signed_with(key.bytes())) {
+            return true;
+        }
+        keyring.accepts_plain_text() && is_signed_with(&[])
     }
 
     fn bytes(&self) -> Vec<u8> {
@@ -42,7 +43,8 @@ impl Claim {
     }
 }
 
-fn derived(gossip_key: &[u8]) -> hmac::Key {
+/// Derives the key for proofs from a gossip key.
+fn derive_key(gossip_key: &[u8]) -> hmac::Key {
     let gossip_key = hmac::Key::new(hmac::HMAC_SHA256, gossip_key);
     hmac::Key::new(
         hmac::HMAC_SHA256,

@@ -9,17 +9,20 @@ const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(600);
 /// The maximum number of refusals that are remembered as reported.
 const REPORTED_MAX: usize = 256;
 
-/// The addresses that the log has named, with the reason and the time.
+/// The addresses whose refusal was logged recently, each with the reason and the time.
 #[derive(Debug, Default)]
 pub struct ReportedAddresses(HashMap<(IpAddr, String), Instant>);
 
 impl ReportedAddresses {
-    /// True if the log must name an address now, and not again for a while for this reason.
-    pub fn claim_report(&mut self, address: IpAddr, why: &str) -> bool {
+    /// Returns true if this refusal should be logged now, and then suppresses the same address and
+    /// reason for `REPORT_AGAIN_AFTER`.
+    pub fn claim_report(&mut self, address: IpAddr, reason: &str) -> bool {
         self.0.retain(|_, at| at.elapsed() < REPORT_AGAIN_AFTER);
-        let key = (address, why.to_owned());
-        self.0.len() < REPORTED_MAX
-            && !self.0.contains_key(&key)
-            && self.0.insert(key, Instant::now()).is_none()
+        let key = (address, reason.to_owned());
+        if self.0.len() >= REPORTED_MAX || self.0.contains_key(&key) {
+            return false;
+        }
+        self.0.insert(key, Instant::now());
+        true
     }
 }

@@ -1,5 +1,5 @@
-//! What was agreed when a connection began. A reload may forbid that later: plain text, or the CA
-//! of the peer. The connection then ends, and its dialler opens a new one.
+//! Remembers the terms on which a connection was opened. A later reload may forbid them, by
+//! requiring TLS or removing the peer's CA. The connection then closes, and its dialler reconnects.
 
 use std::future::pending;
 use std::io;
@@ -14,18 +14,20 @@ use crate::Stream;
 
 #[derive(Debug)]
 pub struct Session {
-    /// What the peer may do; none if this agent has dialled.
+    /// What the peer was admitted for; `None` if this agent opened the connection.
     pub admitted: Option<(Purpose, PeerRole)>,
-    /// That of the dialled server, if it is another one.
+    /// The datacenter of the server that this agent dialled, if it is not the agent's own.
     pub(super) datacenter: Option<String>,
     chain: Option<Vec<CertificateDer<'static>>>,
-    /// A certificate that has expired since does not end the connection.
+    /// Certificates are checked against this time, so that one that has expired since the
+    /// connection was opened does not close it.
     began_at: UnixTime,
     settings: watch::Receiver<Arc<PortTls>>,
 }
 
 impl Session {
-    /// `settings` has seen the value with which the connection began.
+    /// Creates a session. `settings` must have marked as seen the value with which the connection
+    /// was opened, so that only later changes are checked.
     pub(super) fn new(
         stream: &Stream,
         settings: watch::Receiver<Arc<PortTls>>,
@@ -54,7 +56,7 @@ impl Session {
         })
     }
 
-    /// Returns once the settings do not allow the connection any more.
+    /// Waits until a change of the TLS settings forbids this connection.
     pub async fn forbidden(mut self) -> io::Error {
         while self.settings.changed().await.is_ok() {
             let tls = self.settings.borrow_and_update().clone();

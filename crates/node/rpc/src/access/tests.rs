@@ -269,8 +269,8 @@ async fn a_datacenter_that_needs_the_key_of_the_wan_pool_refuses_only_one_connec
     }
 }
 
-fn ends(peer: IpAddr) -> Ends {
-    Ends {
+fn ends(peer: IpAddr) -> Endpoints {
+    Endpoints {
         peer,
         own: [127, 0, 6, 1].into(),
     }
