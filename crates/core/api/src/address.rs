@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-/// Joins a host and a port. An IPv6 address gets brackets, unless it has them.
+/// Joins a host and a port. An IPv6 address is put in brackets, unless it already has them.
 pub fn host_and_port(host: &str, port: impl Display) -> String {
     if host.contains(':') && !host.starts_with('[') {
         format!("[{host}]:{port}")

@@ -1,5 +1,5 @@
-//! What the load balancers of an agent do: the answer of `agent/load-balancers`. Consul has no such
-//! route.
+//! The response of `agent/load-balancers`, which describes the load balancers of an agent. Consul
+//! has no such route.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,10 +11,10 @@ use crate::json::is_default;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct BalancedService {
-    /// The address of the balancer.
+    /// The address on which the balancer listens.
     pub listen: String,
     pub service: String,
-    /// Of all instances, it uses only those that match this expression. Empty for all.
+    /// The balancer uses only the instances that match this expression, or all if it is empty.
     pub filter: String,
     pub instances: Vec<BalancedInstance>,
 }
@@ -26,27 +26,29 @@ pub struct BalancedInstance {
     pub node: String,
     #[serde(rename = "ID")]
     pub id: String,
-    /// A host and a port.
+    /// The host and the port of the instance.
     pub address: String,
-    /// Why it gets no requests now. Empty if it gets some.
+    /// The reason why the instance gets no requests now. Empty if it does get requests.
     pub out: String,
-    /// How long it has failed, or been critical or drained. Zero if it is out for another reason.
+    /// How long the instance has been failing, critical or drained. Zero if it is out of rotation
+    /// for another reason.
     #[serde(serialize_with = "as_text", skip_serializing_if = "is_default")]
     pub out_for: GoDuration,
     /// The time until an instance that failed gets a request again.
     #[serde(serialize_with = "as_text", skip_serializing_if = "is_default")]
     pub retry_in: GoDuration,
-    /// The requests or connections under way.
+    /// The number of requests or connections that are in progress.
     pub open: u32,
-    /// All requests since the balancer first saw the instance.
+    /// The number of requests since the balancer first saw the instance.
     pub requests: u64,
-    /// Those without an answer, and those with status 502, 503 or 504.
+    /// The number of requests that got no response, or one with status 502, 503 or 504.
     pub errors: u64,
-    /// The time from a request to the head of its answer, for half of the requests of the last
-    /// minute. Zero without a request.
+    /// The median time from a request to the headers of its response, over the last minute. Zero
+    /// if there was no request.
     #[serde(serialize_with = "as_text")]
     pub p50: GoDuration,
-    /// The same for 99 of 100 requests.
+    /// The 99th percentile of the time from a request to the headers of its response, over the
+    /// last minute. Zero if there was no request.
     #[serde(serialize_with = "as_text")]
     pub p99: GoDuration,
 }

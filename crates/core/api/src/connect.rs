@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::GoTime;
 
-/// `connect/ca/roots`.
+/// The response of `connect/ca/roots`.
 ///
 /// Source: transcripts/connect/ca.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +17,7 @@ pub struct CaRoots {
     pub roots: Vec<CaRoot>,
 }
 
+/// A root certificate of the service mesh's certificate authority.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CaRoot {
@@ -29,7 +30,7 @@ pub struct CaRoot {
     pub external_trust_domain: String,
     pub not_before: GoTime,
     pub not_after: GoTime,
-    /// PEM, with its final newline.
+    /// The certificate in PEM format, including its final newline.
     pub root_cert: String,
     pub intermediate_certs: Option<Vec<String>>,
     pub active: bool,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::json::Base64;
 
-/// A user event, as fired and as listed.
+/// A user event, in the responses of `event/fire` and `event/list`.
 ///
 /// Source: transcripts/event/basic.txt, transcripts/event/more.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,7 +19,7 @@ pub struct UserEvent {
     pub service_filter: String,
     pub tag_filter: String,
     pub version: u64,
-    /// The pool's logical time; zero in the answer to `event/fire`.
+    /// The Lamport time of the event in the gossip pool. Zero in the response to `event/fire`.
     #[serde(rename = "LTime")]
     pub ltime: u64,
 }

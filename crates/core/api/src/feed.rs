@@ -1,8 +1,9 @@
-//! The data of the events of `/v1/feed`.
+//! The payloads of the events that `/v1/feed` streams.
 
 use serde::{Deserialize, Serialize};
 
-/// The events `key`, `instance`, `node` and `check`: one row of a snapshot, or one change.
+/// The payload of the events `key`, `instance`, `node` and `check`. It describes one row of a
+/// snapshot, or one change to a row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Change<T> {
@@ -10,8 +11,8 @@ pub struct Change<T> {
     /// The node of an instance or a check, in lower case.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub node: String,
-    /// The key, the id of the instance or check, or the name of the node in lower case. With
-    /// `node` it identifies the row.
+    /// The key, the id of the instance or check, or the name of the node in lower case. Together
+    /// with `node`, this identifies the row.
     pub name: String,
     /// The service of an instance or a check.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -22,25 +23,27 @@ pub struct Change<T> {
     /// True if further events belong to the same write or snapshot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
-    /// With `values=hash`: the SHA-256 of the new row as JSON.
+    /// The SHA-256 of the new row as JSON. Set only if the request has `values=hash`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub hash: String,
-    /// Only with `values=both`.
+    /// The row before the change. Set only if the request has `values=both`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<T>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<T>,
 }
 
-/// The event `reset`: forget all rows. A snapshot follows, and then `ready`.
+/// The event `reset`, which tells the reader to forget all rows. A snapshot follows, and then the
+/// event `ready`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Reset {
-    /// `start`, `too-old`, `rights` or `unknown-position`.
+    /// The cause of the reset: `start`, `too-old`, `rights` or `unknown-position`.
     pub reason: String,
 }
 
-/// The events `ready` and `bookmark`: the reader has everything up to this index.
+/// The events `ready` and `bookmark`, which say that the reader has received everything up to
+/// this index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Bookmark {
@@ -54,7 +57,7 @@ pub struct Bookmark {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct StreamError {
-    /// The status that a new request would get.
+    /// The HTTP status that a new request would get.
     pub status: u16,
     pub message: String,
 }

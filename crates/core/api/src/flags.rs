@@ -1,5 +1,5 @@
-//! Command-line flags as Go programs read them: `-x v`, `-x=v`, `--x`. Flags end at the first other
-//! word, at `-` and after `--`. The caller defines the flags.
+//! Command-line flags as Go programs read them: `-x v`, `-x=v`, `--x`. The flags end at the first
+//! word that is not a flag, at `-`, or after `--`. The caller defines which flags exist.
 //! Invariant: errors have the texts of Go's `flag` package, since scripts see them.
 //!
 //! Source: transcripts/cli/kv.txt, transcripts/config/validate.txt; Go's documentation of package
@@ -25,16 +25,16 @@ pub enum FlagError {
     },
     #[error("invalid boolean value {value:?} for -{flag}: parse error")]
     Bool { flag: String, value: String },
-    /// `-h` or `-help`: the caller prints the usage.
+    /// The command line contains `-h` or `-help`, so the caller should print the usage.
     #[error("flag: help requested")]
     Help,
 }
 
 /// Calls `take` with each flag and its value, in order, and returns the words after the flags.
-/// `is_bool` returns true for a flag that needs no value, and none for an unknown flag.
+/// `is_bool` returns `Some(true)` for a flag that needs no value, and `None` for an unknown flag.
 ///
 /// # Errors
-/// The first flag that is unknown, has no value, or that `take` refuses.
+/// Returns an error for the first flag that is unknown, lacks its value, or is refused by `take`.
 pub fn scan(
     words: &[String],
     is_bool: impl Fn(&str) -> Option<bool>,
@@ -46,9 +46,11 @@ pub fn scan(
             break;
         };
         rest.next();
+        // The word was `--`, which is consumed and ends the flags.
         if flag == "-" {
             break;
         }
+
         let flag = flag.strip_prefix('-').unwrap_or(flag);
         if flag.is_empty() || flag.starts_with(['-', '=']) {
             return Err(FlagError::Syntax(word.clone()));
@@ -57,6 +59,7 @@ pub fn scan(
             Some((flag, value)) => (flag, Some(value)),
             None => (flag, None),
         };
+
         let value = match (inline, is_bool(flag)) {
             (_, None) if flag == "h" || flag == "help" => return Err(FlagError::Help),
             (_, None) => return Err(FlagError::Unknown(flag.to_owned())),
@@ -71,7 +74,7 @@ pub fn scan(
     Ok(rest.as_slice())
 }
 
-/// Accepts the same texts as Go's `strconv.ParseBool`.
+/// Parses a boolean. Accepts the same strings as Go's `strconv.ParseBool`.
 pub fn parse_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),

@@ -10,7 +10,7 @@ use crate::duration::GoDuration;
 use crate::duration::json::{as_nanos, as_text};
 use crate::json::is_default;
 
-/// A check of the catalog.
+/// A health check, as the catalog stores it.
 ///
 /// Source: transcripts/health/basic.txt, transcripts/txn/basic.txt (`ServiceTags` is null there).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -39,8 +39,8 @@ pub struct HealthCheck {
     pub modify_index: u64,
 }
 
-/// How to run a check of the catalog; `{}` for checks that an agent runs. The decoder finds this
-/// type by its name and ignores unknown fields in it.
+/// Describes how to run a check in the catalog. It is empty for checks that an agent runs. The
+/// decoder recognises this type by its name, and ignores unknown fields in it.
 ///
 /// Source: transcripts/txn/more.txt, Consul 2.1 documentation, "Catalog HTTP API".
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -104,7 +104,7 @@ pub struct HealthCheckDefinition {
     pub ttl: GoDuration,
 }
 
-/// An instance in `health/service`: its node, itself, and the checks of both.
+/// An element of `health/service`: a service instance, its node, and the checks of both.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CheckServiceNode {
@@ -114,8 +114,8 @@ pub struct CheckServiceNode {
 }
 
 impl CheckServiceNode {
-    /// The host and the port of the instance. Without an address of its own, it is at that of its
-    /// node.
+    /// Returns the host and the port of the instance. An instance without an address of its own
+    /// uses the address of its node.
     pub fn address(&self) -> String {
         let host = match self.service.address.as_str() {
             "" => &self.node.address,

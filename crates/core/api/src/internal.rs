@@ -50,12 +50,13 @@ pub struct ServiceSummary {
     pub connected_with_gateway: bool,
 }
 
-/// The gateway settings of a service: empty without gateways.
+/// The gateway settings of a service. The object is always empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct GatewayConfig {}
 
-/// The counts of the whole catalog: `ui/catalog-overview`. All are null before the first count.
+/// The response of `ui/catalog-overview`: health counts for the whole catalog. All fields are
+/// null until the catalog has been counted for the first time.
 ///
 /// Source: transcripts/internal/ui.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

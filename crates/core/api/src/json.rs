@@ -1,5 +1,5 @@
 //! JSON output as Go writes it: `<`, `>` and `&` as \u escapes and base64 for bytes. Pretty output
-//! is indented by four blanks and ends with a newline.
+//! is indented by four spaces and ends with a newline.
 //! Invariant: the output is valid UTF-8 and valid JSON for every value.
 
 use std::io;
@@ -15,7 +15,7 @@ use serde_json::ser::Formatter;
 /// Whether output is indented.
 ///
 /// Source: Consul 2.1 documentation, "HTTP API structure": dev mode and `?pretty` indent by four
-/// blanks. A newline follows, as in Consul 1.8.7, so that `while read` in a script gets all lines.
+/// spaces. A newline follows, as in Consul 1.8.7, so that `while read` in a script gets all lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Layout {
     Compact,
@@ -23,7 +23,7 @@ pub enum Layout {
 }
 
 impl Layout {
-    /// Gives compact JSON this layout.
+    /// Converts compact JSON to this layout.
     #[doc(hidden)]
     pub fn apply(self, compact: Vec<u8>) -> Vec<u8> {
         match self {
@@ -33,14 +33,15 @@ impl Layout {
     }
 }
 
-/// Go prints floats outside these bounds with an exponent, and whole ones without a point.
+/// Go prints a float with an exponent if its magnitude is outside these bounds. It prints whole
+/// numbers without a decimal point.
 const EXPONENT_BELOW: f64 = 1e-6;
 const EXPONENT_FROM: f64 = 1e21;
 
 const INDENT: &[u8] = b"    ";
 
-/// `value` as Go would print it. If a value cannot be serialised, the output is the error's text
-/// instead of half a document; every type of this crate can be.
+/// Serialises `value` as Go would. If serialisation fails, the output is the error message instead
+/// of half a document. It never fails for the types of this crate.
 pub fn to_json<T: Serialize + ?Sized>(value: &T, layout: Layout) -> Vec<u8> {
     let mut out = Vec::with_capacity(512);
     match append_json(&mut out, value) {
@@ -52,7 +53,7 @@ pub fn to_json<T: Serialize + ?Sized>(value: &T, layout: Layout) -> Vec<u8> {
 /// Appends `value` to a document, as compact JSON.
 ///
 /// # Errors
-/// If the value cannot be serialised. Then a part of it may have been appended.
+/// Fails if the value cannot be serialised. A part of it may already have been appended.
 #[doc(hidden)]
 pub fn append_json<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> serde_json::Result<()> {
     value.serialize(&mut serde_json::Serializer::with_formatter(
@@ -61,14 +62,11 @@ pub fn append_json<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> serde
     ))
 }
 
-/// Lays out compact JSON. A second formatter would compile the encoder of each type twice.
+/// Indents compact JSON. Indenting is a separate pass, because a second `Formatter` would make
+/// the compiler generate the encoder of each type twice.
 fn indent(mut rest: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(rest.len() + 256);
     let mut depth = 0_usize;
-    let new_line = |out: &mut Vec<u8>, depth| {
-        out.push(b'\n');
-        (0..depth).for_each(|_| out.extend_from_slice(INDENT));
-    };
     while let Some((token, after)) = rest.split_at_checked(token_bytes(rest)) {
         if let b"]" | b"}" = token {
             depth = depth.saturating_sub(1);
@@ -90,7 +88,16 @@ fn indent(mut rest: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The size of the string, empty list or empty object at the start; otherwise 1.
+/// Appends a line break, and the indentation for `depth` levels of nesting.
+fn new_line(out: &mut Vec<u8>, depth: usize) {
+    out.push(b'\n');
+    for _ in 0..depth {
+        out.extend_from_slice(INDENT);
+    }
+}
+
+/// Returns the length of the string, empty array or empty object at the start of `json`. Any other
+/// byte counts as a token of length 1.
 fn token_bytes(json: &[u8]) -> usize {
     match json {
         [b'[', b']', ..] | [b'{', b'}', ..] => 2,
@@ -100,6 +107,7 @@ fn token_bytes(json: &[u8]) -> usize {
                 if json.get(end + at) == Some(&b'"') {
                     return end + at + 1;
                 }
+                // Skip the backslash and the character that it escapes.
                 end += at + 2;
             }
             json.len()
@@ -108,6 +116,7 @@ fn token_bytes(json: &[u8]) -> usize {
     }
 }
 
+/// Writes floats, bytes and strings the way Go's `encoding/json` does.
 struct GoFormatter;
 
 impl Formatter for GoFormatter {
@@ -119,7 +128,7 @@ impl Formatter for GoFormatter {
         write!(writer, "{value}")
     }
 
-    /// Bytes are base64; none at all are `null`.
+    /// Writes bytes as a base64 string, or as `null` if there are none.
     fn write_byte_array<W: ?Sized + io::Write>(
         &mut self,
         writer: &mut W,
@@ -129,7 +138,7 @@ impl Formatter for GoFormatter {
             return writer.write_all(b"null");
         }
         writer.write_all(b"\"")?;
-        // Whole groups of three bytes, so that no chunk but the last is padded.
+        // The chunk length is a multiple of three, so that only the last chunk is padded.
         let mut encoded = [0; 1024];
         for chunk in value.chunks(encoded.len() / 4 * 3) {
             let length = STANDARD
@@ -146,14 +155,15 @@ impl Formatter for GoFormatter {
         writer: &mut W,
         fragment: &str,
     ) -> io::Result<()> {
-        // Most fragments have nothing to escape, which a loop without exits finds out fastest.
-        let may_escape = |byte| matches!(byte, b'<' | b'>' | b'&' | 0xe2);
-        if !fragment
-            .bytes()
-            .fold(false, |any, byte| any | may_escape(byte))
-        {
+        // Most fragments have nothing to escape, and a loop without early exits finds that out
+        // fastest. 0xe2 is the first byte of U+2028 and U+2029.
+        let may_need_escapes = fragment.bytes().fold(false, |found, byte| {
+            found | matches!(byte, b'<' | b'>' | b'&' | 0xe2)
+        });
+        if !may_need_escapes {
             return writer.write_all(fragment.as_bytes());
         }
+
         let mut rest = fragment;
         while let Some((at, escape, width)) = next_escape(rest)
             && let Some((before, from)) = rest.split_at_checked(at)
@@ -167,10 +177,11 @@ impl Formatter for GoFormatter {
     }
 }
 
-/// The next character that Go escapes: its offset, its escape and its width in bytes.
+/// Finds the next character that Go escapes. Returns its offset, its escape sequence, and its
+/// width in bytes.
 fn next_escape(text: &str) -> Option<(usize, &'static [u8], usize)> {
     text.bytes().enumerate().find_map(|(at, byte)| {
-        let escape: (&[u8], usize) = match byte {
+        let (escape, width): (&[u8], usize) = match byte {
             b'<' => (b"\\u003c", 1),
             b'>' => (b"\\u003e", 1),
             b'&' => (b"\\u0026", 1),
@@ -178,24 +189,27 @@ fn next_escape(text: &str) -> Option<(usize, &'static [u8], usize)> {
             0xe2 if text.get(at..)?.starts_with('\u{2029}') => (b"\\u2029", 3),
             _ => return None,
         };
-        Some((at, escape.0, escape.1))
+        Some((at, escape, width))
     })
 }
 
-/// `#[serde(skip_serializing_if)]`: the field is left out at its default, as `omitempty` does.
+/// Returns true if `value` is the default of its type. With `#[serde(skip_serializing_if)]`, this
+/// omits a field as Go's `omitempty` does.
 pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// Converts a value to another type by the names of its fields; fields unknown to `T` are dropped.
+/// Converts a value to another type by matching field names. Fields that `T` lacks are dropped.
+/// If the value does not fit `T`, the result is `T::default()`.
 pub fn recode<T: Default + DeserializeOwned>(value: &impl Serialize) -> T {
-    // Through bytes, since `Value` needs a second encoder and decoder for every nested type.
+    // The conversion goes through bytes. Going through `serde_json::Value` would compile a second
+    // encoder and decoder for every nested type.
     serde_json::to_vec(value)
         .and_then(|json| serde_json::from_slice(&json))
         .unwrap_or_default()
 }
 
-/// Bytes that JSON holds as base64; no bytes are `null`.
+/// Bytes that appear in JSON as a base64 string, or as `null` if they are empty.
 ///
 /// Source: transcripts/kv/basic.txt, an empty value is null.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -206,7 +220,8 @@ impl Serialize for Base64 {
         if self.0.is_empty() {
             return serializer.serialize_none();
         }
-        // JSON shows only the text. The name lets a binary format write the bytes instead.
+        // JSON shows only the string. The name of the newtype lets a binary format recognise the
+        // value, and write the raw bytes instead.
         serializer.serialize_newtype_struct("Base64", encode_base64(&self.0).as_str())
     }
 }
@@ -233,15 +248,15 @@ impl<'de> Deserialize<'de> for Base64 {
     }
 }
 
-/// Standard base64 with padding.
+/// Encodes bytes as standard base64 with padding.
 pub fn encode_base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-/// Standard base64 with padding; line ends inside it are ignored, as Go ignores them.
+/// Decodes standard base64 with padding. Line breaks in the input are ignored, as in Go.
 ///
 /// # Errors
-/// With Go's text when a byte is not of the alphabet or the length is wrong.
+/// Returns Go's error message if a byte is not in the base64 alphabet, or the length is wrong.
 pub fn decode_base64(text: &str) -> Result<Bytes, String> {
     let stripped: String = text
         .chars()

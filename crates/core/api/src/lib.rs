@@ -2,7 +2,7 @@
 //! depend on its field names, its texts and the way Go handles JSON. This crate defines them once,
 //! so that the agent, the client and the command line agree.
 //!
-//! Each noun has one file, with the same name there and in `state`.
+//! Each resource of the API has one module, named like its counterpart in the `state` crate.
 //! Invariant: nothing here reads a clock, a file or a socket.
 
 #![forbid(unsafe_code)]

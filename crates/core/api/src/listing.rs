@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Some rows of a list.
+/// One page of a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Page<T> {
     /// The number of rows on all pages.
     pub total: usize,
-    /// The rows in each state, whichever state the request selects. Keys have no state.
+    /// The number of rows in each health state, even if the request selects only one state. Keys
+    /// have no health state.
     pub counts: HealthCounts,
     pub rows: Vec<T>,
 }
@@ -33,7 +34,8 @@ impl HealthCounts {
         }
     }
 
-    /// Critical if all are, passing if all are, and otherwise a warning.
+    /// Summarises the counts: passing if all are passing, critical if all are critical, and
+    /// otherwise a warning.
     pub fn overall(self) -> Health {
         match (self.passing, self.warning, self.critical) {
             (_, 0, 0) => Health::Passing,
@@ -43,7 +45,7 @@ impl HealthCounts {
     }
 }
 
-/// The worst comes first.
+/// A health state. The states are ordered from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
@@ -58,9 +60,9 @@ pub struct ListedService {
     pub name: String,
     pub status: Health,
     pub instances: HealthCounts,
-    /// The first tags of its instances.
+    /// The first few tags of the service's instances.
     pub tags: Vec<String>,
-    /// The worst check of its instances, unless all pass.
+    /// The worst check of the service's instances, or `None` if all checks pass.
     pub problem: Option<ListedCheck>,
 }
 
@@ -85,9 +87,9 @@ pub struct ListedInstance {
     /// The host and the port that clients get.
     pub address: String,
     pub status: Health,
-    /// Its first tags.
+    /// The first few tags of the instance.
     pub tags: Vec<String>,
-    /// The worst check of it and its node, unless all pass.
+    /// The worst check of the instance and its node, or `None` if all checks pass.
     pub problem: Option<ListedCheck>,
 }
 
@@ -98,12 +100,12 @@ pub struct ListedNode {
     #[serde(rename = "ID")]
     pub id: String,
     pub address: String,
-    /// That of its own checks.
+    /// The status of the node's own checks, without the checks of its services.
     pub status: Health,
-    /// The number of instances on it.
+    /// The number of service instances on the node.
     pub instances: usize,
     pub meta: BTreeMap<String, String>,
-    /// The worst of its own checks, unless all pass.
+    /// The worst of the node's own checks, or `None` if they all pass.
     pub problem: Option<ListedCheck>,
 }
 
@@ -118,27 +120,28 @@ pub struct ListedCheck {
     pub service_id: String,
     pub service_name: String,
     pub status: Health,
-    /// The start of its output, or of its notes if it has none.
+    /// The start of the check's output, or of its notes if it has no output.
     pub output: String,
-    /// When it got this status, in seconds since 1970; 0 if the server does not know.
+    /// When the check got this status, in seconds since 1970. Zero if the server does not know.
     pub since: u32,
-    /// True if its status has changed often in the last minutes.
+    /// True if the check's status has changed often in the last few minutes.
     pub flapping: bool,
 }
 
-/// A key, or a folder of keys.
+/// A key, or a directory that stands for all keys below a prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ListedKey {
-    /// The whole name. That of a folder ends with a slash.
+    /// The full name of the key or directory. The name of a directory ends with a slash.
     pub key: String,
-    /// The number of keys in a folder, at any depth; 1 for a key.
+    /// The number of keys in a directory, at any depth. For a single key, this is 1.
     pub keys: usize,
-    /// The bytes of their values.
+    /// The size of the key's value, or the total size of the values in a directory.
     pub bytes: usize,
-    /// True if a session holds the lock of one of them.
+    /// True if a session holds a lock on the key, or on any key in a directory.
     pub locked: bool,
-    /// The part of the value around the searched text, or its start. Empty in a folder's list.
+    /// In search results, the part of the value around the match, or the start of the value if only
+    /// the name matches. Empty in a directory listing.
     pub excerpt: String,
 }
 

@@ -1,6 +1,6 @@
-//! Texts that clients match, each with the transcript that fixes it. Texts with a value in them
-//! are functions. Statuses are not here; http-api/src/error.rs decides those.
-//! Invariant: a text here differs from its transcript only by a row in docs/compat.md.
+//! Messages that clients match, each with the transcript of Consul that it comes from. Messages
+//! that contain a value are functions. HTTP statuses are decided in http-api/src/error.rs.
+//! Invariant: a message differs from its transcript only if docs/compat.md lists the difference.
 
 // transcripts/status/paths.txt, kv/errors.txt
 pub const NOT_V1: &str =
@@ -46,7 +46,8 @@ pub const PEER_MISSING: &str =
     "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove";
 pub const PEER_AMBIGUOUS: &str = "Must specify only one of ?id or ?address";
 
-/// `name` is `id` or `address`. Source: transcripts status/basic, status/paths.
+/// The error for a Raft peer that does not exist. `name` is the parameter that identified the
+/// peer: `id` or `address`. Source: transcripts status/basic, status/paths.
 pub fn no_peer(name: &str, value: &str) -> String {
     format!("{name} {value:?} was not found in the Raft configuration")
 }
@@ -64,12 +65,12 @@ pub fn no_such_member(name: &str) -> String {
     format!("agent: No node found with name '{name}'")
 }
 
-/// A list of one error, as Consul prints lists of errors.
+/// Formats a single error in the way that Consul prints lists of errors.
 pub fn one_error(error: &str) -> String {
     errors(&[error.to_owned()])
 }
 
-/// Several mistakes at once, as Go's list of errors prints them.
+/// Formats several validation errors in the way that Consul prints lists of errors.
 ///
 /// Source: transcripts/agent/registration.txt, random/catalog8.txt.
 pub fn errors(mistakes: &[String]) -> String {
@@ -93,12 +94,12 @@ pub fn join_failed(address: &str, why: &str) -> String {
     format!("Failed to join {address}: {why}")
 }
 
-/// Our own text: Consul does not limit streams.
+/// This message is Tribune's own, because Consul does not limit the number of streams.
 pub const TOO_MANY_STREAMS: &str = "too many streams of logs and metrics: close one of them";
 
 pub const NO_LEADER: &str = "No cluster leader";
 
-/// Clients look for Consul's text in the error, so it comes first.
+/// Adds a cause to `NO_LEADER`. Consul's message comes first, because clients look for it.
 pub fn no_leader(cause: &str) -> String {
     format!("{NO_LEADER}: {cause}")
 }
@@ -128,7 +129,7 @@ pub const INVALID_PASSING: &str = "Invalid value for ?passing";
 // transcripts/health/more.txt
 pub const SAMENESS_GROUPS_ENTERPRISE: &str = "sameness groups are not supported in consul CE";
 
-// transcripts/status/paths.txt; only the first is Consul's text.
+// transcripts/status/paths.txt. Of these messages, only `INCOMPATIBLE_COORDINATE` is Consul's.
 pub const INCOMPATIBLE_COORDINATE: &str = "incompatible coordinate";
 pub const INVALID_COORDINATE: &str = "coordinate holds a number that is not finite";
 pub const MISSING_COORDINATE: &str = "Missing Coord: an update needs the coordinate of its node";
@@ -153,7 +154,8 @@ pub const MISSING_ENABLE: &str = "Missing value for enable";
 pub const INVALID_SERVICE_ADDRESS: &str = "Invalid service address";
 pub const SCRIPTS_DISABLED: &str = "Scripts are disabled on this agent from remote calls; \
                                     to enable, configure 'enable_script_checks' to true";
-/// For a definition in a file, which a second key can allow.
+/// The refusal of a script check in a configuration file. Unlike checks that are registered over
+/// HTTP, such a check is also allowed by `enable_local_script_checks`.
 pub const SCRIPTS_OF_FILES_DISABLED: &str = "Scripts are disabled on this agent; to enable, \
     configure 'enable_local_script_checks' or 'enable_script_checks' to true";
 pub const CHECK_NEEDS_TTL: &str = "TTL must be > 0 for TTL checks";
@@ -164,7 +166,7 @@ pub const CHECK_OUTPUT_SIZE: &str = "MaxOutputMaxSize must be positive";
 pub const CHECK_WARNING_ABOVE_CRITICAL: &str =
     "FailuresBeforeWarning can't be higher than FailuresBeforeCritical";
 pub const OS_SERVICE_UNSUPPORTED: &str = "not implemented";
-// Not recorded: worded as the others.
+// No transcript shows this error, so it is worded like the other errors for check definitions.
 pub const DOCKER_NEEDS_ARGS: &str = "Args must name the command of a Docker check";
 
 // transcripts/agent/registration.txt
@@ -190,7 +192,7 @@ pub const SIDECAR_NESTED: &str = "A SidecarService cannot have a nested SidecarS
 pub const SIDECAR_ID: &str =
     "A SidecarService cannot specify an ID as this is managed by the agent";
 
-// The range of ports is full.
+// The error when every port in the range for sidecars is already taken.
 pub const SIDECAR_PORTS_USED: &str = "no free port for the sidecar: all of its range are in use";
 
 // transcripts/agent/runs.txt
@@ -199,10 +201,11 @@ pub const SIDECAR_CHECK_LISTENING: &str = "Connect Sidecar Listening";
 pub const ALIAS_NO_CHECKS: &str = "No checks found.";
 pub const ALIAS_PASSING: &str = "All checks passing.";
 
-/// Tribune's own: the error of a silent datacenter in `/v1/operator/datacenters`.
+/// The error that `/v1/operator/datacenters` shows for a datacenter that does not respond. Consul
+/// has no such message.
 pub const NO_SERVER_ANSWERS: &str = "no server answers";
-/// Tribune's own: the state of a revoked token that the primary has not deleted yet, in
-/// `/v1/operator/copies`.
+/// The state that `/v1/operator/copies` shows for a revoked token that the primary datacenter has
+/// not deleted yet. Consul has no such message.
 pub const REVOCATION_PENDING: &str = "revocation pending";
 
 // transcripts/connect/ca.txt, connect/off.txt
@@ -220,7 +223,8 @@ pub const SERVICE_MAINTENANCE_REASON: &str = "Maintenance mode is enabled for th
 pub const MISSING_SERVICE_ID: &str = "Missing service ID";
 pub const NODE_MAINTENANCE_CHECK: &str = "_node_maintenance";
 pub const SERVICE_MAINTENANCE_CHECK: &str = "_service_maintenance:";
-/// Tribune's own: the warning of an instance that is drained.
+/// The id prefix of the warning check that marks an instance as drained. The id of the instance
+/// follows. Consul has no such check.
 pub const SERVICE_DRAIN_CHECK: &str = "_service_drain:";
 pub const NODE_MAINTENANCE_NAME: &str = "Node Maintenance Mode";
 pub const SERVICE_MAINTENANCE_NAME: &str = "Service Maintenance Mode";
@@ -271,7 +275,7 @@ pub fn upstream_bind_twice(place: &str) -> String {
     )
 }
 
-/// Source: transcripts/agent/check.txt: the name of a service's check that has none.
+/// The default name for a check of a service. Source: transcripts/agent/check.txt.
 pub fn service_check_name(service: &str) -> String {
     format!("Service '{service}' check")
 }
@@ -304,7 +308,8 @@ pub fn alias_failing(name: &str, output: &str) -> String {
     format!("Aliased check \"{name}\" failing: {output}")
 }
 
-/// Not recorded: the catalog could not be read for a check that follows another node.
+/// The output of an alias check when the node that it follows cannot be read from the catalog. No
+/// transcript shows Consul's message for this case.
 pub fn alias_not_read(node: &str, why: &str) -> String {
     format!("Node {node} could not be read from the catalog: {why}")
 }
@@ -354,7 +359,7 @@ pub fn txn_value_too_large(key: &str, bytes: usize, bytes_max: usize) -> String 
     format!("Value for key \"{key}\" is too large ({bytes} > {bytes_max} bytes)")
 }
 
-/// Worded as the one for values is, since no transcript shows it.
+/// No transcript shows this error, so it is worded like `kv_value_too_large`.
 pub fn txn_too_large(bytes: usize, bytes_max: usize) -> String {
     format!(
         "Request body({bytes} bytes) too large, max size: {bytes_max} bytes. See \
@@ -388,15 +393,15 @@ pub fn method_not_allowed(method: &str) -> String {
     format!("method {method} not allowed")
 }
 
-/// Source: transcripts/kv/errors.txt, the words of Go's integer parser.
+/// The error of Go's parser for unsigned integers. Source: transcripts/kv/errors.txt.
 pub fn not_a_u64(text: &str) -> String {
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let why = if is_number {
+    let reason = if is_number {
         "value out of range"
     } else {
         "invalid syntax"
     };
-    format!("strconv.ParseUint: parsing \"{text}\": {why}")
+    format!("strconv.ParseUint: parsing \"{text}\": {reason}")
 }
 
 /// Source: transcripts/catalog/basic.txt, health/more.txt.
@@ -404,7 +409,7 @@ pub fn filter_refused(error: &impl std::fmt::Display) -> String {
     format!("Failed to create boolean expression evaluator: {error}")
 }
 
-/// Our own text.
+/// The error for a malformed `Cache-Control` header. The wording is Tribune's own.
 pub fn invalid_cache_control(directive: &str, value: &str) -> String {
     format!("Invalid Cache-Control {directive}: {value:?} is not a number of seconds")
 }

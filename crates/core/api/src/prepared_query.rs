@@ -16,11 +16,11 @@ use crate::health::CheckServiceNode;
 pub struct PreparedQuery {
     #[serde(rename = "ID")]
     pub id: String,
-    /// For a template, the prefix of the names that it answers.
+    /// The name of the query. For a template, this is the prefix of the names that it matches.
     pub name: String,
     /// The query is deleted when this session ends.
     pub session: String,
-    /// Used in place of the caller's token. Only a management token can read it.
+    /// The query runs with this token instead of the caller's. Only a management token can read it.
     pub token: Credential,
     pub template: QueryTemplate,
     pub service: ServiceQuery,
@@ -30,19 +30,19 @@ pub struct PreparedQuery {
     pub modify_index: u64,
 }
 
-/// Makes a query answer many names.
+/// Turns a query into a template, which matches every name that starts with the query's name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct QueryTemplate {
-    /// `name_prefix_match`, or empty for a plain query.
+    /// The type of the template: `name_prefix_match`, or empty for a plain query.
     #[serde(rename = "Type")]
     pub kind: String,
-    /// Its groups are the values of `${match(N)}`.
+    /// A regular expression whose capture groups provide the values of `${match(N)}`.
     pub regexp: String,
     pub remove_empty_tags: bool,
 }
 
-/// The instances that a query returns.
+/// Selects the instances that a query returns.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceQuery {
@@ -52,9 +52,9 @@ pub struct ServiceQuery {
     pub only_passing: bool,
     #[serde(rename = "IgnoreCheckIDs")]
     pub ignore_check_ids: Option<Vec<String>>,
-    /// The name of a node, `_agent` or `_ip`.
+    /// Sorts instances by their distance from this node. Also accepts `_agent` and `_ip`.
     pub near: String,
-    /// An instance needs all of them, and none of those that start with `!`.
+    /// An instance must have all of these tags. A tag that starts with `!` must be absent instead.
     pub tags: Option<Vec<String>>,
     pub node_meta: Option<BTreeMap<String, String>>,
     pub service_meta: Option<BTreeMap<String, String>>,
@@ -76,9 +76,9 @@ pub struct QueryFailover {
 #[serde(default, rename_all = "PascalCase")]
 pub struct FailoverTarget {
     pub peer: String,
-    /// Empty for the query's own.
+    /// The datacenter to query. Empty means the query's own datacenter.
     pub datacenter: String,
-    /// Empty for the query's own. Consul has no such field.
+    /// The service to look up. Empty means the query's own service. Consul has no such field.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub service: String,
 }
@@ -112,18 +112,19 @@ pub struct QueryResult {
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct QueryExplanation {
-    /// A template has its variables filled in.
+    /// The query. If it is a template, its variables are filled in.
     pub query: PreparedQuery,
     #[serde(flatten)]
     pub meta: QueryMeta,
 }
 
-/// The headers of a read, which both answers repeat in their body.
+/// The metadata of a read. The responses of `execute` and `explain` repeat it in their bodies, in
+/// addition to the HTTP headers.
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct QueryMeta {
     pub index: u64,
-    /// In nanoseconds.
+    /// The time since the server last heard from the leader, in nanoseconds.
     pub last_contact: u64,
     pub known_leader: bool,
     pub consistency_level: &'static str,

@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::duration::GoDuration;
-use crate::duration::json::{Sent, as_nanos};
+use crate::duration::json::{JsonDuration, as_nanos};
 
-/// A session; its lock delay prints as nanoseconds.
+/// A session. Its lock delay is serialised as a number of nanoseconds.
 ///
 /// Source: transcripts/session/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub struct Session {
     pub ttl: String,
     pub node_checks: Option<Vec<String>>,
     pub service_checks: Option<Vec<ServiceCheck>>,
-    /// The older field; left out if the client did not send it.
+    /// The older way to list a session's checks. Omitted if the client did not send it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<String>,
     pub create_index: u64,
@@ -47,7 +47,8 @@ pub struct ServiceCheck {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SessionCreate {
-    /// Absent for the agent's own node; Consul refuses an empty name.
+    /// The node of the session. An empty name means the agent's own node, and is omitted because
+    /// Consul would refuse it.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub node: String,
     pub name: String,
@@ -65,7 +66,7 @@ pub struct SessionCreate {
 }
 
 impl SessionCreate {
-    /// A session that ends if nobody renews it in time.
+    /// Describes a session that expires unless it is renewed within `ttl`.
     pub fn with_ttl(ttl: Duration) -> Self {
         SessionCreate {
             ttl: GoDuration::from(ttl).to_string(),
@@ -74,7 +75,8 @@ impl SessionCreate {
     }
 }
 
-/// The lock delay of a request: a duration text, or a number, which means seconds if it is small.
+/// The lock delay in a request. Clients send a duration string or a number. A small number means
+/// seconds, and a large one means nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LockDelay(pub GoDuration);
 
@@ -84,19 +86,20 @@ impl From<Duration> for LockDelay {
     }
 }
 
-/// Numbers below this are seconds, others nanoseconds.
+/// A numeric lock delay below this value is in seconds. Any other is in nanoseconds.
 ///
 /// Source: transcripts/session/basic.txt, `"LockDelay":15` is 15 s.
 const LOCK_DELAY_SECONDS_BELOW: i64 = 1000;
 
 impl<'de> Deserialize<'de> for LockDelay {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(LockDelay(match Sent::deserialize(deserializer)? {
-            Sent::Number(GoDuration(seconds)) if seconds < LOCK_DELAY_SECONDS_BELOW => {
+        let delay = match JsonDuration::deserialize(deserializer)? {
+            JsonDuration::Number(GoDuration(seconds)) if seconds < LOCK_DELAY_SECONDS_BELOW => {
                 GoDuration(seconds.saturating_mul(GoDuration::SECOND.0))
             }
-            Sent::Number(span) | Sent::Text(span) => span,
-        }))
+            JsonDuration::Number(span) | JsonDuration::Text(span) => span,
+        };
+        Ok(LockDelay(delay))
     }
 }
 

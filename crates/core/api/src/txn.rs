@@ -1,5 +1,5 @@
 //! The JSON types of transactions: operations, results and errors.
-//! Invariant: an operation of several nouns keeps the first of KV, Node, Service, Check.
+//! Invariant: if an operation sets several of KV, Node, Service and Check, only the first counts.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +8,7 @@ use crate::health::HealthCheck;
 use crate::json::Base64;
 use crate::kv::KvPair;
 
-/// One operation of `PUT /v1/txn`; one with no noun does nothing.
+/// One operation of `PUT /v1/txn`. An operation with none of its fields set does nothing.
 ///
 /// Source: transcripts/txn/more.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -33,7 +33,8 @@ pub struct KvOp {
     pub flags: u64,
     pub index: u64,
     pub session: String,
-    /// Enterprise; sent empty by the official client.
+    /// Namespaces and partitions are features of Consul Enterprise. The official client sends both
+    /// fields empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub namespace: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -79,15 +80,15 @@ pub struct TxnError {
     pub what: String,
 }
 
-/// The answer to a transaction that writes, or part of the one that only reads.
+/// The response to a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TxnAnswer {
-    /// `null` when refused.
+    /// The results of the operations, or `null` if the transaction was refused.
     pub results: Option<Vec<TxnResult>>,
-    /// `null` when accepted.
+    /// The operations that failed, or `null` if the transaction was accepted.
     pub errors: Option<Vec<TxnError>>,
-    /// Only for a transaction that writes nothing.
+    /// The metadata of the read. Present only for a read-only transaction.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub meta: Option<QueryMeta>,
 }

@@ -13,7 +13,7 @@ pub fn line(text: &str) -> Cow<'_, str> {
     })
 }
 
-/// Escapes a text of several lines; line ends and tabs stay.
+/// Escapes text that may span several lines. Line breaks and tabs are kept.
 pub fn text(text: &str) -> Cow<'_, str> {
     if !text.contains('\r') {
         return escaped(text, needs_escape_in_text);
@@ -30,7 +30,7 @@ fn needs_escape_in_text(symbol: char) -> bool {
     needs_escape(symbol) && !matches!(symbol, '\n' | '\t')
 }
 
-/// Escapes bytes as a text of several lines; bytes that are not UTF-8 are shown as `\xff`.
+/// Escapes bytes as text that may span several lines. Invalid UTF-8 is shown as in `\xff`.
 pub fn bytes(bytes: &[u8]) -> String {
     let mut shown = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -40,7 +40,8 @@ pub fn bytes(bytes: &[u8]) -> String {
     shown
 }
 
-/// Escapes JSON, which has such characters only within strings.
+/// Escapes a JSON document with `\u` sequences. The result is still valid JSON, because the
+/// characters that need escaping occur only within strings.
 pub fn json(text: &str) -> Cow<'_, str> {
     if !text.contains(needs_escape_in_text) {
         return Cow::Borrowed(text);
@@ -76,6 +77,8 @@ fn needs_escape(symbol: char) -> bool {
     symbol.is_control() || DIRECTIONS.iter().any(|range| range.contains(&symbol))
 }
 
+/// The characters that change the direction of text.
+///
 /// Source: Unicode Standard Annex #9, "Directional Formatting Characters".
 const DIRECTIONS: [RangeInclusive<char>; 3] = [
     '\u{200e}'..='\u{200f}',

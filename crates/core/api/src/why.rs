@@ -1,5 +1,5 @@
-//! The answer of `agent/why/service/<name>`: why clients get an instance or not. Consul has no such
-//! route. Programs may rely on the kinds of reasons and on their fields.
+//! The response of `agent/why/service/<name>`, which explains why clients do or do not get each
+//! instance. Consul has no such route. Programs may rely on the kinds of reasons and their fields.
 //! Invariant: `In` is true if and only if there are no reasons.
 
 use serde::{Deserialize, Serialize};
@@ -9,25 +9,26 @@ use crate::duration::GoDuration;
 use crate::duration::json::as_text;
 use crate::json::is_default;
 
-/// The instances of a service, and why clients get each of them or not.
+/// The instances of a service, with the reasons why clients do or do not get each of them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Why {
     pub service: String,
     /// False if neither the catalog nor the answering agent has such a service.
     pub known: bool,
-    /// The most similar names of known services, if this one is unknown.
+    /// If the service is unknown, the known services with the most similar names.
     pub nearest: Vec<String>,
-    /// If the service is unknown: its latest removal by the answering agent.
+    /// If the service is unknown, the last time that the answering agent deregistered it because of
+    /// a critical check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removed: Option<WhyRemoval>,
-    /// The setting `dns_config.only_passing`: whether DNS leaves out warnings.
+    /// The setting `dns_config.only_passing`. If true, DNS omits instances in the warning state.
     pub dns_only_passing: bool,
     pub instances: Vec<WhyInstance>,
     /// The number of instances on all pages, if the request has a `limit`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub total: Option<usize>,
-    /// The load balancers of the answering agent that serve it.
+    /// The answering agent's load balancers for this service.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub balancers: Vec<BalancedService>,
 }
@@ -54,10 +55,10 @@ pub struct WhyInstance {
     pub address: String,
     pub port: i64,
     pub tags: Vec<String>,
-    /// Its current weight in DNS. With 0 it is in answers, but clients that use weights avoid
-    /// it.
+    /// The instance's current weight in DNS. An instance with weight 0 still appears in responses,
+    /// but clients that use weights avoid it.
     pub weight: i64,
-    /// For health reads with `passing`.
+    /// Whether health queries with the `passing` parameter return the instance.
     pub passing: WhyEligibility,
     #[serde(rename = "DNS")]
     pub dns: WhyEligibility,
@@ -70,29 +71,29 @@ pub struct WhyInstance {
 pub struct WhyEligibility {
     pub r#in: bool,
     pub reasons: Vec<Reason>,
-    /// Problems that some clients have with the instance although it is in.
+    /// Problems that some clients will have with the instance, although the read returns it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
 
-/// Why an instance is left out.
+/// The reason why a read omits an instance.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "Kind", rename_all = "kebab-case")]
 pub enum Reason {
-    /// Its node is in maintenance.
+    /// The instance's node is in maintenance.
     #[serde(rename_all = "PascalCase")]
     NodeMaintenance { notes: String },
     /// The instance is in maintenance.
     #[serde(rename_all = "PascalCase")]
     ServiceMaintenance { notes: String },
-    /// A check of its node is in this state.
+    /// A check of the instance's node has a status that excludes the instance.
     #[serde(rename_all = "PascalCase")]
     NodeCheck {
         #[serde(rename = "CheckID")]
         check_id: String,
         status: String,
     },
-    /// A check of its own is in this state.
+    /// One of the instance's own checks has a status that excludes the instance.
     #[serde(rename_all = "PascalCase")]
     ServiceCheck {
         #[serde(rename = "CheckID")]
@@ -102,10 +103,10 @@ pub enum Reason {
     /// The instance lacks this tag of the query.
     #[serde(rename_all = "PascalCase")]
     MissingTag { tag: String },
-    /// DNS cannot express its name or its address.
+    /// The instance's name or address cannot be represented in DNS.
     #[serde(rename_all = "PascalCase")]
     NotForDns { why: String },
-    /// The agent has registered it, but not synced it to the catalog yet.
+    /// The agent has registered the instance, but has not synced it to the catalog yet.
     NotInCatalog,
 }
 
@@ -118,13 +119,13 @@ pub struct WhyCheck {
     pub name: String,
     #[serde(rename = "Type")]
     pub kind: String,
-    /// Empty for a check of the node.
+    /// The instance that the check belongs to. Empty for a node check.
     #[serde(rename = "ServiceID")]
     pub service_id: String,
     pub status: String,
     pub output: String,
     pub notes: String,
-    /// Its runs, if the answering agent runs the check.
+    /// Details of the check's runs. Present only if the answering agent runs the check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub runs: Option<WhyRuns>,
 }
@@ -136,10 +137,10 @@ pub struct WhyRuns {
     pub results: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last: Option<WhyLastRun>,
-    /// How long the current run has taken.
+    /// How long the run that is in progress has taken so far.
     #[serde(serialize_with = "as_text", skip_serializing_if = "is_default")]
     pub running_for: GoDuration,
-    /// The time until its next run.
+    /// The time until the check runs next.
     #[serde(serialize_with = "as_text", skip_serializing_if = "is_default")]
     pub next_due_in: GoDuration,
     /// The time until a TTL check expires.
@@ -147,17 +148,17 @@ pub struct WhyRuns {
     pub expires_in: GoDuration,
     pub successes_in_a_row: u32,
     pub failures_in_a_row: u32,
-    /// How often its state has changed.
+    /// The number of times that the check's status has changed.
     pub transitions: u64,
-    /// How long it stays in its worse state because it changes too often.
+    /// How long the check is held in its worse status, because it is flapping.
     #[serde(serialize_with = "as_text", skip_serializing_if = "is_default")]
     pub damped_for: GoDuration,
-    /// The time until its service is removed, if it stays critical.
+    /// The time until the check's service is deregistered, if the check stays critical.
     #[serde(serialize_with = "as_text", skip_serializing_if = "is_default")]
     pub removal_in: GoDuration,
-    /// True if its state is not synced to the catalog yet.
+    /// True if the check's status has not been synced to the catalog yet.
     pub untold: bool,
-    /// The port that it tests, if clients of the service get another one.
+    /// The port that the check tests, if it differs from the port that clients of the service get.
     #[serde(skip_serializing_if = "is_default")]
     pub other_port: u16,
 }
@@ -172,6 +173,6 @@ pub struct WhyLastRun {
     /// How late the run began.
     #[serde(serialize_with = "as_text")]
     pub late: GoDuration,
-    /// Its result, before thresholds and damping.
+    /// The result of the run, before thresholds and flap damping are applied.
     pub found: String,
 }

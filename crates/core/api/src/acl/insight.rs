@@ -26,7 +26,8 @@ pub struct Usage {
     pub missing_tokens: Vec<MissingTokens>,
 }
 
-/// A right that an agent has counted. Only requests without a token have a client.
+/// Counts how often one agent has seen a permission being used. `client` is set only for requests
+/// without a token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Use {
@@ -36,7 +37,8 @@ pub struct Use {
     pub count: u64,
 }
 
-/// What lacks a valid token: kinds of an agent's own tokens, services and checks.
+/// Lists what lacks a valid token on one agent. The entries of `kinds` are the agent's own kinds
+/// of tokens, its services and its checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct MissingTokens {

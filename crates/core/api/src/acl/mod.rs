@@ -15,16 +15,17 @@ use crate::duration::json::as_text;
 use crate::json::{Base64, is_default};
 use crate::time::GoTime;
 
-/// The header of a refusal that names the rule which decided, or the one that is missing.
+/// The response header that explains a refusal. It reports the ACL rule that denied the request,
+/// or the rule that the token lacks.
 pub const REASON_HEADER: &str = "x-tribune-acl-reason";
 
-/// A credential. `Debug` hides it, and it has no `Display`.
+/// A secret, such as a token. To keep it out of logs, `Debug` hides it and there is no `Display`.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Credential(std::sync::Arc<str>);
 
 impl Credential {
-    /// The text itself; the name makes each use easy to find.
+    /// Returns the secret itself. The name of this method makes each use easy to search for.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -46,7 +47,7 @@ impl From<&str> for Credential {
     }
 }
 
-/// A token. Its accessor is public, its secret is what requests carry.
+/// An ACL token. Its accessor id is public, and requests authenticate with its secret id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Token {
@@ -86,7 +87,7 @@ pub struct Token {
     pub idp_logout_url: String,
 }
 
-/// Rules under a name. Without datacenters it holds in all.
+/// A named set of ACL rules. A policy that lists no datacenters applies in all of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Policy {
@@ -102,7 +103,7 @@ pub struct Policy {
     pub modify_index: u64,
 }
 
-/// Policies and identities under a name.
+/// A named set of policies and identities.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Role {
@@ -123,7 +124,7 @@ pub struct Role {
     pub modify_index: u64,
 }
 
-/// A policy or role, by its id or its name.
+/// A reference to a policy or a role, by id or by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Link {
@@ -132,7 +133,7 @@ pub struct Link {
     pub name: String,
 }
 
-/// The permissions that a service needs.
+/// Grants the permissions that a service needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceIdentity {
@@ -141,7 +142,7 @@ pub struct ServiceIdentity {
     pub datacenters: Vec<String>,
 }
 
-/// The permissions that the agent of a node needs.
+/// Grants the permissions that the agent of a node needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeIdentity {
@@ -149,7 +150,7 @@ pub struct NodeIdentity {
     pub datacenter: String,
 }
 
-/// A built-in policy with a name filled in.
+/// A reference to a built-in policy template, with the values of its variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TemplatedPolicy {
@@ -170,7 +171,7 @@ pub struct Variables {
     pub name: String,
 }
 
-/// A way to log in.
+/// A way to log in, which exchanges a credential from another system for an ACL token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AuthMethod {
@@ -196,7 +197,7 @@ pub struct AuthMethod {
     pub modify_index: u64,
 }
 
-/// Gives permissions to those who log in and match a selector.
+/// Grants permissions to the logins through an auth method that match a selector.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct BindingRule {
@@ -246,7 +247,7 @@ pub struct Login {
     pub code: Credential,
 }
 
-/// A question to `internal/acl/authorize`, and its answer.
+/// One permission to check with `internal/acl/authorize`. The response sets `allow`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Authorization {

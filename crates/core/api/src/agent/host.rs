@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The machine.
+/// The hardware and the operating system of an agent's machine.
 ///
 /// Source: transcripts/agent/node.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -76,7 +76,7 @@ pub struct HostCpu {
     pub cores: i64,
     pub model_name: String,
     pub mhz: f64,
-    /// In KiB.
+    /// The size of the processor's cache, in KiB.
     pub cache_size: i64,
     pub flags: Vec<String>,
     pub microcode: String,
@@ -87,9 +87,9 @@ pub struct HostCpu {
 pub struct HostSystem {
     pub hostname: String,
     pub uptime: u64,
-    /// Seconds since 1970.
+    /// When the machine booted, in seconds since 1970.
     pub boot_time: u64,
-    /// How many processes there are.
+    /// The number of processes on the machine.
     pub procs: u64,
     pub os: String,
     pub platform: String,
@@ -102,7 +102,7 @@ pub struct HostSystem {
     pub host_id: String,
 }
 
-/// The file system of the agent's data.
+/// The file system that contains the agent's data.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HostDisk {

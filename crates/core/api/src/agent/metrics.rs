@@ -14,7 +14,7 @@ pub struct MetricsSummary {
     /// The start of the interval, as Go prints a time: `2026-11-23 09:00:10 +0000 UTC`.
     pub timestamp: String,
     pub gauges: Vec<GaugeValue>,
-    /// Always empty: the agent has no such metrics.
+    /// This list is always empty, because the agent records no point metrics.
     pub points: Vec<PointValue>,
     pub counters: Vec<SampledValue>,
     pub samples: Vec<SampledValue>,
@@ -40,7 +40,7 @@ pub struct PointValue {
 pub struct SampledValue {
     pub name: String,
     pub count: u64,
-    /// The sum per second.
+    /// `sum` divided by the length of the interval in seconds.
     pub rate: f64,
     pub sum: f64,
     pub min: f64,

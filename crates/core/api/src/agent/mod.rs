@@ -1,5 +1,5 @@
 //! The JSON types of the agent: its services, the registration of services and checks, its members.
-//! Definitions have every key of Consul, used or not.
+//! The definitions of services and checks accept all of Consul's keys, even those that are unused.
 //! Invariant: fields stand in the order Consul prints them.
 
 pub mod host;
@@ -29,7 +29,8 @@ pub struct AgentServiceHealth {
     pub checks: Option<Vec<AgentCheck>>,
 }
 
-/// A check within [`AgentServiceHealth`], which shows no kind and every field of its definition.
+/// A check within [`AgentServiceHealth`]. Its `Type` is empty, and its definition lists every
+/// field, even those that have their default value.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AgentCheck {
@@ -43,7 +44,7 @@ pub struct AgentCheck {
     #[serde(rename = "ServiceID")]
     pub service_id: String,
     pub service_name: String,
-    /// None instead of an empty list. Source: recording random/agent2.
+    /// A service without tags has `None` here, not an empty list. Source: recording random/agent2.
     pub service_tags: Option<Vec<String>>,
     #[serde(rename = "Type")]
     pub kind: String,
@@ -106,11 +107,11 @@ impl From<HealthCheck> for AgentCheck {
     }
 }
 
-/// The two types that define a check differ only in the ids of the check and of its service. Both
-/// leave out every field at its default.
+/// Declares `CheckDefinition` and `CheckRegistration` with the given fields in common. The two
+/// differ only in their ids and the token. Both omit every field that has its default value.
 macro_rules! check_types {
     ($($(#[$attribute:meta])* $field:ident: $type:ty,)*) => {
-        /// A check of a [`ServiceDefinition`]. Durations are texts or nanoseconds.
+        /// A check of a [`ServiceDefinition`]. Durations are strings or numbers of nanoseconds.
         ///
         /// Source: Consul 2.1 documentation, "Agent HTTP API", transcripts/agent/check.txt.
         #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -118,7 +119,7 @@ macro_rules! check_types {
         pub struct CheckDefinition {
             #[serde(rename = "CheckID", skip_serializing_if = "is_default", alias = "check_id")]
             pub check_id: String,
-            /// Another name of `CheckID`, which wins when both are given.
+            /// An alternative name for `CheckID`. If both are given, `CheckID` is used.
             #[serde(rename = "ID", skip_serializing_if = "is_default")]
             pub id: String,
             $(
@@ -128,7 +129,7 @@ macro_rules! check_types {
             )*
         }
 
-        /// The body of `PUT /v1/agent/check/register`; `CheckID` is unknown here.
+        /// The body of `PUT /v1/agent/check/register`, which has no `CheckID` field.
         ///
         /// Source: transcripts/agent/types.txt.
         #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -148,7 +149,7 @@ macro_rules! check_types {
         }
 
         impl CheckRegistration {
-            /// The check without its service and token.
+            /// Converts the registration to a definition, dropping the service id and the token.
             pub fn into_definition(self) -> CheckDefinition {
                 CheckDefinition {
                     check_id: self.id,
@@ -164,7 +165,7 @@ check_types! {
     name: String,
     status: String,
     notes: String,
-    /// The command of a script check; `Args` is its newer name.
+    /// The command of a script check. `Args` is the newer name for this field.
     #[serde(alias = "script_args")]
     script_args: Option<Vec<String>>,
     args: Option<Vec<String>>,
@@ -187,7 +188,7 @@ check_types! {
     grpc_use_tls: bool,
     #[serde(rename = "H2PING")]
     h2ping: String,
-    /// Absent means yes.
+    /// Whether an H2PING check uses TLS. The default is true.
     #[serde(rename = "H2PingUseTLS", alias = "h2ping_use_tls")]
     h2ping_use_tls: Option<bool>,
     #[serde(rename = "OSService", alias = "os_service")]
@@ -238,7 +239,7 @@ pub struct Member {
     pub addr: String,
     pub port: u16,
     pub tags: TextMap,
-    /// 0 none, 1 alive, 2 leaving, 3 left, 4 failed.
+    /// The status of the member: 0 is none, 1 alive, 2 leaving, 3 left, and 4 failed.
     pub status: i64,
     pub protocol_min: u8,
     pub protocol_max: u8,
@@ -248,7 +249,7 @@ pub struct Member {
     pub delegate_cur: u8,
 }
 
-/// `GET /v1/agent/self`.
+/// The response of `GET /v1/agent/self`.
 ///
 /// Source: transcripts/status/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -296,7 +297,7 @@ pub struct XdsPorts {
     pub tls: i32,
 }
 
-/// `GET /v1/agent/version`.
+/// The response of `GET /v1/agent/version`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Version {

@@ -1,17 +1,18 @@
 //! The rules for metadata of nodes and services: its size and its characters.
-//! Invariant: a complaint about a pair names the pair.
+//! Invariant: an error message about a key/value pair quotes that pair.
 
 use crate::catalog::TextMap;
 
-/// Pairs of one node or service, and bytes of their keys and values.
+/// The limits on the metadata of one node or service: the number of key/value pairs, and the
+/// size of each key and value.
 ///
 /// Source: transcripts agent/registration.txt; Consul 2.1 documentation, service metadata.
 pub const META_PAIRS_MAX: usize = 64;
 pub const META_KEY_BYTES_MAX: usize = 128;
 pub const META_VALUE_BYTES_MAX: usize = 512;
-const RESERVED: &str = "consul-";
+const RESERVED_PREFIX: &str = "consul-";
 
-/// The first mistake in the metadata, if any, with the text that clients match.
+/// Validates metadata, and returns the message for the first error. Clients match these messages.
 ///
 /// Source: transcripts agent/registration.txt, config/validate.txt.
 pub fn complaint(meta: &TextMap) -> Option<String> {
@@ -21,14 +22,14 @@ pub fn complaint(meta: &TextMap) -> Option<String> {
         ));
     }
     meta.iter().find_map(|(key, value)| {
-        let why = pair_complaint(key, value)?;
+        let reason = pair_error(key, value)?;
         Some(format!(
-            "Couldn't load metadata pair ('{key}', '{value}'): {why}"
+            "Couldn't load metadata pair ('{key}', '{value}'): {reason}"
         ))
     })
 }
 
-fn pair_complaint(key: &str, value: &str) -> Option<String> {
+fn pair_error(key: &str, value: &str) -> Option<String> {
     let is_plain = |symbol: char| symbol.is_ascii_alphanumeric() || matches!(symbol, '-' | '_');
     if key.is_empty() {
         Some("Key cannot be blank".to_owned())
@@ -38,9 +39,9 @@ fn pair_complaint(key: &str, value: &str) -> Option<String> {
         Some(format!(
             "Key is too long (limit: {META_KEY_BYTES_MAX} characters)"
         ))
-    } else if key.starts_with(RESERVED) {
+    } else if key.starts_with(RESERVED_PREFIX) {
         Some(format!(
-            "Key prefix '{RESERVED}' is reserved for internal use"
+            "Key prefix '{RESERVED_PREFIX}' is reserved for internal use"
         ))
     } else if value.len() > META_VALUE_BYTES_MAX {
         Some(format!(

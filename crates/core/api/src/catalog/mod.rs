@@ -46,7 +46,7 @@ pub struct Locality {
     pub zone: String,
 }
 
-/// `catalog/node/<name>`: services by id.
+/// The response of `catalog/node/<name>`: a node, and its services by id.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeServices {
@@ -54,7 +54,7 @@ pub struct NodeServices {
     pub services: Option<BTreeMap<String, NodeService>>,
 }
 
-/// `catalog/node-services/<name>`: services as a list.
+/// The response of `catalog/node-services/<name>`: a node, and a list of its services.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeServiceList {
@@ -87,23 +87,27 @@ pub struct CatalogRegistration {
     pub modify_index: u64,
 }
 
-/// The memory of all tags of one service: each of its checks shows them, and each query for a tag
-/// searches them.
+/// Limits the memory that the tags of one service take. Each check of the service repeats the
+/// tags, and each query for a tag searches them.
 pub const TAGS_BYTES_MAX: usize = 64 * 1024;
-/// Checks of one registration.
+/// The maximum number of checks in one registration.
 pub const CHECKS_MAX: usize = 256;
 
-/// The limit that a service's definition exceeds, if any.
+/// Returns an error message if a service has too many bytes of tags, or too many checks.
 pub fn definition_complaint(tags: Option<&[String]>, checks: usize) -> Option<String> {
-    let held = |tag: &String| size_of::<String>() + tag.len();
-    let bytes: usize = tags.unwrap_or_default().iter().map(held).sum();
+    let tag_bytes = |tag: &String| size_of::<String>() + tag.len();
+    let bytes: usize = tags.unwrap_or_default().iter().map(tag_bytes).sum();
     if bytes > TAGS_BYTES_MAX {
         return Some(format!(
             "Invalid Tags: they take {bytes} bytes, but the limit is {TAGS_BYTES_MAX}"
         ));
     }
-    (checks > CHECKS_MAX)
-        .then(|| format!("Invalid Checks: there are {checks}, at most {CHECKS_MAX} are allowed"))
+    if checks > CHECKS_MAX {
+        return Some(format!(
+            "Invalid Checks: there are {checks}, at most {CHECKS_MAX} are allowed"
+        ));
+    }
+    None
 }
 
 /// The body of `PUT /v1/catalog/deregister`.
@@ -111,7 +115,7 @@ pub fn definition_complaint(tags: Option<&[String]>, checks: usize) -> Option<St
 #[serde(default, rename_all = "PascalCase")]
 pub struct CatalogDeregistration {
     pub node: String,
-    /// Accepted and not used, as in Consul.
+    /// The address is accepted but ignored, as in Consul.
     pub address: String,
     pub datacenter: String,
     #[serde(rename = "ServiceID")]

@@ -1,5 +1,5 @@
-//! The rules that every service must follow, registered by an agent, in a file, in the catalog or
-//! in a transaction. The callers choose the order and the texts around the mistakes.
+//! The validation rules for a service, whether it is registered through an agent, a file, the
+//! catalog or a transaction. Callers choose the order of the rules, and wrap the error messages.
 //! Invariant: the rules use only the service itself, never other registrations.
 //! Source: recordings agent/registration, random/agent*, random/catalog*.
 
@@ -11,7 +11,7 @@ use crate::proxy::ConnectProxy;
 
 /// The kind of a sidecar proxy.
 pub const KIND_CONNECT_PROXY: &str = "connect-proxy";
-/// By default, a sidecar has its instance's id and name with this suffix.
+/// By default, the id and name of a sidecar are those of its service, followed by this suffix.
 pub const SIDECAR_SUFFIX: &str = "-sidecar-proxy";
 const GATEWAYS_WITH_PORT: [&str; 2] = ["mesh-gateway", "terminating-gateway"];
 const GATEWAYS_WITHOUT_PORT: [&str; 3] = ["ingress-gateway", "api-gateway", "inference-gateway"];
@@ -26,12 +26,12 @@ pub fn has_proxy(kind: &str) -> bool {
         || GATEWAYS_WITHOUT_PORT.contains(&kind)
 }
 
-/// True for a listen address to which no client can connect.
+/// Returns true for a wildcard address. A server can listen on it, but clients cannot dial it.
 pub fn is_unspecified(address: &str) -> bool {
     matches!(address, "0.0.0.0" | "::" | "[::]")
 }
 
-/// The mistake in the weights, if any.
+/// Returns an error message if the weights are out of range.
 pub fn weights_complaint(weights: Weights) -> Option<&'static str> {
     if weights.passing < 1 {
         Some(messages::WEIGHTS_PASSING)
@@ -44,13 +44,15 @@ pub fn weights_complaint(weights: Weights) -> Option<&'static str> {
     }
 }
 
-/// The mistakes in the fields that depend on each other, in the order in which Consul lists them.
+/// Validates the fields of a service that depend on each other. Returns the error messages in the
+/// order in which Consul lists them.
 pub fn mistakes(service: &NodeService) -> Vec<String> {
     let mut mistakes = Vec::new();
     let ports = service.ports.as_deref().unwrap_or_default();
     if !ports.is_empty() {
-        wrong_ports(service.port, ports, &mut mistakes);
+        validate_ports(service.port, ports, &mut mistakes);
     }
+
     let has_port = service.port != 0 || !ports.is_empty();
     let is_reachable = has_port || !service.socket_path.is_empty();
     if service.connect.native && !is_reachable {
@@ -63,16 +65,17 @@ pub fn mistakes(service: &NodeService) -> Vec<String> {
         if !is_reachable {
             mistakes.push(messages::PROXY_NEEDS_PORT.to_owned());
         }
-        wrong_proxy(&service.proxy, &mut mistakes);
+        validate_proxy(&service.proxy, &mut mistakes);
     }
     mistakes
 }
 
-fn wrong_ports(port: i64, ports: &[ServicePort], mistakes: &mut Vec<String>) {
+/// Validates the named ports of a service. `port` is its single port, which must then be unset.
+fn validate_ports(port: i64, ports: &[ServicePort], mistakes: &mut Vec<String>) {
     if port != 0 {
         mistakes.push(messages::PORT_AND_PORTS.to_owned());
     }
-    if let Some(mistake) = wrong_port(ports) {
+    if let Some(mistake) = first_port_error(ports) {
         mistakes.push(mistake);
         return;
     }
@@ -83,29 +86,32 @@ fn wrong_ports(port: i64, ports: &[ServicePort], mistakes: &mut Vec<String>) {
     }
 }
 
-fn wrong_port(ports: &[ServicePort]) -> Option<String> {
+fn first_port_error(ports: &[ServicePort]) -> Option<String> {
     let mut names = BTreeSet::new();
-    ports.iter().find_map(|port| {
+    for port in ports {
         if port.name.is_empty() {
-            Some(messages::PORTS_NEED_NAME.to_owned())
-        } else if port.port <= 0 {
-            Some(messages::PORTS_NEED_PORT.to_owned())
-        } else if !names.insert(port.name.as_str()) {
-            Some(messages::port_name_not_unique(&port.name))
-        } else {
-            None
+            return Some(messages::PORTS_NEED_NAME.to_owned());
         }
-    })
+        if port.port <= 0 {
+            return Some(messages::PORTS_NEED_PORT.to_owned());
+        }
+        let is_new_name = names.insert(port.name.as_str());
+        if !is_new_name {
+            return Some(messages::port_name_not_unique(&port.name));
+        }
+    }
+    None
 }
 
-fn wrong_proxy(proxy: &ConnectProxy, mistakes: &mut Vec<String>) {
+fn validate_proxy(proxy: &ConnectProxy, mistakes: &mut Vec<String>) {
     match proxy.destination_service_name.as_str() {
         "" => mistakes.push(messages::PROXY_NEEDS_DESTINATION.to_owned()),
         "*" => mistakes.push(messages::PROXY_WILDCARD.to_owned()),
         _ => {}
     }
-    let mut names = BTreeSet::new();
-    let mut places = BTreeSet::new();
+
+    let mut destinations = BTreeSet::new();
+    let mut bind_addresses = BTreeSet::new();
     for upstream in proxy.upstreams.iter().flatten() {
         if upstream.destination_name.is_empty() {
             mistakes.push(messages::UPSTREAM_NEEDS_NAME.to_owned());
@@ -118,10 +124,12 @@ fn wrong_proxy(proxy: &ConnectProxy, mistakes: &mut Vec<String>) {
         let peer = &upstream.destination_peer;
         let datacenter = &upstream.datacenter;
         let name = &upstream.destination_name;
-        if !names.insert((kind, name, peer, datacenter)) {
+        let is_new_destination = destinations.insert((kind, name, peer, datacenter));
+        if !is_new_destination {
             mistakes.push(messages::upstream_twice(kind, name, peer, datacenter));
         }
-        let place = if !upstream.local_bind_socket_path.is_empty() {
+
+        let bind_address = if !upstream.local_bind_socket_path.is_empty() {
             upstream.local_bind_socket_path.clone()
         } else if upstream.local_bind_port == 0 {
             mistakes.push(messages::UPSTREAM_NEEDS_PORT.to_owned());
@@ -134,8 +142,9 @@ fn wrong_proxy(proxy: &ConnectProxy, mistakes: &mut Vec<String>) {
                 upstream.local_bind_address, upstream.local_bind_port
             )
         };
-        if !places.insert(place.clone()) {
-            mistakes.push(messages::upstream_bind_twice(&place));
+        let is_new_address = bind_addresses.insert(bind_address.clone());
+        if !is_new_address {
+            mistakes.push(messages::upstream_bind_twice(&bind_address));
         }
     }
 }

@@ -2,10 +2,10 @@
 //! other rules. So one deserializer applies Go's rules to every type, which needs only serde's
 //! `Deserialize` with `#[serde(default)]`.
 //!
-//! Names match in any case, an unknown name is an error unless the caller ignores them, and `null`
-//! leaves the default.
-//! Invariant: any bytes give a value or a `DecodeError`. Its text is short, names the path and may
-//! be shown to clients.
+//! Field names are matched without regard to case. An unknown field is an error unless the caller
+//! chooses to ignore it, and `null` leaves a field at its default.
+//! Invariant: any input yields a value or a `DecodeError`. The error message is short, contains
+//! the path of the value, and may be shown to clients.
 
 pub mod parse;
 mod path;
@@ -28,8 +28,8 @@ pub enum Unknown {
     Ignore,
 }
 
-/// Why a body is refused. The texts are Go's. The path in a list or map, which Go leaves out, is
-/// appended.
+/// The reason why a request body is refused. The messages are Go's. Go omits the position within
+/// a list or map, so the full path is appended in that case.
 ///
 /// Source: transcripts agent/registration.txt, agent/types.txt, txn/more.txt.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -38,12 +38,13 @@ pub enum DecodeError {
     Syntax(#[from] ParseError),
     #[error("json: cannot unmarshal {found} into Go {at}")]
     WrongType {
-        /// The kind of the value, a number with its digits.
+        /// The JSON type of the value that was sent. For a number, its digits may follow.
         found: String,
-        /// The field as Go names it, and the type it has.
+        /// The name and the type of the field, in Go's notation.
         at: String,
     },
-    /// [`DecodeError::WrongType`] from a type's own `Deserialize`, which does not know its path.
+    /// A type mismatch reported by a custom `Deserialize`, which does not know the path of its
+    /// value. The decoder adds the path, and turns the error into [`DecodeError::WrongType`].
     #[error("json: cannot unmarshal {found} into Go value of type {wanted}")]
     Misfit { found: String, wanted: String },
     #[error("{0}")]
@@ -51,7 +52,7 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
-    /// Adds the path to an error without one.
+    /// Adds the path to a type mismatch that has none yet. Other errors are returned unchanged.
     fn at(self, path: &ValuePath<'_>) -> DecodeError {
         match self {
             DecodeError::Misfit { found, wanted } => path.wrong_type(found, &wanted),
@@ -88,7 +89,7 @@ impl de::Error for DecodeError {
     }
 }
 
-/// The first JSON value of `body` as a `T`; `null` is the default.
+/// Decodes the first JSON value in `body` as a `T`. `null` yields `T::default()`.
 ///
 /// # Errors
 /// When the body is not JSON, has a field unknown to `T`, or a value of another type.
@@ -99,10 +100,10 @@ pub fn decode<T: DeserializeOwned + Default>(
     from_value(parse::parse(body)?, unknown)
 }
 
-/// As [`decode`], from a value that is already parsed.
+/// Like [`decode`], but takes a value that is already parsed.
 ///
 /// # Errors
-/// As [`decode`], but for the syntax.
+/// When the value has a field unknown to `T`, or a field of the wrong type.
 pub fn from_value<T: DeserializeOwned + Default>(
     value: Value,
     unknown: Unknown,

@@ -5,11 +5,11 @@
 
 use serde_json::{Number, Value};
 
-/// The maximum depth of nesting: more than real bodies need. Values are stored as JSON within other
-/// values, and serde_json reads at most 127 levels.
+/// The maximum depth of nesting, which is more than real bodies need. It stays below serde_json's
+/// limit of 127 levels, because decoded values are later stored as JSON within other values.
 pub const DEPTH_MAX: usize = 100;
 
-/// Why bytes are not JSON, with Go's texts.
+/// A JSON syntax error. The messages are Go's.
 ///
 /// Source: transcripts/session/basic.txt, transcripts/txn/more.txt.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,10 +26,10 @@ pub enum ParseError {
     NumberRange(String),
 }
 
-/// How many bytes of a client's text an error repeats at most.
+/// An error message quotes at most this many bytes of a client's input.
 const SHOWN_BYTES_MAX: usize = 512;
 
-/// A client's text, cut for an error.
+/// Truncates a client's input, so that it can be quoted in an error message.
 pub fn shown(text: &str) -> String {
     if text.len() <= SHOWN_BYTES_MAX {
         return text.to_owned();
@@ -41,7 +41,7 @@ pub fn shown(text: &str) -> String {
     format!("{}...", text.get(..end).unwrap_or_default())
 }
 
-/// The first JSON value in `text`; bytes after it are ignored, as Go's decoder ignores them.
+/// Parses the first JSON value in `text`. Any bytes after it are ignored, as in Go's decoder.
 ///
 /// # Errors
 /// When there is no value or it is malformed.
@@ -51,10 +51,11 @@ pub fn parse(text: &[u8]) -> Result<Value, ParseError> {
         .map_err(|(error, _)| error)
 }
 
-/// The first JSON value in `text` as `tree` builds it, and the offset of its end.
+/// Parses the first JSON value in `text`, and builds it with `tree`. Returns the value and the
+/// offset of its end.
 ///
 /// # Errors
-/// When there is no value or it is malformed: why, and the offset of the position.
+/// When there is no value or it is malformed. The error comes with the offset where it occurred.
 pub fn parse_into<T: Tree>(
     text: &[u8],
     tree: &mut T,
@@ -72,15 +73,16 @@ pub fn parse_into<T: Tree>(
     }
 }
 
-/// Builds a tree from the parts of a string.
+/// Builds the result of parsing from the scalars, arrays and objects that the parser finds.
 pub trait Tree {
     type Node;
-    /// The position of a part.
+    /// Records where a value or a key is in the input.
     type Position: Copy;
-    /// Levels of nesting: more are an error.
+    /// The maximum depth of nesting. Deeper input is an error.
     const DEPTH_MAX: usize;
 
-    /// Called with the offset of each value and key, in the order of the text.
+    /// Converts a byte offset to a position. The parser calls this for each value and key, in the
+    /// order in which they appear.
     fn position(&mut self, offset: usize) -> Self::Position;
     fn scalar(&mut self, position: Self::Position, value: Value) -> Self::Node;
     fn array(&mut self, position: Self::Position, items: Vec<Self::Node>) -> Self::Node;
@@ -90,7 +92,7 @@ pub trait Tree {
 /// A key, its position, and its value.
 pub type Field<T> = (String, <T as Tree>::Position, <T as Tree>::Node);
 
-/// Plain values, without places.
+/// Builds a `serde_json::Value`, and records no positions.
 struct PlainTree;
 
 impl Tree for PlainTree {
@@ -118,6 +120,7 @@ impl Tree for PlainTree {
 
 struct Parser<'a, T> {
     text: &'a [u8],
+    /// The offset of the next byte to read.
     at: usize,
     tree: &'a mut T,
 }
@@ -183,7 +186,7 @@ impl<T: Tree> Parser<'_, T> {
         Ok(value)
     }
 
-    /// The rest of an object or array whose opening bracket has been read.
+    /// Parses the rest of an object or array whose opening bracket has been read.
     fn list<P>(
         &mut self,
         close: u8,
@@ -226,7 +229,7 @@ impl<T: Tree> Parser<'_, T> {
         }
     }
 
-    /// The rest of a string whose opening quote has been read.
+    /// Parses the rest of a string whose opening quote has been read.
     fn string(&mut self) -> Result<String, ParseError> {
         let mut bytes = Vec::new();
         loop {
@@ -241,7 +244,7 @@ impl<T: Tree> Parser<'_, T> {
         Ok(text.unwrap_or_else(|invalid| String::from_utf8_lossy(invalid.as_bytes()).into_owned()))
     }
 
-    /// Takes the bytes up to the next quote, backslash or control character.
+    /// Consumes the bytes up to the next quote, backslash or control character.
     fn plain_bytes(&mut self) -> &[u8] {
         let start = self.at;
         let mut rest = self.text.get(start..).unwrap_or_default();

@@ -1,5 +1,5 @@
 //! The path of a value in a body, and Go's names for this path and for the expected type.
-//! Invariant: the parser limits the depth of paths. The text of a path is short.
+//! Invariant: the parser limits the depth of a path, and a long path is truncated in messages.
 
 use super::DecodeError;
 use super::parse::shown;
@@ -8,7 +8,7 @@ use super::parse::shown;
 pub(super) enum ValuePath<'p> {
     /// The whole body.
     Body,
-    /// A field of the type `of`.
+    /// A field of the struct whose name is `of`.
     Field {
         within: &'p ValuePath<'p>,
         of: &'static str,
@@ -27,7 +27,7 @@ pub(super) enum ValuePath<'p> {
 }
 
 impl ValuePath<'_> {
-    /// `Checks[1].Header["A"]`.
+    /// Formats the path, as in `Checks[1].Header["A"]`.
     pub fn text(&self) -> String {
         let mut whole = String::new();
         for step in self.steps() {
@@ -41,8 +41,9 @@ impl ValuePath<'_> {
         shown(&whole)
     }
 
-    /// The error of a value here that is not of the type `wanted`. It names the field as Go does,
-    /// and adds the whole path if Go leaves a part of it out.
+    /// Builds the error for a value at this path that is not of the type `wanted`. The message
+    /// refers to the field as Go does. If Go's form omits a part of the path, the full path
+    /// follows.
     pub fn wrong_type(&self, found: String, wanted: &str) -> DecodeError {
         let mut owner = "";
         let mut path = String::new();
@@ -90,14 +91,15 @@ impl ValuePath<'_> {
     }
 }
 
-/// Types whose fields Go reads through a nameless one, so that a new path starts there.
+/// Go decodes these types through an anonymous struct. In its error messages, the path therefore
+/// restarts at each of them, with `Alias` as its first step.
 ///
 /// Source: transcripts agent/registration.txt, agent/types.txt.
 const ALIASED: [&str; 3] = ["ServiceDefinition", "CheckDefinition", "CheckRegistration"];
 
-/// Types that clients know under a name other than ours.
+/// Maps our type names to the names that Consul's error messages use, where the two differ.
 ///
-/// Source: transcripts as above, txn/more.txt.
+/// Source: transcripts agent/registration.txt, agent/types.txt, txn/more.txt.
 const GO_NAMES: [(&str, &str); 3] = [
     ("KvOp", "KVTxnOp"),
     ("[]CheckDefinition", "structs.CheckTypes"),
@@ -112,7 +114,7 @@ fn push_name(path: &mut String, name: &str) {
 }
 
 /// Converts the compiler's name of a type to Go's, such as `[]string` or `map[string]int`. The
-/// result is only for error texts.
+/// result is used only in error messages.
 pub(super) fn go_type(name: &str) -> String {
     let (head, inner) = match name.split_once('<') {
         Some((head, rest)) => (head, rest.strip_suffix('>').unwrap_or(rest)),

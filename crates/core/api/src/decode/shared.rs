@@ -14,7 +14,7 @@ use crate::health::CheckServiceNode;
 /// Decodes a registration by Go's rules.
 ///
 /// # Errors
-/// As [`from_value`].
+/// Fails in the same cases as [`from_value`].
 pub fn registration_from_value(
     value: Value,
     unknown: Unknown,
@@ -25,7 +25,7 @@ pub fn registration_from_value(
 /// Decodes a token by Go's rules.
 ///
 /// # Errors
-/// As [`from_value`].
+/// Fails in the same cases as [`from_value`].
 pub fn token_from_value(value: Value, unknown: Unknown) -> Result<Token, DecodeError> {
     from_value(value, unknown)
 }
@@ -33,7 +33,7 @@ pub fn token_from_value(value: Value, unknown: Unknown) -> Result<Token, DecodeE
 /// Decodes a policy by Go's rules.
 ///
 /// # Errors
-/// As [`from_value`].
+/// Fails in the same cases as [`from_value`].
 pub fn policy_from_value(value: Value, unknown: Unknown) -> Result<Policy, DecodeError> {
     from_value(value, unknown)
 }
@@ -41,7 +41,7 @@ pub fn policy_from_value(value: Value, unknown: Unknown) -> Result<Policy, Decod
 /// Reads the rows in a response of `health/service`. `null` is an empty list.
 ///
 /// # Errors
-/// If the bytes are not such a list.
+/// Fails if the bytes are not a JSON list of such rows.
 pub fn health_rows_from_json(json: &[u8]) -> serde_json::Result<Vec<CheckServiceNode>> {
     serde_json::from_slice(json).map(Option::unwrap_or_default)
 }
@@ -49,7 +49,7 @@ pub fn health_rows_from_json(json: &[u8]) -> serde_json::Result<Vec<CheckService
 /// Writes rows for [`health_rows_from_json`], without Go's escapes.
 ///
 /// # Errors
-/// As [`serde_json::to_string`].
+/// Fails in the same cases as [`serde_json::to_string`].
 pub fn health_rows_to_json(rows: &[CheckServiceNode]) -> serde_json::Result<String> {
     serde_json::to_string(rows)
 }

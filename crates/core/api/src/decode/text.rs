@@ -4,10 +4,10 @@
 
 use std::borrow::Cow;
 
-/// The text of a file.
+/// Decodes the contents of a text file, and removes any byte-order mark.
 ///
 /// # Errors
-/// If the bytes are in another encoding.
+/// Fails if the bytes are neither valid UTF-8 nor valid UTF-16.
 pub fn read(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     if let Some(rest) = bytes.strip_prefix(b"\xef\xbb\xbf") {
         return utf8(rest);
@@ -17,7 +17,8 @@ pub fn read(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
         [first, 0, 0, 0, ..] | [0, 0, 0, first, ..] if *first != 0 => Err(NotText::Utf32),
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        // No text in UTF-8 has a zero, and each of these files begins with an ASCII character.
+        // Without a byte-order mark, a zero in the first two bytes indicates UTF-16. The files that
+        // are read here start with an ASCII character, and text in UTF-8 contains no zero bytes.
         [first, 0, ..] if *first != 0 => utf16(bytes, u16::from_le_bytes),
         [0, first, ..] if *first != 0 => utf16(bytes, u16::from_be_bytes),
         _ => utf8(bytes),
@@ -27,10 +28,10 @@ pub fn read(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
 /// Why a file cannot be read as text. Lines count from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
-    /// This line has bytes that are not in UTF-8.
+    /// The line with this number contains invalid UTF-8.
     #[error("line {0} is not in UTF-8: {ADVICE}")]
     Line(usize),
-    /// The file is in UTF-16, and this line has half of a character.
+    /// The file is in UTF-16, and the line with this number contains an incomplete character.
     #[error(
         "the file is in UTF-16, but line {0} contains an incomplete character, as if the file was \
          truncated or a program added text in UTF-8: {ADVICE}"
@@ -54,11 +55,16 @@ fn utf8(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
 fn utf16(bytes: &[u8], unit: impl Fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, NotText> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(bytes.len());
-    let read = char::decode_utf16(pairs.iter().map(|pair| unit(*pair)));
-    let is_whole = read
-        .map(|read| read.map(|symbol| text.push(symbol)))
-        .all(|read| read.is_ok());
-    if is_whole && rest.is_empty() {
+    let mut is_valid = true;
+    for decoded in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
+        let Ok(symbol) = decoded else {
+            is_valid = false;
+            break;
+        };
+        text.push(symbol);
+    }
+
+    if is_valid && rest.is_empty() {
         return Ok(Cow::Owned(text));
     }
     Err(NotText::Utf16(1 + text.matches('\n').count()))

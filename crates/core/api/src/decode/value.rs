@@ -2,8 +2,8 @@
 //! Invariant: a value is decoded, or refused with its path.
 //!
 //! The generic methods are compiled again for each type, so they only call the visitor. All other
-//! work is in methods that are not generic. `match` stands for `map` and `map_err`, which would be
-//! compiled for each type too.
+//! work is in methods that are not generic. They use `match` instead of `map` and `map_err`, which
+//! would also be compiled for each type.
 
 use std::any::type_name;
 
@@ -19,7 +19,7 @@ use crate::schema::is_same_field;
 /// Types that always ignore unknown fields: clients send more than Consul documents.
 const LENIENT_TYPES: [&str; 2] = ["HealthCheckDefinition", "EnvoyExtension"];
 
-/// A value and its path.
+/// A parsed JSON value that is about to be decoded, and its path in the body.
 pub(super) struct GoValue<'p> {
     pub value: Value,
     pub unknown: Unknown,
@@ -39,9 +39,9 @@ impl<'p> GoValue<'p> {
         self.at.wrong_type(found.to_owned(), wanted)
     }
 
-    /// A whole number within the bounds of `N`, which Go calls `wanted`.
-    fn whole<N: TryFrom<i128>>(&self, wanted: &str) -> Result<N, DecodeError> {
-        let whole = match &self.value {
+    /// Converts the value to an integer of type `N`. `wanted` is Go's name for that type.
+    fn integer<N: TryFrom<i128>>(&self, wanted: &str) -> Result<N, DecodeError> {
+        let integer = match &self.value {
             Value::Null => Some(0),
             Value::Number(number) => number
                 .as_u64()
@@ -49,11 +49,12 @@ impl<'p> GoValue<'p> {
                 .or_else(|| number.as_i64().map(i128::from)),
             _ => return Err(self.mismatch(wanted)),
         };
-        let fitting = whole.and_then(|whole| N::try_from(whole).ok());
-        fitting.ok_or_else(|| self.at.wrong_type(format!("number {}", self.value), wanted))
+        let in_range = integer.and_then(|integer| N::try_from(integer).ok());
+        in_range.ok_or_else(|| self.at.wrong_type(format!("number {}", self.value), wanted))
     }
 
-    /// The elements of a list. `rust_type` is the compiler's name of the type that is wanted.
+    /// Takes the elements out of a JSON array. `rust_type` is the expected type, for error
+    /// messages.
     fn take_items(&mut self, rust_type: &str) -> Result<Items<'_>, DecodeError> {
         let items = match &mut self.value {
             Value::Null => Vec::new(),
@@ -67,7 +68,8 @@ impl<'p> GoValue<'p> {
         })
     }
 
-    /// The entries of a map. `rust_type` is the compiler's name of the type that is wanted.
+    /// Takes the entries out of a JSON object. `rust_type` is the expected type, for error
+    /// messages.
     fn take_entries(&mut self, rust_type: &str) -> Result<Map<String, Value>, DecodeError> {
         match &mut self.value {
             Value::Null => Ok(Map::new()),
@@ -76,7 +78,7 @@ impl<'p> GoValue<'p> {
         }
     }
 
-    /// The fields of the struct `of`, which knows these names.
+    /// Matches the keys of a JSON object to `names`, the field names of the struct called `of`.
     fn into_fields(
         self,
         of: &'static str,
@@ -110,10 +112,10 @@ impl<'de> IntoDeserializer<'de, DecodeError> for GoValue<'_> {
     }
 }
 
-macro_rules! whole_numbers {
+macro_rules! integer_methods {
     ($($method:ident $visit:ident $wanted:literal),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-            visitor.$visit(self.whole($wanted)?)
+            visitor.$visit(self.integer($wanted)?)
         }
     )*};
 }
@@ -121,7 +123,7 @@ macro_rules! whole_numbers {
 impl<'de> Deserializer<'de> for GoValue<'_> {
     type Error = DecodeError;
 
-    whole_numbers!(
+    integer_methods!(
         deserialize_i8 visit_i8 "int8", deserialize_i16 visit_i16 "int16",
         deserialize_i32 visit_i32 "int32", deserialize_i64 visit_i64 "int",
         deserialize_u8 visit_u8 "uint8", deserialize_u16 visit_u16 "uint16",
@@ -206,7 +208,8 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
         read.map_err(|error: DecodeError| error.at(&self.at))
     }
 
-    // Later crates then use the decoders of earlier ones, instead of compiling their own.
+    // Without inlining, dependent crates reuse the decoders that their dependencies have already
+    // compiled, instead of compiling their own.
     #[inline(never)]
     fn deserialize_struct<V: Visitor<'de>>(
         self,
@@ -218,7 +221,8 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
     }
 }
 
-/// Not generic over the visitor, so it compiles once.
+/// Gives a visitor access to the entries of a map. This function is not generic over the visitor,
+/// so it is compiled only once.
 fn entries_of<'de>(
     entries: Map<String, Value>,
     unknown: Unknown,
@@ -236,12 +240,13 @@ fn entries_of<'de>(
     }))
 }
 
-/// The fields of an object.
+/// Gives a visitor access to the fields of a struct, one after the other.
 struct Fields<'p> {
     fields: std::vec::IntoIter<(&'static str, Value)>,
     /// The field whose name was read last.
     next: Option<(&'static str, Value)>,
     unknown: Unknown,
+    /// The name of the struct.
     of: &'static str,
     within: ValuePath<'p>,
 }
@@ -292,7 +297,8 @@ impl<'de> de::MapAccess<'de> for Fields<'_> {
     }
 }
 
-/// The sent fields by the names of the type. If a field has several spellings, the last one wins.
+/// Matches the keys that a client sent to the field names of a struct, and drops null values. If
+/// the client sent one field under several spellings, the last one wins.
 fn match_fields(
     given: Map<String, Value>,
     fields: &'static [&'static str],
@@ -327,19 +333,19 @@ fn match_fields(
     Ok(matched)
 }
 
-/// The elements of a list.
+/// Gives a visitor access to the elements of a list, one after the other.
 struct Items<'p> {
     items: std::iter::Enumerate<std::vec::IntoIter<Value>>,
     unknown: Unknown,
     within: &'p ValuePath<'p>,
 }
 
-/// The memory of all elements of one list, without their heap: `{}` has two bytes in a body and a
-/// thousand as a check.
+/// Limits the memory of a decoded list, not counting what its elements allocate. The size of the
+/// body does not bound it: `{}` takes two bytes as JSON, but about a thousand as a check.
 const LIST_BYTES_MAX: usize = 32 << 20;
 
 impl<'p> Items<'p> {
-    /// The next element, which takes `item_bytes` of memory once it is decoded.
+    /// Returns the next element. `item_bytes` is the memory that one decoded element takes.
     fn advance(&mut self, item_bytes: usize) -> Result<Option<GoValue<'p>>, DecodeError> {
         let Some((number, value)) = self.items.next() else {
             return Ok(None);

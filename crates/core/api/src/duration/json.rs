@@ -10,72 +10,73 @@ use crate::duration::GoDuration;
 
 impl<'de> Deserialize<'de> for GoDuration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match Sent::deserialize(deserializer)? {
-            Sent::Text(span) | Sent::Number(span) => Ok(span),
+        match JsonDuration::deserialize(deserializer)? {
+            JsonDuration::Text(span) | JsonDuration::Number(span) => Ok(span),
         }
     }
 }
 
-/// A duration and the form in which it was sent; a number means nanoseconds.
-pub(crate) enum Sent {
+/// A duration, together with the JSON form in which it was sent. A number means nanoseconds.
+pub(crate) enum JsonDuration {
     Text(GoDuration),
     Number(GoDuration),
 }
 
-impl<'de> Deserialize<'de> for Sent {
+impl<'de> Deserialize<'de> for JsonDuration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(SentVisitor)
+        deserializer.deserialize_any(JsonDurationVisitor)
     }
 }
 
-struct SentVisitor;
+struct JsonDurationVisitor;
 
-impl Visitor<'_> for SentVisitor {
-    type Value = Sent;
+impl Visitor<'_> for JsonDurationVisitor {
+    type Value = JsonDuration;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("a duration string or nanoseconds")
     }
 
-    fn visit_unit<E: de::Error>(self) -> Result<Sent, E> {
-        Ok(Sent::Text(GoDuration::ZERO))
+    fn visit_unit<E: de::Error>(self) -> Result<JsonDuration, E> {
+        Ok(JsonDuration::Text(GoDuration::ZERO))
     }
 
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<Sent, E> {
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<JsonDuration, E> {
         if text.is_empty() {
-            return Ok(Sent::Text(GoDuration::ZERO));
+            return Ok(JsonDuration::Text(GoDuration::ZERO));
         }
-        text.parse().map(Sent::Text).map_err(E::custom)
+        text.parse().map(JsonDuration::Text).map_err(E::custom)
     }
 
-    fn visit_i64<E: de::Error>(self, nanos: i64) -> Result<Sent, E> {
-        Ok(Sent::Number(GoDuration(nanos)))
+    fn visit_i64<E: de::Error>(self, nanos: i64) -> Result<JsonDuration, E> {
+        Ok(JsonDuration::Number(GoDuration(nanos)))
     }
 
-    fn visit_u64<E: de::Error>(self, nanos: u64) -> Result<Sent, E> {
-        let fitting = i64::try_from(nanos).map(|nanos| Sent::Number(GoDuration(nanos)));
+    fn visit_u64<E: de::Error>(self, nanos: u64) -> Result<JsonDuration, E> {
+        let fitting = i64::try_from(nanos).map(|nanos| JsonDuration::Number(GoDuration(nanos)));
         fitting.map_err(|_| E::invalid_value(Unexpected::Unsigned(nanos), &self))
     }
 
-    fn visit_f64<E: de::Error>(self, nanos: f64) -> Result<Sent, E> {
-        let fitting = whole_nanos(nanos).map(Sent::Number);
+    fn visit_f64<E: de::Error>(self, nanos: f64) -> Result<JsonDuration, E> {
+        let fitting = whole_nanos(nanos).map(JsonDuration::Number);
         fitting.ok_or_else(|| E::invalid_value(Unexpected::Float(nanos), &self))
     }
 }
 
-/// Go reads the number as a float and truncates it. None if it does not fit 64 bits.
+/// Truncates a float to whole nanoseconds, as Go does. Returns `None` if it does not fit 64 bits.
 #[expect(
     clippy::cast_possible_truncation,
-    reason = "cutting is the rule; range checked before"
+    reason = "truncation is intended, and the range is checked first"
 )]
 fn whole_nanos(nanos: f64) -> Option<GoDuration> {
     const LIMIT: f64 = 9.2e18;
-    (-LIMIT..=LIMIT)
-        .contains(&nanos)
-        .then_some(GoDuration(nanos as i64))
+    if !(-LIMIT..=LIMIT).contains(&nanos) {
+        return None;
+    }
+    Some(GoDuration(nanos as i64))
 }
 
-/// `#[serde(serialize_with)]`: `"1m30s"`.
+/// Serialises a duration as a string such as `"1m30s"`. Use it with `#[serde(serialize_with)]`.
 ///
 /// # Errors
 /// If the serializer fails.
@@ -83,7 +84,7 @@ pub fn as_text<S: Serializer>(span: &GoDuration, serializer: S) -> Result<S::Ok,
     serializer.collect_str(span)
 }
 
-/// `#[serde(serialize_with)]`: nanoseconds as a number.
+/// Serialises a duration as a number of nanoseconds. Use it with `#[serde(serialize_with)]`.
 ///
 /// # Errors
 /// If the serializer fails.

@@ -19,11 +19,12 @@ impl GoDuration {
     pub const SECOND: GoDuration = GoDuration(1_000_000_000);
 
     pub const fn from_secs(secs: u32) -> Self {
-        // 2^32 seconds in nanoseconds stay below 2^63, so nothing is lost; `From` is not const.
+        // 2^32 seconds are less than 2^63 nanoseconds, so the product cannot overflow. The cast is
+        // needed because `From` is not const.
         GoDuration((secs as i64) * Self::SECOND.0)
     }
 
-    /// The same duration for timers; a negative one becomes zero.
+    /// Converts to a `std` duration. A negative duration becomes zero.
     pub fn to_std(self) -> Duration {
         Duration::from_nanos(u64::try_from(self.0).unwrap_or(0))
     }
@@ -57,7 +58,7 @@ impl From<Duration> for GoDuration {
 #[error("time: {0}")]
 pub struct ParseDurationError(String);
 
-/// Nanoseconds of a string such as `1h30m`, `-1.5s` or `0`.
+/// Parses a duration such as `1h30m`, `-1.5s` or `0` into nanoseconds.
 ///
 /// # Errors
 /// If the text has another form, a unit is missing or unknown, or the value does not fit 64 bits.
@@ -90,7 +91,7 @@ pub fn parse(text: &str) -> Result<i64, ParseDurationError> {
     i64::try_from(total).map_err(|_| invalid())
 }
 
-/// The text of Go's `Duration.String`: `1h0m0s`, `1m30s`, `1.5s`, `500ms`, `0s`.
+/// Formats nanoseconds as Go's `Duration.String` does: `1h0m0s`, `1m30s`, `1.5s`, `500ms`, `0s`.
 pub fn format(nanos: i64) -> String {
     let sign = if nanos < 0 { "-" } else { "" };
     let magnitude = nanos.unsigned_abs();
@@ -115,7 +116,8 @@ pub fn format(nanos: i64) -> String {
     format!("{sign}{body}")
 }
 
-/// Reads one term such as `1.5h`: its nanoseconds, and the rest. Errors quote the whole `text`.
+/// Parses one term, such as `1.5h`, at the start of `term`. Returns its nanoseconds and the
+/// remaining input. Errors quote `text`, which is the whole duration.
 fn parse_term<'a>(term: &'a str, text: &str) -> Result<(u64, &'a str), ParseDurationError> {
     let invalid = || ParseDurationError(format!("invalid duration {}", go_quote(text)));
     let (whole_digits, after_whole) = split_while(term, |byte| byte.is_ascii_digit());
@@ -134,6 +136,7 @@ fn parse_term<'a>(term: &'a str, text: &str) -> Result<(u64, &'a str), ParseDura
     if whole_digits.is_empty() && fraction_digits.is_empty() {
         return Err(invalid());
     }
+
     let (unit, rest) = split_while(after_fraction, |byte| {
         byte != b'.' && !byte.is_ascii_digit()
     });
@@ -164,14 +167,14 @@ fn split_while(text: &str, wanted: impl Fn(u8) -> bool) -> (&str, &str) {
     text.split_at(end)
 }
 
-/// Go computes the fraction in floating point. Clients see the rounding, so it is the same here:
-/// `0.3333333333333333333h` is twenty minutes, not a nanosecond less.
+/// Converts the digits after a decimal point to nanoseconds. Like Go, this computes in floating
+/// point, because clients see the rounding: `0.3333333333333333333h` is exactly twenty minutes.
 fn fraction_nanos(digits: &str, unit_nanos: u64) -> u64 {
     let mut numerator: u64 = 0;
     let mut scale: f64 = 1.0;
     for digit in digits.bytes() {
         if numerator > MAGNITUDE_MAX / 10 {
-            // Further digits do not fit 63 bits and do not count.
+            // Further digits would not fit into 63 bits, so they are ignored.
             break;
         }
         numerator = numerator * 10 + u64::from(digit - b'0');
@@ -190,7 +193,7 @@ fn fraction_nanos(digits: &str, unit_nanos: u64) -> u64 {
 fn unit_nanos(unit: &str) -> Option<u64> {
     Some(match unit {
         "ns" => 1,
-        // The micro sign, the Greek letter mu, and the ASCII stand-in.
+        // Microseconds are written with an ASCII `u`, the micro sign, or the Greek letter mu.
         "us" | "\u{b5}s" | "\u{3bc}s" => MICROSECOND,
         "ms" => MILLISECOND,
         "s" => SECOND,
@@ -200,7 +203,7 @@ fn unit_nanos(unit: &str) -> Option<u64> {
     })
 }
 
-/// `value / unit` in decimal, without trailing zeros.
+/// Formats `value / unit` as a decimal number without trailing zeros.
 fn decimal(value: u64, unit: u64) -> String {
     let fraction = value % unit;
     if fraction == 0 {
@@ -211,8 +214,8 @@ fn decimal(value: u64, unit: u64) -> String {
     format!("{}.{}", value / unit, padded.trim_end_matches('0'))
 }
 
-/// Go's `time` quotes with backslashes for `"` and `\` and `\xNN` for each byte that is not
-/// printable ASCII.
+/// Quotes a string as Go's `time` package does. `"` and `\` get a backslash, and each byte that is
+/// not printable ASCII becomes `\xNN`.
 fn go_quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');
@@ -236,5 +239,5 @@ const SECOND: u64 = 1_000 * MILLISECOND;
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
 
-/// The largest magnitude in nanoseconds: that of the smallest `i64`.
+/// The largest magnitude of a duration in nanoseconds, which is the magnitude of `i64::MIN`.
 const MAGNITUDE_MAX: u64 = 1 << 63;

@@ -13,7 +13,7 @@ pub const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 /// Go counts seconds from the year 1.
 const SECONDS_BEFORE_1970: i64 = 62_135_596_800;
 
-/// A time in JSON; `None` is the zero time.
+/// A point in time in JSON. `None` stands for Go's zero time, which means "not set".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GoTime(pub Option<Timestamp>);
 
@@ -22,22 +22,24 @@ impl GoTime {
         GoTime(Timestamp::from_millisecond(unix_ms.cast_signed()).ok())
     }
 
-    /// Milliseconds since 1970, and 0 for an earlier time; none for Go's zero time.
+    /// Returns the milliseconds since 1970, or 0 for an earlier time. Go's zero time yields `None`.
     pub fn unix_ms(self) -> Option<u64> {
         self.0
             .map(|time| time.as_millisecond().max(0).cast_unsigned())
     }
 
-    /// From seconds since 1970; a value out of range becomes the zero time.
+    /// Converts from seconds since 1970. A value that is out of range becomes Go's zero time.
     pub fn from_unix_secs(unix_secs: i64) -> Self {
         GoTime(Timestamp::from_second(unix_secs).ok())
     }
 
-    /// Reads Go's binary form: a version, seconds since the year 1, nanoseconds, and the zone, for
-    /// which version 2 has one more byte. None for other bytes.
+    /// Decodes Go's binary format for times: a version, seconds since the year 1, nanoseconds, and
+    /// the time zone, which has one more byte in version 2. Returns `None` for any other input.
     pub fn from_binary(bytes: &[u8]) -> Option<Self> {
-        let (([1, rest @ ..], 15) | ([2, rest @ ..], 16)) = (bytes, bytes.len()) else {
-            return None;
+        let rest = match bytes {
+            [1, rest @ ..] if bytes.len() == 15 => rest,
+            [2, rest @ ..] if bytes.len() == 16 => rest,
+            _ => return None,
         };
         let (seconds, rest) = rest.split_first_chunk()?;
         let seconds = i64::from_be_bytes(*seconds);
@@ -51,17 +53,20 @@ impl GoTime {
             .map(|time| GoTime(Some(time)))
     }
 
-    /// Go's binary form, in UTC.
+    /// Encodes the time in version 1 of Go's binary format, with UTC as its zone.
     pub fn to_binary(self) -> Vec<u8> {
         const UTC: [u8; 2] = [0xff, 0xff];
-        let (seconds, nanos) = match self
-            .0
-            .map(|time| (time.as_second(), time.subsec_nanosecond()))
-        {
+        let (seconds, nanos) = match self.0 {
             None => (0, 0),
-            Some((unix_secs, nanos @ 0..)) => (unix_secs + SECONDS_BEFORE_1970, nanos),
-            Some((unix_secs, nanos)) => {
-                (unix_secs + SECONDS_BEFORE_1970 - 1, nanos + 1_000_000_000)
+            Some(time) => {
+                let seconds = time.as_second() + SECONDS_BEFORE_1970;
+                let nanos = time.subsec_nanosecond();
+                // jiff has negative nanoseconds before 1970, but Go's are never negative.
+                if nanos < 0 {
+                    (seconds - 1, nanos + 1_000_000_000)
+                } else {
+                    (seconds, nanos)
+                }
             }
         };
         [&[1], &seconds.to_be_bytes()[..], &nanos.to_be_bytes(), &UTC].concat()

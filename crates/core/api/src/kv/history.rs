@@ -7,7 +7,7 @@ use crate::kv::KvPair;
 use crate::push::Listener;
 use crate::time::GoTime;
 
-/// The longest reason of a write.
+/// The maximum length of the reason that a client may give for a write.
 pub const REASON_BYTES_MAX: usize = 512;
 /// How many changes of each key the history keeps by default.
 pub const CHANGES_DEFAULT: u32 = 20;
@@ -22,13 +22,13 @@ pub const BYTES_DEFAULT: u64 = 64 << 20;
 pub struct KeyVersion {
     pub key: String,
     pub index: u64,
-    /// None for a version of which only the value is known.
+    /// When this version was written. `None` if only its value is known.
     pub time: Option<GoTime>,
-    /// The accessor of a token, an address, or `server`.
+    /// Who wrote this version: the accessor id of a token, a client's address, or `server`.
     pub author: String,
     pub reason: String,
     pub deleted: bool,
-    /// True if the value was purged, or has left the history.
+    /// True if the value was purged, or is no longer kept in the history.
     pub missing: bool,
     pub flags: u64,
     pub value: Base64,
@@ -55,15 +55,15 @@ pub struct HistoryLimits {
     pub used_bytes: u64,
 }
 
-/// What a write would do.
+/// The result of a dry run, which describes what a write would do without performing it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DryRun {
-    /// Why it would not happen; empty if it would.
+    /// The reason why the write would be refused. Empty if it would succeed.
     pub refused: String,
     pub changes: Vec<KeyDiff>,
-    /// The nodes that would apply it to files or programs.
+    /// The nodes that would apply the write to their files or programs.
     pub nodes: Vec<String>,
-    /// The other readers that it would wake.
+    /// The blocking queries and feeds that the write would wake.
     pub listeners: Vec<Listener>,
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::json::Base64;
 
-/// Marks the keys of a semaphore, for all clients of Consul.
+/// The value of `Flags` with which all Consul clients mark the keys of a semaphore.
 pub const SEMAPHORE_FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
 
 /// One key. `Value` is `null` when empty, `Session` is absent when no session holds the key.

@@ -1,4 +1,5 @@
-//! The JSON types of pushes, and of the reports of nodes on what they have applied.
+//! The JSON types of pushes, which write many keys at once, and of the reports in which nodes say
+//! which keys they have applied.
 //! Invariant: agents also exchange the reports in a binary form, so their fields never change.
 
 use serde::{Deserialize, Serialize};
@@ -7,12 +8,12 @@ use crate::json::Base64;
 use crate::kv::KvPair;
 use crate::time::GoTime;
 
-/// The most keys of one push.
+/// The maximum number of keys in one push.
 pub const PUSH_KEYS_MAX: usize = 10_000;
-/// The most bytes of the values of one push.
+/// The maximum total size of the values in one push.
 pub const PUSH_BYTES_MAX: usize = 16 << 20;
 
-/// One key of a push.
+/// The change that a push makes to one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeyEdit {
@@ -28,13 +29,13 @@ pub struct KeyEdit {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Written {
-    /// For a staged rollout, this is its id.
+    /// The index of the write. For a staged rollout, this is the id of the rollout.
     pub index: u64,
-    /// The number of keys that differed.
+    /// The number of keys that the push or undo changes.
     pub keys: u64,
 }
 
-/// A staged rollout.
+/// A staged rollout: a push that reaches the nodes in steps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Rollout {
@@ -45,14 +46,14 @@ pub struct Rollout {
     pub author: String,
     pub reason: String,
     pub keys: u64,
-    /// The nodes that each step adds. One more step writes the keys.
+    /// The nodes that each step adds to the rollout. A final step then writes the keys for all.
     pub steps: Vec<Vec<String>>,
-    /// The step that runs or ran last, from 1.
+    /// The number of the step that is running or ran last, counting from 1.
     pub step: usize,
-    /// The index at which the keys were written; 0 before.
+    /// The index at which the keys were written, or 0 if they have not been written yet.
     pub written: u64,
     pub state: RolloutState,
-    /// Why it was stopped.
+    /// The reason why the rollout was stopped.
     pub error: String,
 }
 
@@ -63,16 +64,18 @@ pub enum RolloutState {
     Running,
     Done,
     Undone,
-    /// It failed after it wrote the keys, and somebody has changed them since.
+    /// The rollout failed after it wrote the keys. It was not undone, because somebody has changed
+    /// the keys since.
     Failed,
 }
 
-/// The keys below a prefix as one node is to use them, with the values of staged rollouts.
+/// The keys below a prefix as one node should see them, including the values of the staged
+/// rollouts that have reached this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeKeys {
     pub version: KeysVersion,
-    /// Rises when a staged rollout adds this node, or ends.
+    /// An index that increases when a staged rollout reaches this node, or ends.
     pub steps_index: u64,
     pub keys: Vec<KvPair>,
 }
@@ -81,9 +84,9 @@ pub struct NodeKeys {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeysOrigin {
-    /// Its id; empty while no server can confirm it.
+    /// The id of the cluster. Empty while no server can confirm it.
     pub cluster: String,
-    /// The index of its last full restore or recovery; 1 without one.
+    /// The index of the cluster's last full restore or recovery, or 1 if there was none.
     pub start_index: u64,
 }
 
@@ -93,16 +96,16 @@ pub struct KeysOrigin {
 pub struct NodeKeysWithOrigin {
     #[serde(flatten)]
     pub keys: NodeKeys,
-    /// None if the agent or its server has an earlier version.
+    /// The cluster that the keys come from. `None` if the agent or its server is too old to say.
     pub origin: Option<KeysOrigin>,
 }
 
-/// Identifies the keys below a prefix on a node.
+/// Identifies one version of the keys below a prefix, as a node sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeysVersion {
     pub index: u64,
-    /// The ids of the staged rollouts whose values it has.
+    /// The ids of the staged rollouts whose values this version includes.
     pub pushes: Vec<u64>,
 }
 
@@ -110,22 +113,23 @@ pub struct KeysVersion {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SyncStatus {
-    /// Its folder, file or program.
+    /// The directory, file or program that receives the keys.
     pub name: String,
     pub prefix: String,
     pub applied: Option<KeysVersion>,
-    /// The SHA-256 of what it has applied.
+    /// The SHA-256 of the content that was last applied.
     pub hash: String,
-    /// The version that the error is about. The index 0 stands for any. None if the error may pass.
+    /// The version of the keys that `error` refers to, where index 0 stands for every version.
+    /// `None` if the error may be temporary.
     pub failed: Option<KeysVersion>,
     pub error: String,
 }
 
-/// A client that follows keys.
+/// A client that watches keys, with a blocking query or through the feed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Listener {
-    /// The node of its agent.
+    /// The node of the agent that the client is connected to.
     pub node: String,
     pub address: String,
     pub key: String,
@@ -135,14 +139,21 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// True if it follows this key, or with `recurse` any key that begins with it.
+    /// Returns true if this listener watches `key`. With `recurse`, `key` is a prefix, and it is
+    /// enough that the listener watches any key below it.
     pub fn follows(&self, key: &[u8], recurse: bool) -> bool {
-        let own = self.key.as_bytes();
-        own == key || self.recurse && key.starts_with(own) || recurse && own.starts_with(key)
+        let watched = self.key.as_bytes();
+        if watched == key {
+            return true;
+        }
+        if self.recurse && key.starts_with(watched) {
+            return true;
+        }
+        recurse && watched.starts_with(key)
     }
 }
 
-/// Who has the keys below a prefix.
+/// Lists the nodes that apply the keys below a prefix, and the clients that watch those keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Applied {
@@ -152,25 +163,25 @@ pub struct Applied {
     pub incomplete: bool,
 }
 
-/// Whether one node has the keys.
+/// Describes whether one node has applied the current keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeProgress {
     pub node: String,
     pub state: NodeState,
     pub error: String,
-    /// The milliseconds since its report last changed.
+    /// The time since the node's report last changed, in milliseconds.
     pub age_ms: u64,
     pub syncs: Vec<SyncStatus>,
 }
 
-/// From good to bad.
+/// How far a node is with applying keys. The states are ordered from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
     Current,
     Behind,
-    /// The leader has no report of it.
+    /// The leader has no report from the node.
     #[default]
     Silent,
     Down,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::GoTime;
 
-/// What a restore takes from an archive.
+/// Describes what a restore takes from a backup archive, and what it leaves out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 #[non_exhaustive]
@@ -14,10 +14,10 @@ pub struct RestoreReport {
     /// The index of the archive.
     pub index: u64,
     pub is_from_consul: bool,
-    /// The number of rows of each kind.
+    /// The number of restored rows of each kind.
     pub taken: BTreeMap<String, u64>,
     pub left_out: BTreeMap<String, LeftOut>,
-    /// None if the restore leaves the tokens alone, or access control is off.
+    /// How the restore changes ACL tokens. `None` if it leaves them alone, or ACLs are disabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tokens: Option<TokenChanges>,
     /// The backup of the data that the restore has replaced.
@@ -26,7 +26,7 @@ pub struct RestoreReport {
     /// The datacenter of the archive's nodes, if it is not the one that they are restored into.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_datacenter: Option<String>,
-    /// The held locks that the restore of a prefix leaves alone.
+    /// The keys that the restore of a prefix leaves alone, because sessions hold locks on them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub held: Vec<String>,
     /// True if the cluster is still in standby, and the request did not expect that.
@@ -38,37 +38,39 @@ pub struct RestoreReport {
 pub const STANDBY_WARNING: &str = "the cluster is in standby, so it accepts no writes. Unless \
     `tribune migrate` is under way, run `tribune operator mode -set=serving`";
 
-/// What a restore does to tokens. Each is given by its accessor and description, and by its auth
-/// method if it comes from a login.
+/// Describes what a restore does to ACL tokens. Each token is listed with its accessor id and its
+/// description, and with its auth method if it comes from a login.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 #[non_exhaustive]
 pub struct TokenChanges {
-    /// Agents or the operator need these, so they stay as they are.
+    /// The tokens that the restore leaves unchanged, because agents or the operator need them.
     pub kept: Vec<String>,
     pub removed: Vec<String>,
-    /// Only the archive has these. They include tokens that were deleted since.
+    /// The tokens that exist only in the archive, including those deleted since the backup.
     pub added: Vec<String>,
-    /// These work afterwards, although the restore removes their auth method.
+    /// The tokens that still work after the restore, although it removes their auth method.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub without_method: Vec<String>,
     /// The agents that may use a token which the restore removes or narrows.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreported_agents: Vec<UnreportedAgent>,
-    /// True if there may be such agents, but a server of an earlier version cannot name them.
+    /// True if there may be unreported agents that a server of an older version cannot list.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_older_servers: bool,
-    /// In a secondary datacenter: the primary. Tokens that return from there are not `removed`.
+    /// The primary datacenter, if this one is a secondary. Tokens that will be copied from the
+    /// primary again are not listed in `removed`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copied_from: Option<String>,
 }
 
-/// An agent that has not said in time which tokens it uses.
+/// An agent that did not report in time which tokens it uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UnreportedAgent {
     pub node: String,
-    /// True if the leader has an earlier report. The tokens in it are kept.
+    /// True if the leader has an earlier report from the agent. The restore keeps the tokens that
+    /// are listed there.
     pub has_earlier_report: bool,
 }
 
@@ -81,10 +83,10 @@ pub struct SavedBackup {
 }
 
 impl RestoreReport {
-    /// Keeps only what concerns access control.
+    /// Reduces the report to the rows that concern ACLs.
     ///
     /// # Errors
-    /// If there is no token.
+    /// Fails if the archive contains no tokens.
     pub fn keep_acl(&mut self) -> Result<(), String> {
         self.taken.retain(|what, _| what.contains("ACL"));
         self.left_out.retain(|what, _| what.contains("ACL"));
@@ -95,10 +97,11 @@ impl RestoreReport {
         }
     }
 
-    /// Makes this the report of a restore that takes only so many keys.
+    /// Reduces the report to that of a restore of only the `count` keys below `prefix`.
     ///
     /// # Errors
-    /// If there are none. The prefix is then more likely a mistake than a wish to delete its keys.
+    /// Fails if `count` is zero. The prefix is then more likely a typo than a request to delete all
+    /// of its keys.
     pub fn keep_keys(&mut self, prefix: &str, count: u64) -> Result<(), String> {
         self.taken.clear();
         self.taken.insert("keys".to_owned(), count);
@@ -119,19 +122,19 @@ pub struct LeftOut {
     pub reason: String,
 }
 
-/// The answer of `operator/backup`: how scheduled backups go.
+/// The response of `operator/backup`, which reports the status of scheduled backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct BackupStatus {
     /// The time between two backups.
     pub interval: String,
-    /// The start of the last backup that succeeded; the zero time without one.
+    /// When the last successful backup started. Go's zero time if none has succeeded.
     pub last_success: GoTime,
-    /// The server that made it.
+    /// The server that made the last successful backup.
     pub node: String,
-    /// The name of its file.
+    /// The file name of the last successful backup.
     pub name: String,
-    /// True if a backup is due for a whole interval.
+    /// True if the next backup is overdue by more than a whole interval.
     pub is_late: bool,
     /// Why the last attempt failed; empty if it did not.
     pub error: String,

@@ -1,4 +1,5 @@
-//! Where copies differ from their sources, and the move of the primary. Consul has no such routes.
+//! The JSON types that compare data copied between datacenters with its source, and that promote
+//! a datacenter to primary. Consul has no such routes.
 //! Invariant: servers also exchange these types in a binary form, so their fields never change.
 
 use serde::{Deserialize, Serialize};
@@ -8,7 +9,8 @@ use serde::{Deserialize, Serialize};
 #[serde(default, rename_all = "PascalCase")]
 pub struct Differences {
     pub datacenter: String,
-    /// The number of rows that differ. Long lists are cut, and access control leaves rows out.
+    /// The total number of rows that differ. `rows` may contain fewer, because long lists are
+    /// truncated and ACLs hide some rows.
     pub count: usize,
     pub rows: Vec<Difference>,
 }
@@ -17,25 +19,26 @@ pub struct Differences {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Difference {
-    /// `token`, `policy`, `role`, `key`, or the kind of a configuration entry.
+    /// The kind of the row: `token`, `policy`, `role`, `key`, or a kind of configuration entry.
     pub kind: String,
-    /// The accessor of a token, the key, or the name.
+    /// Identifies the row: the accessor id of a token, a key, or the name of anything else.
     pub name: String,
-    /// The other datacenter.
+    /// The datacenter that the row is compared with.
     pub source: String,
-    /// What has happened, in words.
+    /// A description of how the row came to differ, for people to read.
     pub state: String,
-    /// The content of this datacenter's version, and of the other one's; none if it has no row.
+    /// The content of the row in this datacenter. `None` if the row does not exist here.
     pub copy_content: Option<String>,
+    /// The content of the row in the other datacenter. `None` if the row does not exist there.
     pub source_content: Option<String>,
 }
 
-/// The body of a request to `operator/copies`.
+/// The body of a request to `operator/copies`, which resolves differences in favour of one side.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "PascalCase")]
 pub struct Settlement {
     pub keep: Side,
-    /// Names of differences, alone or as `KIND/NAME`. Without any, all are settled.
+    /// The differences to resolve, each as `NAME` or `KIND/NAME`. An empty list resolves them all.
     #[serde(default)]
     pub names: Vec<String>,
 }
@@ -43,9 +46,9 @@ pub struct Settlement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Side {
-    /// The copy takes the source's rows.
+    /// The source's rows overwrite those of the copy.
     Source,
-    /// The source takes the copy's rows.
+    /// The copy's rows overwrite those of the source.
     Copy,
 }
 
@@ -54,18 +57,18 @@ pub enum Side {
 #[serde(default, rename_all = "PascalCase")]
 pub struct Promotion {
     pub datacenter: String,
-    /// The primary until now.
+    /// The datacenter that was the primary until now.
     pub previous: String,
-    /// Why it is refused, unless it is forced.
+    /// The reasons why the promotion is refused, unless it is forced.
     pub obstacles: Vec<String>,
     /// The datacenters that have not answered, so that they could not be compared.
     pub unanswered: Vec<String>,
-    /// What other datacenters have, and the new primary lacks.
+    /// The rows that other datacenters have, but the new primary lacks.
     pub missing: Differences,
     pub is_done: bool,
     /// The datacenters that follow the new primary.
     pub following: Vec<String>,
-    /// Those that do not follow yet.
+    /// The datacenters that do not follow the new primary yet.
     pub pending: Vec<String>,
 }
 
@@ -74,6 +77,6 @@ pub struct Promotion {
 #[serde(default, rename_all = "PascalCase")]
 pub struct Unreached {
     pub datacenter: String,
-    /// The cause, and what happens next.
+    /// Explains why the erasure has not reached the datacenter, and what happens next.
     pub why: String,
 }

@@ -5,9 +5,10 @@ use serde::{Deserialize, Serialize};
 
 /// The value of `dc` that stands for all datacenters.
 pub const ALL_DATACENTERS: &str = "*";
-/// Names the datacenters that are missing from such a response, separated by commas.
+/// The response header that lists the datacenters which did not answer a request to all
+/// datacenters. The names are separated by commas.
 pub const UNANSWERED_HEADER: &str = "x-tribune-unanswered-datacenters";
-/// The `Prefix` of the copy of configuration entries and of the mesh's roots.
+/// The `prefix` of the `Replication` that copies configuration entries and the mesh's CA roots.
 pub const MESH_ENTRIES: &str = "mesh entries";
 
 /// A row of `operator/datacenters`.
@@ -16,11 +17,12 @@ pub const MESH_ENTRIES: &str = "mesh entries";
 pub struct DatacenterStatus {
     pub name: String,
     pub servers: usize,
-    /// The servers that answer gossip.
+    /// The number of servers that respond to gossip.
     pub alive_servers: usize,
-    /// From the agent's datacenter; none until it is measured.
+    /// The round-trip time from the agent's datacenter. `None` until it has been measured.
     pub round_trip_ms: Option<f64>,
-    /// Why it has not answered, or which clusters share its name. Then it has no report.
+    /// Explains why there is no `report`: the datacenter did not answer, or several clusters share
+    /// its name.
     pub error: String,
     pub report: Option<DatacenterReport>,
 }
@@ -30,8 +32,8 @@ pub struct DatacenterStatus {
 #[serde(default, rename_all = "PascalCase")]
 pub struct DatacenterReport {
     pub has_leader: bool,
-    /// The owner of its tokens, policies and mesh entries. Without access control, it is empty
-    /// unless the primary has moved or is disputed.
+    /// The primary datacenter, which owns the tokens, policies and mesh entries. If ACLs are
+    /// disabled, this is empty unless the primary has moved or is disputed.
     pub primary: String,
     pub replication: Vec<Replication>,
     /// True if access control hides some prefixes.
@@ -39,7 +41,7 @@ pub struct DatacenterReport {
 }
 
 impl DatacenterReport {
-    /// The prefixes that it copies.
+    /// Returns the replications that copy a prefix of the key/value store.
     pub fn key_copies(&self) -> impl Iterator<Item = &Replication> {
         self.replication
             .iter()
@@ -51,18 +53,18 @@ impl DatacenterReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Replication {
-    /// The prefix of the keys, which ends with a slash; empty for tokens and policies, and
-    /// [`MESH_ENTRIES`] for those.
+    /// The prefix of the copied keys, which ends with a slash. It is empty for the copy of tokens
+    /// and policies, and [`MESH_ENTRIES`] for the copy of configuration entries.
     pub prefix: String,
     pub source: String,
-    /// The time since the copy was last known to be current; 0 while it is.
+    /// The time since the copy was last known to be up to date. Zero while it is up to date.
     pub lag_ms: u64,
-    /// Why the last attempt has failed.
+    /// The reason why the last attempt to copy failed.
     pub error: String,
 }
 
 impl Replication {
-    /// The data that is copied, in words.
+    /// Describes the copied data, for use in messages.
     pub fn subject(&self) -> &str {
         if self.prefix.is_empty() {
             "tokens and policies"
@@ -72,7 +74,7 @@ impl Replication {
     }
 }
 
-/// One result of `operator/datacenter/NAME`.
+/// The result of one connectivity test in the response of `operator/datacenter/NAME`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct LinkTest {
@@ -85,20 +87,20 @@ pub struct LinkTest {
     pub detail: String,
 }
 
-/// What one datacenter needs to use another, in the order in which it is needed.
+/// The things that must work for one datacenter to use another, in the order they are needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Link {
     Gossip,
-    /// The server port.
+    /// The server port is reachable.
     Port,
-    /// The CA, and the name in the certificate.
+    /// The certificate has a trusted CA and the right name.
     Tls,
     /// The gossip key, which the server port checks too.
     Key,
-    /// Both have the same primary datacenter.
+    /// Both datacenters have the same primary datacenter.
     Primary,
-    /// The token of the request.
+    /// The other datacenter accepts the token of the request.
     Token,
     Replication,
 }
@@ -117,14 +119,14 @@ impl Link {
     }
 }
 
-/// From good to bad.
+/// The outcome of testing a link. The states are ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LinkState {
     /// The configuration does not use the link.
     Unused,
     Ok,
-    /// An earlier link is broken.
+    /// The link was not tested, because a link that it depends on is broken.
     Untested,
     Broken,
 }

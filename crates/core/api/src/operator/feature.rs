@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The gates by name, ascending, each with what it is for.
+/// The name and the description of each feature gate, sorted by name.
 pub const GATES: [(&str, &str); 4] = [
     (
         "api-gateway-upstream-routing",
@@ -30,7 +30,7 @@ pub fn is_known(name: &str) -> bool {
     GATES.iter().any(|(gate, _)| *gate == name)
 }
 
-/// A gate: a row of `operator/features`.
+/// A feature gate, as `operator/features` lists it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct FeatureGate {
@@ -40,17 +40,17 @@ pub struct FeatureGate {
     /// The version that all servers must have.
     pub min_version: String,
     pub default_enabled: bool,
-    /// The state while a server is older.
+    /// The state of the gate while any server is older than `min_version`.
     pub before_minimum_version: String,
     pub description: String,
-    /// The part of the program that uses it.
+    /// The part of the program that uses the gate.
     pub owner: String,
     /// The state that somebody has asked for, or the default.
     pub desired_enabled: bool,
     pub effective_enabled: bool,
     /// True if all servers are new enough.
     pub eligible: bool,
-    /// Who has asked for the state: `registry-default`, `bootstrap` or `operator`.
+    /// The origin of the desired state: `registry-default`, `bootstrap` or `operator`.
     pub source: String,
     pub reason: String,
     /// The index of the last change of any gate.
@@ -65,11 +65,11 @@ pub struct FeatureGateChange {
     pub enabled: bool,
 }
 
-/// The answer to it.
+/// The response to `PUT operator/feature/NAME`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct FeatureGateChanged {
-    /// False if somebody else has changed a gate before.
+    /// False if the change was not applied, because somebody else changed a gate first.
     pub applied: bool,
     pub feature: FeatureGate,
 }

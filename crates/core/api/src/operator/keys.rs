@@ -1,4 +1,4 @@
-//! The JSON types of the keys of gossip, and of certificates.
+//! The JSON types of gossip encryption keys and of certificates.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use crate::acl::Credential;
 use crate::time::GoTime;
 
-/// The body of a request that changes the keys.
+/// The body of a request that changes the gossip keyring.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeyringChange {
-    /// In base64.
+    /// The gossip key, in base64.
     pub key: Credential,
 }
 
@@ -25,18 +25,19 @@ pub struct PoolKeyring {
     pub segment: String,
     /// For each key in base64, the number of nodes that have it.
     pub keys: BTreeMap<String, usize>,
-    /// The number of those that encrypt with it.
+    /// For each key in base64, the number of nodes that encrypt with it.
     pub primary_keys: BTreeMap<String, usize>,
     pub num_nodes: usize,
 }
 
-/// The certificates in a [`CertificateListing`]. It also decodes from the whole answer.
+/// The certificates in a [`CertificateListing`]. This type can also be decoded directly from the
+/// response of `/v1/operator/certificates`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Certificates {
-    /// Those that the agent shows or trusts.
+    /// The certificates that the agent presents or trusts.
     pub certificates: Vec<Certificate>,
-    /// The other nodes with a certificate that expires soon, and the day of that.
+    /// Maps each other node whose certificate expires soon to the day on which it expires.
     pub expiring_nodes: BTreeMap<String, String>,
 }
 
@@ -62,16 +63,16 @@ impl CertificateListing {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Certificate {
-    /// The block of the configuration, such as `https`.
+    /// The configuration block that uses the certificate, such as `https`.
     pub usage: String,
     #[serde(rename = "IsCA")]
     pub is_ca: bool,
     pub subject: String,
     pub issuer: String,
     pub serial_number: String,
-    /// Empty for the built-in CA's certificates.
+    /// The file that contains the certificate. Empty for certificates of the built-in CA.
     pub file: String,
     pub not_after: GoTime,
-    /// `ok`, `expires soon` or `expired`.
+    /// The validity of the certificate: `ok`, `expires soon` or `expired`.
     pub status: String,
 }

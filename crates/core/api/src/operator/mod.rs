@@ -34,7 +34,7 @@ pub struct RaftConfiguration {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RaftServer {
-    /// The id of its node.
+    /// The id of the server's node.
     #[serde(rename = "ID")]
     pub id: String,
     pub node: String,
@@ -42,7 +42,7 @@ pub struct RaftServer {
     pub leader: bool,
     pub protocol_version: String,
     pub voter: bool,
-    /// The last index in its log.
+    /// The last index in the server's Raft log.
     pub last_index: u64,
 }
 
@@ -54,7 +54,7 @@ pub struct RaftServer {
 pub struct ClusterHealth {
     /// True if every server is healthy.
     pub healthy: bool,
-    /// The number of servers that may fail now.
+    /// The number of servers that can fail before the cluster loses its quorum.
     pub failure_tolerance: u64,
     pub servers: Vec<ServerHealth>,
 }
@@ -65,26 +65,26 @@ pub struct ClusterHealth {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServerHealth {
-    /// The id of its node.
+    /// The id of the server's node.
     #[serde(rename = "ID")]
     pub id: String,
     pub name: String,
     pub address: String,
-    /// `alive` or `failed`.
+    /// The server's status in the gossip pool: `alive` or `failed`.
     pub serf_status: String,
     pub version: String,
     pub leader: bool,
-    /// The time since the leader last heard it.
+    /// The time since the leader last heard from this server.
     #[serde(serialize_with = "as_text")]
     pub last_contact: GoDuration,
     pub last_term: u64,
-    /// The last index in its log.
+    /// The last index in the server's Raft log.
     pub last_index: u64,
     pub healthy: bool,
     pub voter: bool,
-    /// Since when it is healthy; the zero time if it is not.
+    /// When the server became healthy. Go's zero time if it is not healthy.
     pub stable_since: GoTime,
-    /// Why it is not healthy. Consul has no such field.
+    /// The reason why the server is not healthy. Consul has no such field.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
 }
@@ -103,7 +103,7 @@ pub struct AutopilotConfiguration {
     pub min_quorum: u64,
     #[serde(serialize_with = "as_text")]
     pub server_stabilization_time: GoDuration,
-    /// This and the next two belong to Consul Enterprise.
+    /// Redundancy zones, and the two upgrade settings below, are features of Consul Enterprise.
     pub redundancy_zone_tag: String,
     pub disable_upgrade_migration: bool,
     pub upgrade_version_tag: String,
@@ -136,11 +136,11 @@ impl Default for AutopilotConfiguration {
 pub struct AutopilotState {
     /// True if every server is healthy.
     pub healthy: bool,
-    /// The number of servers that may fail now.
+    /// The number of servers that can fail before the cluster loses its quorum.
     pub failure_tolerance: u64,
-    /// The same in Consul's community edition.
+    /// Always equal to `failure_tolerance`, as in Consul's community edition.
     pub optimistic_failure_tolerance: u64,
-    /// By the ids of their nodes.
+    /// The servers, keyed by the ids of their nodes.
     pub servers: BTreeMap<String, ServerState>,
     /// The id of the leader's node.
     pub leader: String,
@@ -157,7 +157,7 @@ pub struct ServerState {
     pub id: String,
     pub name: String,
     pub address: String,
-    /// `alive` or `failed`.
+    /// The server's status in the gossip pool: `alive` or `failed`.
     pub node_status: String,
     pub version: String,
     #[serde(serialize_with = "as_text")]
@@ -167,15 +167,15 @@ pub struct ServerState {
     pub healthy: bool,
     pub stable_since: GoTime,
     pub read_replica: bool,
-    /// `leader`, `voter` or `non-voter`.
+    /// The server's role in Raft: `leader`, `voter` or `non-voter`.
     pub status: String,
-    /// The metadata of its node.
+    /// The metadata of the server's node.
     pub meta: BTreeMap<String, String>,
     pub node_type: String,
-    /// Why it is not healthy. Consul has no such field.
+    /// The reason why the server is not healthy. Consul has no such field.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// What is wrong with its disk, as in its gossip tag. Consul has no such field.
+    /// The disk problem that the server announces in its gossip tag. Consul has no such field.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub disk: String,
 }
@@ -186,20 +186,22 @@ pub struct ServerState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct TransferLeader {
-    /// True if another server leads now.
+    /// True if another server is now the leader.
     pub success: bool,
 }
 
-/// The answer of `operator/raft/election`: how the leader came to lead. Consul has no such route.
+/// The response of `operator/raft/election`, which explains how the current leader was elected.
+/// Consul has no such route.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Election {
     pub leader: String,
-    /// The leader before it; empty if it has known none since its start.
+    /// The previous leader. Empty if the current leader has known no other since it started.
     pub previous: String,
     pub since: GoTime,
-    /// `start`, `silence`, `requested`, `leaves`, `stalled-disk`, `full-disk`, `unwritable-disk`,
-    /// or `handed-over` if an earlier version gave no reason.
+    /// The cause of the election: `start`, `silence`, `requested`, `leaves`, `stalled-disk`,
+    /// `full-disk` or `unwritable-disk`. It is `handed-over` if the previous leader ran an older
+    /// version, which gives no reason.
     pub cause: String,
 }
 
@@ -207,9 +209,10 @@ pub struct Election {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Connection {
-    /// The address of the server that a client agent uses; empty without one, and on a server.
+    /// The address of the server that a client agent uses. Empty if the client agent has no server,
+    /// or if the agent is a server itself.
     pub server: String,
-    /// The address of the leader; empty without one.
+    /// The address of the leader. Empty if there is none.
     pub leader: String,
 }
 
@@ -219,24 +222,24 @@ pub struct Connection {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Usage {
-    /// By datacenter.
+    /// The catalog's usage, keyed by datacenter.
     pub usage: BTreeMap<String, CatalogUsage>,
     #[serde(flatten)]
     pub meta: QueryMeta,
 }
 
-/// What is in the catalog of a datacenter.
+/// Counts the services, instances and nodes in the catalog of one datacenter.
 ///
 /// Source: transcripts/status/paths.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CatalogUsage {
-    /// The number of different names.
+    /// The number of distinct service names.
     pub services: usize,
     pub service_instances: usize,
     /// The number of instances of each kind that belongs to the service mesh.
     pub connect_service_instances: BTreeMap<String, usize>,
-    /// The instances without proxies and gateways, and without the service of the servers.
+    /// The number of instances, not counting proxies, gateways and the servers' own service.
     pub billable_service_instances: usize,
     pub nodes: usize,
 }

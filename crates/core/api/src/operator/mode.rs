@@ -1,27 +1,30 @@
 //! The JSON types of `operator/mode`: whether the cluster accepts writes, and whether Consul's
-//! agents in its gossip pool use its servers. A move from Consul and back changes both.
+//! agents in its gossip pool use its servers. A migration from or to Consul changes both.
 
 use serde::{Deserialize, Serialize};
 
 /// The path of the route.
 pub const PATH: &str = "/v1/operator/mode";
 
-/// The answer to `GET` and `PUT`.
+/// The response to `GET` and `PUT` of `operator/mode`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ModeReport {
     pub mode: Mode,
     /// The index of the last change of the mode; 0 if it has never changed.
     pub index: u64,
-    /// False in standby, and while Consul's servers in the pool could elect a leader.
+    /// Whether the cluster accepts writes. It does not in standby, nor while Consul's servers in
+    /// the gossip pool could elect a leader.
     pub accepts_writes: bool,
     /// False if the server that answers knows no leader. Its mode may then be out of date.
     pub has_leader: bool,
-    /// The index of the backup that was last restored as a whole, since the first standby.
+    /// The index of the last backup that was restored in full since the cluster first entered
+    /// standby.
     pub restored_backup_index: Option<u64>,
-    /// Tribune's servers in the pool, by name, without failed ones that this cluster has removed.
+    /// Tribune's servers in the gossip pool, sorted by name. Failed servers that this cluster has
+    /// removed are omitted.
     pub servers: Vec<ModeServer>,
-    /// Consul's servers in the pool that have not left it, by name.
+    /// Consul's servers that have not left the gossip pool, sorted by name.
     pub consul_servers: Vec<ConsulServer>,
     /// The number of Consul's client agents that are alive in the pool.
     pub consul_clients: u64,
@@ -29,17 +32,18 @@ pub struct ModeReport {
     pub tribune_agents: Vec<String>,
 }
 
-/// The mode is replicated. It survives restarts and restores, and is in no backup.
+/// The mode of a cluster. It is replicated through Raft, survives restarts and restores, and is
+/// not included in backups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
     #[default]
     Serving,
-    /// The cluster refuses every write but a restore, and no session expires. Consul's agents keep
-    /// its servers in their lists.
+    /// The cluster refuses every write except a restore, and no session expires. Consul's agents
+    /// keep Tribune's servers in their server lists.
     Standby,
-    /// In standby, and Consul's agents do not see its servers. A new cluster that finds Consul's
-    /// servers in its pool begins like this.
+    /// Like `Standby`, but Tribune's servers are also hidden from Consul's agents. A new cluster
+    /// starts in this mode if it finds Consul's servers in its gossip pool.
     Withdrawn,
 }
 
@@ -48,13 +52,13 @@ pub enum Mode {
 #[serde(default, rename_all = "PascalCase")]
 pub struct ModeServer {
     pub name: String,
-    /// The host and port at which agents reach it.
+    /// The host and port at which agents reach the server.
     pub address: String,
-    /// True if it answers gossip.
+    /// True if the server responds to gossip.
     pub alive: bool,
-    /// True if Consul's agents treat it as a server.
+    /// True if Consul's agents treat this node as a server.
     pub offered: bool,
-    /// Its setting `serve_consul_agents`.
+    /// The value of the server's setting `serve_consul_agents`.
     pub serves_consul_agents: bool,
 }
 
@@ -63,20 +67,21 @@ pub struct ModeServer {
 #[serde(default, rename_all = "PascalCase")]
 pub struct ConsulServer {
     pub name: String,
-    /// The host and port at which agents reach it.
+    /// The host and port at which agents reach the server.
     pub address: String,
-    /// Gossip takes some seconds to notice that a server has stopped.
+    /// True if gossip considers the server alive. It takes a few seconds to notice a stopped
+    /// server.
     pub alive: bool,
 }
 
-/// The body of `PUT`. Repeating it changes nothing.
+/// The body of `PUT operator/mode`. Sending the same request again changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ModeChange {
-    /// `Standby` leaves a withdrawn cluster as it is.
+    /// The new mode. Asking for `Standby` leaves a withdrawn cluster as it is.
     pub mode: Mode,
-    /// The names of Consul's servers that the caller has stopped. All agents learn of it at once.
-    /// `Serving` needs the name of each one that gossip still considers alive.
+    /// The names of Consul's servers that the caller has stopped. All agents are told at once. A
+    /// change to `Serving` must list each of Consul's servers that gossip still considers alive.
     #[serde(default)]
     pub stopped: Vec<String>,
 }

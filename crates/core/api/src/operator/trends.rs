@@ -1,4 +1,5 @@
-//! The JSON types of the last hour, as one server remembers it. Consul has no such routes.
+//! The JSON types of the measurements that a server keeps for the last hour. Consul has no such
+//! routes.
 //! Times are seconds since 1970 on that server's clock, and points are sorted oldest first.
 
 use serde::{Deserialize, Serialize};
@@ -13,19 +14,19 @@ pub struct ClusterTrend {
     pub points: Vec<ClusterPoint>,
 }
 
-/// The interval that ends at `time`.
+/// The measurements of the interval that ends at `time`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ClusterPoint {
     pub time: u64,
-    /// Log entries, including those that the servers write themselves.
+    /// The rate of new Raft log entries, including those that the servers write themselves.
     pub writes_per_second: f64,
-    /// The mean time from appending an entry to applying it; none without writes.
+    /// The mean time from appending an entry to applying it. `None` if there were no writes.
     pub commit_ms: Option<f64>,
-    /// The number of terms that began.
+    /// The number of Raft terms that began in the interval.
     pub elections: u64,
     pub has_leader: bool,
-    /// None if the server stores nothing.
+    /// How full the server's disk is. `None` if the server stores nothing on disk.
     pub disk_used_percent: Option<f64>,
 }
 
@@ -34,16 +35,16 @@ pub struct ClusterPoint {
 #[serde(rename_all = "PascalCase")]
 pub struct ServiceTrend {
     pub now: u64,
-    /// The oldest known counts, and then each change.
+    /// The oldest known instance counts, followed by one point for each change.
     pub points: Vec<ServicePoint>,
 }
 
-/// The instances of a service from `time` until the next point.
+/// The number of instances of a service from `time` until the next point.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ServicePoint {
     pub time: u64,
-    /// Those whose own checks and node checks all pass.
+    /// The number of instances whose own checks and node checks all pass.
     pub passing: u32,
     pub total: u32,
 }

@@ -2,7 +2,8 @@
 //! need that list, and copies of it would miss new fields. A type's `Deserialize` already knows it:
 //! this module runs it against a deserializer that records what the type asks for.
 //!
-//! Invariant: each field is listed once, with all its names. Types of one schema differ by name.
+//! Invariant: each field is listed once, with all its names. The structs within one schema must
+//! have different names.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -11,10 +12,10 @@ use std::iter::once;
 use serde::de::value::{Error, MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, IntoDeserializer, MapAccess, Visitor};
 
-/// A type and all types within it.
+/// Describes the fields of a type, and of all types nested in it.
 #[derive(Debug, Default)]
 pub struct Schema {
-    /// The type itself.
+    /// The type that the schema was made for.
     pub root: Type,
     objects: BTreeMap<&'static str, Vec<Field>>,
 }
@@ -22,7 +23,7 @@ pub struct Schema {
 /// A field of an object.
 #[derive(Clone, Debug)]
 pub struct Field {
-    /// Its name in answers, then its other names in requests.
+    /// The field's name in responses, followed by the aliases that requests may use.
     pub names: Vec<&'static str>,
     pub holds: Type,
 }
@@ -31,22 +32,23 @@ pub struct Field {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Type {
     Bool,
-    /// A whole number between these two.
+    /// An integer with this minimum and this maximum.
     Whole(i128, i128),
     Float,
     Text,
     List(Box<Type>),
-    /// Values by name.
+    /// A map from strings to values of this type.
     Map(Box<Type>),
-    /// The object of this name; see [`Schema::fields`].
+    /// The struct with this name. [`Schema::fields`] returns its fields.
     Object(&'static str),
-    /// A type with a `Deserialize` of its own: durations, base64, free settings.
+    /// A type with a custom `Deserialize`, such as a duration, base64 or free-form settings.
     #[default]
     Custom,
 }
 
 impl Schema {
-    /// The schema of `T`. Its objects must have defaults for all their fields, as bodies do.
+    /// Builds the schema of `T`. Every struct in `T` must have defaults for all its fields, as the
+    /// types of request bodies do.
     pub fn of<T: DeserializeOwned>() -> Schema {
         let root = Cell::default();
         let objects = RefCell::default();
@@ -65,7 +67,7 @@ impl Schema {
         }
     }
 
-    /// The fields of an object, in the order in which it is printed.
+    /// Returns the fields of the struct named `object`, in the order in which they are serialised.
     pub fn fields(&self, object: &str) -> &[Field] {
         self.objects.get(object).map_or(&[], Vec::as_slice)
     }
@@ -74,6 +76,7 @@ impl Schema {
 /// A deserializer that returns default values and records the requested types.
 #[derive(Clone, Copy)]
 struct Walk<'w> {
+    /// Receives the type that the visitor asks for.
     found: &'w Cell<Type>,
     objects: &'w RefCell<BTreeMap<&'static str, Vec<Field>>>,
 }
@@ -81,21 +84,22 @@ struct Walk<'w> {
 /// The names of a field, and its type once the walk has found it.
 type OpenField = (Vec<&'static str>, Cell<Type>);
 
-// These are not generic over the visitor, so they compile once instead of once for each object.
+// These methods are not generic over the visitor, so they are compiled once instead of once for
+// each struct.
 impl<'w> Walk<'w> {
-    /// The fields to visit; none if the object is known, since an object may contain itself.
+    /// Starts to record a struct, and returns the fields to visit. Returns `None` if the struct was
+    /// seen before, which ends the recursion for a struct that contains itself.
     fn enter(self, name: &'static str, names: &'static [&'static str]) -> Option<Vec<OpenField>> {
         self.found.set(Type::Object(name));
         if self.objects.borrow().contains_key(name) {
             return None;
         }
         self.objects.borrow_mut().insert(name, Vec::new());
-        Some(
-            by_field(names)
-                .into_iter()
-                .map(|names| (names, Cell::default()))
-                .collect(),
-        )
+        let fields = by_field(names)
+            .into_iter()
+            .map(|names| (names, Cell::default()))
+            .collect();
+        Some(fields)
     }
 
     fn values<'de>(self, fields: &'w [OpenField]) -> impl MapAccess<'de, Error = Error> {
@@ -107,15 +111,17 @@ impl<'w> Walk<'w> {
         }))
     }
 
+    /// Stores the fields of a struct once all of them have been visited.
     fn leave(self, name: &'static str, fields: Option<Vec<OpenField>>) {
         let Some(fields) = fields else { return };
-        let field = |(names, holds): OpenField| Field {
-            names,
-            holds: holds.take(),
-        };
-        self.objects
-            .borrow_mut()
-            .insert(name, fields.into_iter().map(field).collect());
+        let fields = fields
+            .into_iter()
+            .map(|(names, holds)| Field {
+                names,
+                holds: holds.take(),
+            })
+            .collect();
+        self.objects.borrow_mut().insert(name, fields);
     }
 }
 
@@ -127,7 +133,7 @@ impl<'de> IntoDeserializer<'de, Error> for Walk<'_> {
     }
 }
 
-macro_rules! whole_numbers {
+macro_rules! integer_methods {
     ($($method:ident $visit:ident $number:ty),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
             self.found.set(Type::Whole(<$number>::MIN.into(), <$number>::MAX.into()));
@@ -139,7 +145,7 @@ macro_rules! whole_numbers {
 impl<'de> Deserializer<'de> for Walk<'_> {
     type Error = Error;
 
-    whole_numbers!(
+    integer_methods!(
         deserialize_i8 visit_i8 i8, deserialize_i16 visit_i16 i16, deserialize_i32 visit_i32 i32,
         deserialize_i64 visit_i64 i64, deserialize_u8 visit_u8 u8, deserialize_u16 visit_u16 u16,
         deserialize_u32 visit_u32 u32, deserialize_u64 visit_u64 u64
@@ -222,7 +228,7 @@ impl<'de> Deserializer<'de> for Walk<'_> {
     }
 }
 
-/// The names of a type's fields, grouped by field.
+/// Groups serde's flat list of field names and aliases by the field that they refer to.
 fn by_field(all: &'static [&'static str]) -> Vec<Vec<&'static str>> {
     let mut fields: Vec<Vec<&str>> = Vec::new();
     for name in all {
@@ -237,7 +243,8 @@ fn by_field(all: &'static [&'static str]) -> Vec<Vec<&'static str>> {
     fields
 }
 
-/// `SocketPath` and `socket_path` are two names of one field.
+/// Returns true if two names differ only in case and underscores. For example, `SocketPath` and
+/// `socket_path` refer to the same field.
 pub fn is_same_field(one: &str, other: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
         name.bytes()

@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::json::is_default;
 
-/// `AI` of a service. It has the one block that belongs to its role.
+/// The `AI` field of a service. Only the block that matches `role` is set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceAi {
-    /// `inference-model`, `mcp-server` or `ai-agent`.
+    /// The role of the service: `inference-model`, `mcp-server` or `ai-agent`.
     #[serde(skip_serializing_if = "is_default")]
     pub role: String,
     #[serde(skip_serializing_if = "is_default", alias = "inference_model")]
@@ -38,7 +38,7 @@ pub struct AiInferenceModel {
     pub defaults: Option<AiModelDefaults>,
 }
 
-/// What a request to a model gets if it does not say otherwise.
+/// The default parameters for requests to a model.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AiModelDefaults {
@@ -74,7 +74,7 @@ pub struct AiAgent {
     pub interceptor: Option<AiAgentInterceptor>,
 }
 
-/// What an agent knows.
+/// The specializations and the vendor for an AI agent's inference.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AiAgentInference {
@@ -84,7 +84,7 @@ pub struct AiAgentInference {
     pub vendor: String,
 }
 
-/// How an agent reaches its tools.
+/// Describes how an AI agent reaches its tools.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AiAgentMcp {
@@ -104,7 +104,7 @@ pub struct AiAgentHitl {
     pub approval_timeout: String,
 }
 
-/// How often an agent may use its tools.
+/// Limits how often an AI agent may call its tools.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AiAgentRateLimits {
@@ -114,7 +114,7 @@ pub struct AiAgentRateLimits {
     pub tool_calls_per_hour: i64,
 }
 
-/// The program that sees each use of a tool first.
+/// The program that intercepts each tool call of an AI agent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AiAgentInterceptor {

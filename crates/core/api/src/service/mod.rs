@@ -1,5 +1,5 @@
-//! All JSON types of a service. Add a new field here, to each type that has it: files, filters,
-//! hashes, the catalog's rows and its snapshots follow.
+//! All JSON types of a service. To add a field, add it to each type here that should have it.
+//! Configuration files, filters, hashes, catalog rows and snapshots pick it up from these types.
 //! Invariant: fields stand in the order in which Consul prints them.
 
 pub mod ai;
@@ -63,7 +63,7 @@ pub struct ServiceDefinition {
 }
 
 impl ServiceDefinition {
-    /// A service on the machine of its agent. Its id is its name.
+    /// Defines a service on the agent's own machine. The id of the service defaults to its name.
     pub fn new(name: impl Into<String>, port: u16) -> Self {
         ServiceDefinition {
             name: name.into(),
@@ -152,9 +152,10 @@ pub struct NodeService {
     pub modify_index: u64,
 }
 
-/// An instance in `catalog/service`: the node's fields and the service's, flat.
+/// An element of `catalog/service`: the fields of a node and of a service in one flat object. The
+/// indexes are those of the service.
 ///
-/// Source: catalog/basic. Its indexes are the service's.
+/// Source: catalog/basic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceNode {
@@ -190,7 +191,7 @@ pub struct ServiceNode {
     pub modify_index: u64,
 }
 
-/// The DNS weights of an instance, by its health. Absent means 1 and 1.
+/// The DNS weights of an instance in each health state. If a service has none, both are 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Weights {

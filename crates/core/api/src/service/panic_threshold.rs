@@ -10,7 +10,7 @@ use crate::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 /// The key in a service's metadata. Its value is the percentage of instances that must be healthy.
 pub const PANIC_THRESHOLD: &str = "panic-threshold";
 
-/// Too few instances are healthy, so the checks are ignored.
+/// The state in which so few instances of a service are healthy that their checks are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MassFailure {
     healthy: usize,
@@ -19,7 +19,8 @@ pub struct MassFailure {
 }
 
 impl MassFailure {
-    /// Takes whether each instance is healthy, and its threshold. The highest threshold counts.
+    /// Returns a mass failure if the share of healthy instances is below the panic threshold. Each
+    /// item gives the health and the threshold of one instance. The highest threshold applies.
     pub fn of<'a>(instances: impl Iterator<Item = (bool, Option<&'a str>)>) -> Option<MassFailure> {
         let mut healthy = 0;
         let mut total = 0;
@@ -29,7 +30,10 @@ impl MassFailure {
             total += 1;
             percent = threshold.and_then(percentage).unwrap_or(0).max(percent);
         }
-        (healthy * 100 < percent * total).then_some(MassFailure {
+        if healthy * 100 >= percent * total {
+            return None;
+        }
+        Some(MassFailure {
             healthy,
             total,
             percent,
@@ -61,7 +65,7 @@ pub fn percentage(text: &str) -> Option<usize> {
         .filter(|percent| *percent <= 100)
 }
 
-/// True for the checks with which an operator takes instances out.
+/// Returns true for the id of a check that puts a node or a service into maintenance mode.
 pub fn is_maintenance(check_id: &str) -> bool {
     check_id == NODE_MAINTENANCE_CHECK || check_id.starts_with(SERVICE_MAINTENANCE_CHECK)
 }

@@ -8,7 +8,7 @@ use crate::agent::ServiceDefinition;
 use crate::json::is_default;
 use crate::service::ServicePort;
 
-/// `Proxy` of a service, in the catalog.
+/// The `Proxy` field of a service in the catalog.
 ///
 /// Source: transcripts/catalog/basic.txt, Consul 2.1 documentation, "Catalog HTTP API".
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -49,10 +49,10 @@ pub struct ConnectProxy {
     pub access_logs: AccessLogs,
 }
 
-/// `Proxy` of a service, as the agent prints it: without an empty `Mode`, its upstreams without
-/// an empty `Datacenter`, its paths with every `ParsedFromCheck`, and some fields in another order.
-/// Serde takes order and omission from a struct, so this form and its parts have types of their
-/// own.
+/// The `Proxy` field of a service, as the agent's endpoints return it. Unlike `ConnectProxy`, it
+/// omits an empty `Mode` and an upstream's empty `Datacenter`, always includes `ParsedFromCheck`,
+/// and orders some fields differently. Serde takes the order and the omissions from the struct, so
+/// this form and its parts need types of their own.
 ///
 /// Source: transcripts/agent/registration.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -249,7 +249,7 @@ pub struct AgentExposePath {
     pub parsed_from_check: bool,
 }
 
-/// `Connect` of a service.
+/// The `Connect` field of a service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceConnect {
