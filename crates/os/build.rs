@@ -1,4 +1,5 @@
-//! Selects the forms of this crate's functions, and stops the build on a system that has none.
+//! Chooses between the Linux and the portable implementations of this crate's functions, by setting
+//! `cfg(linux_forms)`. Stops the build on a system that is not Unix.
 
 use std::env;
 

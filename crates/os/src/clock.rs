@@ -6,7 +6,7 @@
 use std::mem::MaybeUninit;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The time since 1970.
+/// Returns the time since 1970, or zero if the system's clock is set to an earlier time.
 #[inline]
 pub fn unix_time() -> Duration {
     SystemTime::now()
@@ -14,13 +14,15 @@ pub fn unix_time() -> Duration {
         .unwrap_or_default()
 }
 
-/// The time since the machine was started, including the time that it slept. It never goes back.
+/// Returns the time since the machine booted, including any time that it was suspended. The value
+/// never decreases.
 #[inline]
 pub fn since_boot() -> Duration {
     read(BOOT_CLOCK)
 }
 
-/// Through the C library: rustix would call the vDSO, which Valgrind unmaps.
+/// Reads a clock through the C library. rustix would call the vDSO directly, which does not work
+/// under Valgrind because Valgrind unmaps it.
 #[inline]
 #[expect(
     unsafe_code,
@@ -39,15 +41,16 @@ pub(crate) fn read(clock: libc::clockid_t) -> Duration {
     #[expect(
         clippy::cast_sign_loss,
         clippy::cast_possible_truncation,
-        reason = "it counts from 0"
+        reason = "the clocks start at 0, and the nanoseconds are less than one second"
     )]
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// On these systems, `CLOCK_MONOTONIC` does not promise to count sleep.
+/// On Linux, Android and OpenBSD, `CLOCK_MONOTONIC` is not guaranteed to count suspended time.
 #[cfg(any(target_os = "linux", target_os = "android", target_os = "openbsd"))]
 const BOOT_CLOCK: libc::clockid_t = libc::CLOCK_BOOTTIME;
-/// It counts sleep, and unlike `CLOCK_MONOTONIC` it ignores adjustments of the time.
+/// On Apple's systems, `CLOCK_MONOTONIC_RAW` counts suspended time. Unlike `CLOCK_MONOTONIC`, it
+/// is not affected by time adjustments.
 ///
 /// Source: `clock_gettime.c` of Apple's Libc, which reads it from `mach_continuous_time`.
 #[cfg(target_vendor = "apple")]

@@ -1,6 +1,6 @@
 //! Random bytes from the kernel, good enough for keys.
 
-/// Fills all of `bytes`. It tries again after any failure, because there is no other source.
+/// Fills `bytes` with random data. Retries after any failure, because there is no other source.
 #[cfg(linux_forms)]
 #[inline]
 pub fn fill(mut bytes: &mut [u8]) {
@@ -13,7 +13,7 @@ pub fn fill(mut bytes: &mut [u8]) {
     }
 }
 
-/// Fills all of `bytes`. It tries again after any failure, because there is no other source.
+/// Fills `bytes` with random data. Retries after any failure, because there is no other source.
 #[cfg(not(linux_forms))]
 pub fn fill(bytes: &mut [u8]) {
     while getrandom::fill(bytes).is_err() {}

@@ -1,4 +1,4 @@
-//! What only tests and benchmarks need: figures of other processes, and faults of disks.
+//! Helpers for tests and benchmarks: statistics of other processes, and simulated disk faults.
 //!
 //! Where a system cannot do something, the error is [`io::ErrorKind::Unsupported`].
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::files::read_lossy;
 
-/// The socket on which a service manager hears from a service. Source: sd_notify(3).
+/// A socket that receives a service's notifications, as systemd's does. Source: sd_notify(3).
 #[derive(Debug)]
 pub struct NoticeSocket {
     pub socket: UnixDatagram,
@@ -23,7 +23,7 @@ impl NoticeSocket {
     /// Listens at an abstract address, which leaves no file behind.
     ///
     /// # Errors
-    /// The name is in use.
+    /// Fails if the name is already in use.
     #[cfg(linux_forms)]
     pub fn bind(name: &str) -> io::Result<Self> {
         use std::os::linux::net::SocketAddrExt as _;
@@ -36,10 +36,10 @@ impl NoticeSocket {
         })
     }
 
-    /// Listens at a file in the temporary directory.
+    /// Listens on a socket file in the temporary directory.
     ///
     /// # Errors
-    /// The name is in use.
+    /// Fails if the name is already in use.
     #[cfg(not(linux_forms))]
     pub fn bind(name: &str) -> io::Result<Self> {
         let file = std::env::temp_dir().join(name);
@@ -60,10 +60,10 @@ impl Drop for NoticeSocket {
     }
 }
 
-/// A figure of a process's memory, such as `VmRSS`. Source: proc_pid_status(5).
+/// Returns a memory statistic of a process, such as `VmRSS`. Source: proc_pid_status(5).
 ///
 /// # Errors
-/// The process has ended, or there is no such figure.
+/// Fails if the process has exited, or if there is no statistic with this name.
 pub fn memory_kib(pid: u32, figure: &str) -> io::Result<u64> {
     require_linux()?;
     status_figure(&read_lossy(format!("/proc/{pid}/status"))?, figure)
@@ -72,11 +72,12 @@ pub fn memory_kib(pid: u32, figure: &str) -> io::Result<u64> {
 /// The processor time that a process has used, user and system. Source: proc_pid_stat(5).
 ///
 /// # Errors
-/// The process has ended.
+/// Fails if the process has exited.
 pub fn cpu_time(pid: u32) -> io::Result<Duration> {
     require_linux()?;
     let stat = read_lossy(format!("/proc/{pid}/stat"))?;
-    // The name is in brackets and may contain blanks.
+    // The program's name is in parentheses and may contain spaces. The user time and the system
+    // time are the 12th and 13th fields after it.
     let (_, after_name) = stat.rsplit_once(')').ok_or(io::ErrorKind::InvalidData)?;
     let times = after_name.split_whitespace().skip(11).take(2);
     let ticks: u64 = times
@@ -86,37 +87,39 @@ pub fn cpu_time(pid: u32) -> io::Result<Duration> {
     Ok(Duration::from_millis(ticks * TICK_MS))
 }
 
-/// How often the living threads of a process have slept.
+/// Counts how often the running threads of a process have gone to sleep.
 ///
 /// # Errors
-/// The process has ended.
+/// Fails if the process has exited.
 pub fn wake_ups(pid: u32) -> io::Result<u64> {
     require_linux()?;
-    let of_thread = |thread: fs::DirEntry| {
-        let status = read_lossy(thread.path().join("status")).ok()?;
-        status_figure(&status, "voluntary_ctxt_switches").ok()
-    };
-    Ok(fs::read_dir(format!("/proc/{pid}/task"))?
-        .flatten()
-        .filter_map(of_thread)
-        .sum())
+    let mut total = 0;
+    for thread in fs::read_dir(format!("/proc/{pid}/task"))?.flatten() {
+        // A thread may have exited since the directory was listed.
+        let Ok(status) = read_lossy(thread.path().join("status")) else {
+            continue;
+        };
+        total += status_figure(&status, "voluntary_ctxt_switches").unwrap_or(0);
+    }
+    Ok(total)
 }
 
-/// The size of all packets that the loopback interface has sent.
+/// Returns the total size of the packets that the loopback interface has sent.
 ///
 /// # Errors
-/// The counter cannot be read.
+/// Fails if the counter cannot be read.
 pub fn loopback_sent_bytes() -> io::Result<u64> {
     require_linux()?;
     let bytes = fs::read_to_string("/sys/class/net/lo/statistics/tx_bytes")?;
     bytes.trim().parse().map_err(io::Error::other)
 }
 
-/// Stops the ext4 file system of a directory as a power cut does: the journal loses its tail.
+/// Shuts down the ext4 file system that contains `directory`, to simulate a power cut. The part of
+/// the journal that has not been flushed is lost.
 /// Source: the kernel's ext4 documentation, `EXT4_IOC_SHUTDOWN`.
 ///
 /// # Errors
-/// The caller is not root, or the file system is of another kind.
+/// Fails if the caller is not root, or if the file system is not ext4.
 #[expect(
     unsafe_code,
     reason = "an ioctl that only tests need; its argument is one number"
@@ -126,14 +129,14 @@ pub fn shut_down_file_system(directory: &File) -> io::Result<()> {
     const SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
     const WITHOUT_FLUSH: u32 = 2;
     require_linux()?;
-    // Safety: the request takes a pointer to one u32 that it only reads.
+    // SAFETY: the ioctl takes a pointer to one `u32`, which it only reads.
     Ok(unsafe { ioctl(directory, Setter::<SHUTDOWN, u32>::new(WITHOUT_FLUSH)) }?)
 }
 
-/// Takes space on the disk for a part of a file, without writing it.
+/// Allocates disk space for a range of a file, without writing to it.
 ///
 /// # Errors
-/// The disk is full.
+/// Fails if the disk is full.
 pub fn allocate(file: &File, part: std::ops::Range<u64>) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
     require_linux()?;

@@ -1,11 +1,13 @@
-//! All that differs between operating systems. No other crate of Tribune asks which one it runs on.
+//! Everything that differs between operating systems. No other crate of Tribune checks which system
+//! it runs on.
 //!
-//! Each function has a portable form, and a form for Linux where that is faster or safer.
-//! `--cfg tribune_portable` selects the portable forms on Linux, so that tests run what a Mac runs.
+//! Each function has a portable implementation, called its portable form. Some also have a Linux
+//! form that is faster or safer. `--cfg tribune_portable` selects the portable forms on Linux, so
+//! that tests can run the code that macOS runs.
 //! Invariant: a portable form works without `/proc` and `/sys`.
 //!
-//! This crate serves Tribune's other crates, and may change in any version. So the libraries
-//! require exactly one.
+//! This crate exists for Tribune's other crates, and its API may change in any release. Tribune's
+//! published libraries therefore depend on one exact version of it.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 

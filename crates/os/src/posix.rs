@@ -7,7 +7,7 @@ pub use rustix::process::{
 };
 pub use rustix::termios::tcsetpgrp;
 
-/// Files by their names in an open directory. [`crate::files::mode`] makes a `Mode`.
+/// File operations relative to an open directory. [`crate::files::mode`] creates a `Mode`.
 pub mod fs {
     pub use rustix::fs::{
         AtFlags, Dir, FileType, Mode, OFlags, linkat, mkdirat, open, openat, renameat, statat,

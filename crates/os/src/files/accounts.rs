@@ -5,7 +5,7 @@
 //!
 //! Source: the manual pages passwd(5), group(5), getpwnam_r(3) and getgrnam_r(3).
 
-/// What a name stands for.
+/// Says whether a name refers to a user or to a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Account {
     User,
@@ -13,16 +13,18 @@ pub enum Account {
 }
 
 impl Account {
-    /// The id that a name has, or that it is.
+    /// Looks up the id of a user or group. A name that is a number is taken as the id itself.
     pub fn id(self, name: &str) -> Option<u32> {
+        if let Ok(id) = name.parse() {
+            return Some(id);
+        }
         #[cfg(linux_forms)]
-        let find = || listed_id(&super::read_lossy(self.source()).ok()?, name);
+        return listed_id(&super::read_lossy(self.source()).ok()?, name);
         #[cfg(not(linux_forms))]
-        let find = || portable::id(self, name);
-        name.parse().ok().or_else(find)
+        portable::id(self, name)
     }
 
-    /// Where names are looked up, for a message.
+    /// Describes where names are looked up, for use in error messages.
     pub fn source(self) -> &'static str {
         match (self, cfg!(linux_forms)) {
             (Account::User, true) => "/etc/passwd",
@@ -33,14 +35,16 @@ impl Account {
     }
 }
 
-/// Each line has a name, a password and a number.
+/// Finds the id for `name` in the contents of `/etc/passwd` or `/etc/group`. Each line starts with
+/// a name, a password and an id, separated by colons.
 #[cfg(any(linux_forms, test))]
 fn listed_id(list: &str, name: &str) -> Option<u32> {
     list.lines().find_map(|line| {
         let mut fields = line.split(':');
-        (fields.next() == Some(name))
-            .then(|| fields.nth(1)?.parse().ok())
-            .flatten()
+        if fields.next() != Some(name) {
+            return None;
+        }
+        fields.nth(1)?.parse().ok()
     })
 }
 
@@ -51,7 +55,8 @@ mod portable {
 
     use super::Account;
 
-    /// Enough for a group with tens of thousands of members.
+    /// The buffer size for one entry, which is enough for a group with tens of thousands of
+    /// members.
     const ENTRY_BYTES_MAX: usize = 1 << 20;
 
     type Lookup<Entry> = unsafe extern "C" fn(

@@ -1,8 +1,8 @@
 //! Syncs that survive a power cut.
 //!
 //! On macOS, `fsync` only passes data to the drive. `F_FULLFSYNC`, which the standard library uses,
-//! also empties the drive's cache. Network shares and other file systems may not have that command,
-//! and get `fsync`. Invariant: a sync that has failed is never repeated.
+//! also empties the drive's cache. Network shares and some other file systems lack that command, so
+//! `fsync` is used for them. Invariant: a sync that has failed is never repeated.
 //!
 //! Source: the manual pages fsync(2) and fcntl(2) of macOS, and syncfs(2) of Linux.
 
@@ -11,7 +11,7 @@ use std::io;
 
 use rustix::io::{Errno, retry_on_intr};
 
-/// True if [`sync_file_system`] covers only what has been given to [`write_out`].
+/// True if [`sync_file_system`] covers only the files that were first passed to [`write_out`].
 pub const NEEDS_WRITE_OUT: bool = cfg!(not(linux_forms));
 
 /// Makes a file or a directory durable.
@@ -23,7 +23,7 @@ pub fn sync_all(file: &File) -> io::Result<()> {
     or_write_out(file.sync_all(), file)
 }
 
-/// Like [`sync_all`], but may leave out the times of the file.
+/// Like [`sync_all`], but the file's timestamps may not be synced.
 ///
 /// # Errors
 /// If the disk fails. The data may then be lost.
@@ -40,7 +40,8 @@ pub fn write_out(file: &File) -> io::Result<()> {
     Ok(retry_on_intr(|| rustix::fs::fsync(file))?)
 }
 
-/// Makes many files durable with one wait for the disk of this directory. See [`NEEDS_WRITE_OUT`].
+/// Makes many files on the file system of `directory` durable, and waits for the disk only once.
+/// See [`NEEDS_WRITE_OUT`] for which files this covers.
 ///
 /// # Errors
 /// If the disk fails.
@@ -51,6 +52,7 @@ pub fn sync_file_system(directory: &File) -> io::Result<()> {
     sync_all(directory)
 }
 
+/// Falls back to a plain `fsync` if a sync failed because the file system lacks `F_FULLFSYNC`.
 #[inline]
 fn or_write_out(synced: io::Result<()>, file: &File) -> io::Result<()> {
     match synced {
@@ -59,7 +61,8 @@ fn or_write_out(synced: io::Result<()>, file: &File) -> io::Result<()> {
     }
 }
 
-/// The first two are the same number only on Linux.
+/// Returns true if the error means that the file system does not support the sync command.
+/// `ENOTSUP` and `EOPNOTSUPP` are both listed, because they are the same number only on Linux.
 fn is_unknown_command(error: &io::Error) -> bool {
     let refusals = [Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOTTY, Errno::INVAL];
     Errno::from_io_error(error).is_some_and(|errno| refusals.contains(&errno))

@@ -22,7 +22,8 @@ pub use self::{
     status::{FileStatus, statuses},
 };
 
-/// True if a path names a file that this process has open, such as the pipe of a shell's `<(...)`.
+/// Returns true if a path refers to an open file descriptor of this process, such as the pipe that
+/// a shell passes for `<(...)`.
 ///
 /// Source: the manual pages fd(4) of macOS and proc(5) of Linux.
 pub fn is_descriptor_path(path: &Path) -> bool {
@@ -31,8 +32,8 @@ pub fn is_descriptor_path(path: &Path) -> bool {
         .any(|prefix| path.starts_with(prefix))
 }
 
-/// Reads a file of the system as text. Such files contain names in any encoding, and one name that
-/// is not UTF-8 must not hide the rest.
+/// Reads a system file as text, and replaces invalid UTF-8. Such files contain names in any
+/// encoding, and one invalid name must not make the rest unreadable.
 #[cfg(feature = "agent")]
 pub(crate) fn read_lossy(path: impl AsRef<Path>) -> std::io::Result<String> {
     let bytes = std::fs::read(path)?;

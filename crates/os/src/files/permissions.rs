@@ -1,4 +1,4 @@
-//! Who may use a file, and what a new one inherits.
+//! File permissions, and the group and mode that a new directory inherits.
 //!
 //! Source: the manual pages inode(7) and acl(5) of Linux, and mkdir(2) and `copyfile.h` of macOS.
 
@@ -11,17 +11,18 @@ use rustix::fs::{Access, Mode, RawMode, access};
 
 const SET_GROUP_ID: u32 = 0o2000;
 
-/// What a new directory gets from the system.
+/// The group and the mode bits that the system gives to a new directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Inheritance {
     pub group: u32,
-    /// The bits that are added to its mode.
+    /// The bits that the system adds to the mode of the new directory.
     pub mode: u32,
 }
 
 impl Inheritance {
-    /// Linux passes a group on only with the bit for that, and the bit with it. macOS always passes
-    /// the group on.
+    /// Returns what a new directory in `parent` inherits. On Linux, it inherits the group only if
+    /// the parent has the set-group-ID bit, and then that bit too. On macOS, it always inherits
+    /// the group.
     pub fn below(parent: &Metadata) -> Inheritance {
         if cfg!(not(target_os = "linux")) {
             return Inheritance {
@@ -39,42 +40,48 @@ impl Inheritance {
     }
 }
 
-/// The permissions in these bits. The system's type has 16 bits on macOS, and 32 on Linux.
+/// Converts permission bits to a `Mode`, which has 16 bits on macOS and 32 bits on Linux.
 pub fn mode(bits: u32) -> Mode {
     Mode::from_raw_mode(RawMode::try_from(u64::from(bits & 0o7777)).unwrap_or_default())
 }
 
-/// True if this user may read a file. It is not opened, since a pipe would notice that.
+/// Returns true if this user may read a file. The file is not opened, because the writer of a named
+/// pipe would notice that.
 pub fn can_read(path: &Path) -> bool {
     access(path, Access::READ_OK).is_ok()
 }
 
-/// Copies what decides who may read a file, apart from its mode and its owner.
+/// Copies the access control list and the SELinux label of a file, but not its mode or its owner.
 ///
 /// # Errors
 /// If the new file cannot get the access control list.
 #[cfg(not(target_os = "macos"))]
 pub fn copy_access_list(from: &File, to: &File) -> io::Result<()> {
-    use rustix::fs::{XattrFlags, fgetxattr, fremovexattr, fsetxattr};
-    const ATTRIBUTES: [&str; 2] = ["system.posix_acl_access", "security.selinux"];
     const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
     let mut value = vec![0; ATTRIBUTE_BYTES_MAX];
-    let [acl, _label] = ATTRIBUTES.map(|name| match fgetxattr(from, name, value.as_mut_slice()) {
-        Ok(len) => fsetxattr(
-            to,
-            name,
-            value.get(..len).unwrap_or_default(),
-            XattrFlags::empty(),
-        ),
-        // The new file may have inherited one.
-        Err(_) => fremovexattr(to, name).or(Ok(())),
-    });
-    // A policy may forbid labels, and then sets them itself.
-    Ok(acl?)
+    let acl_result = copy_attribute(from, to, "system.posix_acl_access", &mut value);
+    // An SELinux policy may forbid setting labels. It then sets them itself, so an error is
+    // ignored.
+    let _ = copy_attribute(from, to, "security.selinux", &mut value);
+    acl_result
 }
 
-/// Copies what decides who may read a file, apart from its mode and its owner.
+/// Copies the extended attribute `name`, and uses `buffer` to hold its value.
+#[cfg(not(target_os = "macos"))]
+fn copy_attribute(from: &File, to: &File, name: &str, buffer: &mut [u8]) -> io::Result<()> {
+    use rustix::fs::{XattrFlags, fgetxattr, fremovexattr, fsetxattr};
+
+    let Ok(len) = fgetxattr(from, name, &mut *buffer) else {
+        // The original has no such attribute, but the new file may have inherited one.
+        let _ = fremovexattr(to, name);
+        return Ok(());
+    };
+    let value = buffer.get(..len).unwrap_or_default();
+    Ok(fsetxattr(to, name, value, XattrFlags::empty())?)
+}
+
+/// Copies the access control list of a file, but not its mode or its owner.
 ///
 /// # Errors
 /// If the new file cannot get the access control list.
@@ -93,7 +100,7 @@ pub fn copy_access_list(from: &File, to: &File) -> io::Result<()> {
         return Ok(());
     }
     let error = io::Error::last_os_error();
-    // Not every file system has such lists.
+    // Some file systems have no access control lists, so there is nothing to copy.
     if error.raw_os_error() == Some(libc::ENOTSUP) {
         Ok(())
     } else {

@@ -1,7 +1,7 @@
-//! Space on the disk for writes that are still to come.
+//! Reserves disk space for future writes.
 //!
 //! The portable forms reserve nothing. `F_PREALLOCATE` of macOS counts from the end of the space
-//! that a file already has, so each call would take more.
+//! that a file already has, so each call would allocate more.
 //!
 //! Source: the manual pages fallocate(2) of Linux, and fcntl(2) and statvfs(3) of macOS.
 
@@ -12,10 +12,11 @@ use std::io;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
-/// Gives a new file its length, and where possible its space. The caller must write all of it.
+/// Sets the length of a new file, and allocates its disk space where the system can. The caller
+/// must then write the whole file.
 ///
 /// # Errors
-/// If the system can tell that there is no room.
+/// Fails if the system can tell that there is not enough space.
 pub fn preallocate(file: &File, bytes: u64) -> io::Result<()> {
     #[cfg(linux_forms)]
     return match fallocate(file, FallocateFlags::empty(), 0, bytes) {
@@ -26,11 +27,11 @@ pub fn preallocate(file: &File, bytes: u64) -> io::Result<()> {
     file.set_len(bytes)
 }
 
-/// Makes sure that a file of the length `len` can grow by `bytes`. Its length stays. The portable
-/// form only checks that the space is free now.
+/// Reserves space so that a file of length `len` can grow by `bytes`, without changing its length.
+/// The portable form only checks that the space is free now.
 ///
 /// # Errors
-/// If the system can tell that there is no room.
+/// Fails if the system can tell that there is not enough space.
 pub fn reserve_after(file: &File, len: u64, bytes: u64) -> io::Result<()> {
     #[cfg(linux_forms)]
     return match fallocate(file, FallocateFlags::KEEP_SIZE, len, bytes) {
@@ -38,11 +39,12 @@ pub fn reserve_after(file: &File, len: u64, bytes: u64) -> io::Result<()> {
         _ => Ok(()),
     };
     #[cfg(not(linux_forms))]
-    check_room(file, len, bytes)
+    check_free_space(file, len, bytes)
 }
 
+/// Checks that neither the process's file size limit nor the free space stops a file from growing.
 #[cfg(any(test, not(linux_forms)))]
-fn check_room(file: &File, len: u64, bytes: u64) -> io::Result<()> {
+fn check_free_space(file: &File, len: u64, bytes: u64) -> io::Result<()> {
     let len_max = rustix::process::getrlimit(rustix::process::Resource::Fsize).current;
     if len_max.is_some_and(|len_max| len.saturating_add(bytes) > len_max) {
         return Err(Errno::FBIG.into());
@@ -70,8 +72,8 @@ mod tests {
     #[test]
     fn the_portable_form_refuses_more_than_the_disk_has() {
         let file = tempfile::tempfile().unwrap();
-        check_room(&file, 0, 4096).unwrap();
-        let error = check_room(&file, 0, 1 << 62).unwrap_err();
+        check_free_space(&file, 0, 4096).unwrap();
+        let error = check_free_space(&file, 0, 1 << 62).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
     }
 }

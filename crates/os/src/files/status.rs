@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// Which file it is, and how long.
+/// The identity and the length of a file.
 #[derive(Debug, PartialEq, Eq)]
 pub struct FileStatus {
     /// The device and the inode.
@@ -13,19 +13,20 @@ pub struct FileStatus {
     pub len: u64,
 }
 
-/// The status of a path, and that of a file.
+/// Returns the status of the file at `path`, followed by the status of the open `file`.
 #[inline]
 pub fn statuses(path: &Path, file: &File) -> [io::Result<FileStatus>; 2] {
-    // If somebody has read the times of a file, Linux 6.13 and later give its next write a new
-    // time. Then each sync of the log has to write the inode too.
+    // `statx` is used so that the timestamps are not read. Once they have been read, Linux 6.13 and
+    // later update them on the next write, and each sync of the log then has to write the inode
+    // too.
     #[cfg(linux_forms)]
     {
         use rustix::fs::{AtFlags, CWD, Statx, StatxFlags, makedev, statx};
         let wanted = StatxFlags::INO | StatxFlags::SIZE;
-        if let Ok(there) = statx(CWD, path, AtFlags::empty(), wanted)
+        if let Ok(at_path) = statx(CWD, path, AtFlags::empty(), wanted)
             && let Ok(opened) = statx(file, "", AtFlags::EMPTY_PATH, wanted)
         {
-            return [there, opened].map(|found: Statx| {
+            return [at_path, opened].map(|found: Statx| {
                 let id = (
                     makedev(found.stx_dev_major, found.stx_dev_minor),
                     found.stx_ino,

@@ -1,4 +1,4 @@
-//! The memory that this process may use: that of the machine, or less under a limit.
+//! The memory that this process may use: all of the machine's memory, unless a limit is lower.
 //!
 //! Source: the manual pages getrlimit(2) and mallopt(3).
 
@@ -8,51 +8,53 @@ use rustix::process::{Resource, getrlimit};
 
 use super::form;
 
-/// glibc reserves 64 MiB of address space for each arena, and makes one for each thread. It may
-/// have one for each so many bytes of the limit.
+/// glibc creates an arena for each thread, and reserves 64 MiB of address space for each arena. If
+/// the address space is limited, one arena is allowed per this many bytes of the limit.
 const BYTES_PER_ARENA: u64 = 1 << 30;
 
-/// The lowest of the machine's memory, the process's limits, and its control groups' limits.
-/// It is read once.
+/// Returns the lowest of the machine's memory, the process's resource limits, and the limits of its
+/// control groups. The value is read once and then cached.
 pub fn bytes() -> usize {
     static BYTES: LazyLock<usize> = LazyLock::new(read_bytes);
     *BYTES
 }
 
 fn read_bytes() -> usize {
-    let limits = [form::memory_bytes(), form::group_bytes_max(), of_process()];
+    let limits = [
+        form::memory_bytes(),
+        form::group_bytes_max(),
+        process_limit_bytes(),
+    ];
     let lowest = limits.into_iter().flatten().min();
     lowest
         .and_then(|bytes| bytes.try_into().ok())
         .unwrap_or(usize::MAX)
 }
 
-/// What a thread takes of that. The limits of a process count the unused part of its stack too.
+/// Returns how much of the memory allowance one thread takes. Under a resource limit, a thread
+/// takes more, because such limits also count the unused part of its stack.
 pub fn thread_bytes() -> usize {
-    if of_process().is_some() {
+    if process_limit_bytes().is_some() {
         2304 << 10
     } else {
         256 << 10
     }
 }
 
-fn of_process() -> Option<u64> {
+/// Returns the lower of the process's limits on its address space and on its data, if it has any.
+fn process_limit_bytes() -> Option<u64> {
     [Resource::As, Resource::Data]
         .into_iter()
         .filter_map(|kind| getrlimit(kind).current)
         .min()
 }
 
-/// Keeps the allocator from reserving all of a limited address space while it is still unused. To
-/// be called before any thread starts.
+/// Keeps the allocator from using up a limited address space with reservations that it does not
+/// need yet. Call this before any thread starts.
 pub fn limit_arenas() {
     if let Some(limit) = getrlimit(Resource::As).current {
-        set_arenas_max(
-            (limit / BYTES_PER_ARENA)
-                .clamp(1, 1024)
-                .try_into()
-                .unwrap_or(1),
-        );
+        let arenas = (limit / BYTES_PER_ARENA).clamp(1, 1024);
+        set_arenas_max(arenas.try_into().unwrap_or(1));
     }
 }
 

@@ -5,45 +5,57 @@ use std::collections::BTreeMap;
 use super::form;
 use super::readings::{Ticks, percent};
 
-/// The time that each processor spent up to the last call.
+/// Remembers the times of each processor from the last reading, to compute the load since then.
 #[derive(Clone, Debug, Default)]
 pub struct CpuTimes(BTreeMap<String, Ticks>);
 
-/// How a processor spent a time, in percent.
+/// The percentage of an interval that a processor spent in each state.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CpuShares {
     pub user: f64,
     pub system: f64,
     pub idle: f64,
-    /// Only Linux counts this.
+    /// The share spent waiting for I/O. Only Linux measures this.
     pub iowait: Option<f64>,
 }
 
 impl CpuTimes {
-    /// The shares of each processor since the last call; nothing at the first call.
+    /// Returns each processor's load since the previous call. The first call returns nothing.
     pub fn shares_since_last(&mut self) -> Vec<(String, CpuShares)> {
         self.shares(form::ticks())
     }
 
     fn shares(&mut self, now: BTreeMap<String, Ticks>) -> Vec<(String, CpuShares)> {
         let before = std::mem::replace(&mut self.0, now.clone());
-        let of_processor = |(name, now): (String, Ticks)| {
-            let before = before.get(&name)?;
-            let all = now.all.checked_sub(before.all).filter(|all| *all > 0)?;
-            let share = |now: u64, before: u64| percent(now.saturating_sub(before), all);
-            let shares = CpuShares {
-                user: share(now.user, before.user),
-                system: share(now.system, before.system),
-                idle: share(now.idle, before.idle),
-                iowait: now
-                    .iowait
-                    .zip(before.iowait)
-                    .map(|(now, before)| share(now, before)),
-            };
-            Some((name, shares))
-        };
-        now.into_iter().filter_map(of_processor).collect()
+        let mut shares = Vec::new();
+        for (name, ticks) in now {
+            if let Some(earlier) = before.get(&name)
+                && let Some(load) = shares_between(earlier, &ticks)
+            {
+                shares.push((name, load));
+            }
+        }
+        shares
     }
+}
+
+/// Computes a processor's load between two readings. Returns `None` if no time has passed, or if a
+/// counter has overflowed so that the total went down.
+fn shares_between(before: &Ticks, now: &Ticks) -> Option<CpuShares> {
+    let elapsed = now.all.checked_sub(before.all)?;
+    if elapsed == 0 {
+        return None;
+    }
+    let share = |now: u64, before: u64| percent(now.saturating_sub(before), elapsed);
+    Some(CpuShares {
+        user: share(now.user, before.user),
+        system: share(now.system, before.system),
+        idle: share(now.idle, before.idle),
+        iowait: now
+            .iowait
+            .zip(before.iowait)
+            .map(|(now, before)| share(now, before)),
+    })
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The form that this build uses. Both have the same functions.
+//! Re-exports either the Linux or the portable implementation. Both have the same functions.
 
 #[cfg(linux_forms)]
 pub(super) use super::linux::*;

@@ -29,34 +29,44 @@ pub use self::readings::count_as_f64;
 use self::readings::percent;
 use crate::clock::unix_time;
 
-/// Everything about the machine. `errors` lists the parts that are missing.
+/// Collects all information about the machine. `errors` lists the parts that could not be read.
 pub fn collect(data_path: &Path) -> HostInfo {
     let mut errors = Vec::new();
-    let mut note = |what: &str, error: io::Error| errors.push(format!("{what}: {error}"));
-    let memory = memory().unwrap_or_else(|error| {
-        note("memory", error);
-        HostMemory::default()
-    });
-    let disk = disk(data_path).unwrap_or_else(|error| {
-        note("disk", error);
-        HostDisk::default()
-    });
+    let memory = match memory() {
+        Ok(memory) => memory,
+        Err(error) => {
+            errors.push(format!("memory: {error}"));
+            HostMemory::default()
+        }
+    };
+    let disk = match disk(data_path) {
+        Ok(disk) => disk,
+        Err(error) => {
+            errors.push(format!("disk: {error}"));
+            HostDisk::default()
+        }
+    };
+
     HostInfo {
         memory,
         cpu: form::processors(),
         host: system::system(),
         disk,
         collection_time: u64::try_from(unix_time().as_nanos()).unwrap_or(u64::MAX),
-        errors: Some(errors).filter(|errors| !errors.is_empty()),
+        errors: if errors.is_empty() {
+            None
+        } else {
+            Some(errors)
+        },
     }
 }
 
-/// The name of the machine. A Mac may change it when it joins another network.
+/// Returns the machine's host name. On a Mac, it may change when the Mac joins another network.
 pub fn host_name() -> CString {
     rustix::system::uname().nodename().to_owned()
 }
 
-/// The machine's memory.
+/// Returns the size and the usage of the machine's memory.
 ///
 /// # Errors
 /// If the system does not report it.
@@ -64,7 +74,7 @@ pub fn memory() -> io::Result<HostMemory> {
     form::memory()
 }
 
-/// The present resources of this process.
+/// Returns the resources that this process currently uses.
 pub fn process() -> process::Process {
     form::process().unwrap_or_default()
 }
@@ -74,7 +84,7 @@ pub fn uptime_s() -> u64 {
     form::uptime_s()
 }
 
-/// The file system that a path is on.
+/// Returns the size and the usage of the file system that contains `path`.
 ///
 /// # Errors
 /// If there is nothing at the path.

@@ -2,7 +2,7 @@
 
 use rustix::process::{Resource, getrlimit};
 
-/// A value is `None` if the system does not report it.
+/// The resources that this process uses. A value is `None` if the system does not report it.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Process {
     pub resident_bytes: Option<f64>,
@@ -13,7 +13,7 @@ pub struct Process {
     pub start_unix_s: Option<f64>,
 }
 
-/// Returns `None` if there is no limit.
+/// Returns the limit on open file descriptors, or `None` if there is no limit.
 pub(super) fn descriptors_max() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }

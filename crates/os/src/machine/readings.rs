@@ -1,6 +1,6 @@
-//! What both forms need to read numbers and to report them.
+//! Helpers for reading and reporting numbers, shared by the Linux and the portable implementation.
 
-/// A processor's times since the start of the machine, in the kernel's unit.
+/// The time that a processor has spent in each state since boot, in the kernel's clock ticks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ticks {
     pub user: u64,
@@ -10,12 +10,12 @@ pub(super) struct Ticks {
     pub all: u64,
 }
 
-/// A file of the system; empty if there is none.
+/// Reads a system file. Returns an empty string if the file is missing or unreadable.
 pub(super) fn read(path: &str) -> String {
     crate::files::read_lossy(path).unwrap_or_default()
 }
 
-/// 0 if the whole is 0.
+/// Returns `part` as a percentage of `whole`, or 0 if `whole` is 0.
 pub(super) fn percent(part: u64, whole: u64) -> f64 {
     if whole == 0 {
         0.0
@@ -24,7 +24,7 @@ pub(super) fn percent(part: u64, whole: u64) -> f64 {
     }
 }
 
-/// A count as a float, rounded above 2^53.
+/// Converts a count to a float. Counts above 2^53 are rounded.
 #[expect(clippy::cast_precision_loss, reason = "shown numbers are floats")]
 pub fn count_as_f64(count: impl TryInto<u64>) -> f64 {
     count.try_into().unwrap_or(u64::MAX) as f64

@@ -31,6 +31,7 @@ pub(super) fn system() -> HostSystem {
     }
 }
 
+/// Returns the id of this installation of the system, formatted as a UUID if it is one.
 fn installation_id() -> String {
     let id = read("/etc/machine-id").trim().to_owned();
     uuid::Uuid::try_parse(&id).map_or(id, |id| id.to_string())
@@ -55,18 +56,10 @@ impl Release {
         }
     }
 
-    /// From os-release(5): names and values, perhaps in quotes.
+    /// Parses an os-release(5) file. Its lines have the form `NAME=value`, with optional quotes.
     fn parse(text: &str) -> Release {
-        let value = |name: &str| {
-            let line = text
-                .lines()
-                .find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
-            line.unwrap_or_default()
-                .trim_matches(['"', '\''])
-                .to_owned()
-        };
-        let id = value("ID");
-        let like = value("ID_LIKE");
+        let id = release_value(text, "ID");
+        let like = release_value(text, "ID_LIKE");
         let family = like
             .split(' ')
             .next()
@@ -74,13 +67,24 @@ impl Release {
             .unwrap_or(&id);
         Release {
             family: family.to_owned(),
-            version: value("VERSION_ID"),
+            version: release_value(text, "VERSION_ID"),
             id,
         }
     }
 }
 
-/// As Go names the system, which clients of the API expect.
+/// Returns the value of a variable in an os-release(5) file, or an empty string if it is not set.
+fn release_value(text: &str, name: &str) -> String {
+    let value = text
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+    value
+        .unwrap_or_default()
+        .trim_matches(['"', '\''])
+        .to_owned()
+}
+
+/// Go's name for the operating system, which is what clients of the API expect.
 const OS_NAME: &str = if cfg!(target_os = "macos") {
     "darwin"
 } else {

@@ -1,7 +1,9 @@
-//! How a static program resolves host names. It has the C library's code for `/etc/hosts` and for
-//! DNS. But `/etc/nsswitch.conf` may name modules of the machine, which need another C library.
+//! Host name resolution in a statically linked program. Such a program contains the C library's
+//! code for `/etc/hosts` and for DNS. But `/etc/nsswitch.conf` may list other modules, which it
+//! cannot use because they need the machine's own C library.
 
-/// Resolves names without such modules. To be called before the first thread starts.
+/// Makes the C library resolve host names only through `/etc/hosts` and DNS, whatever
+/// `/etc/nsswitch.conf` says. Call this before the first thread starts.
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
 #[expect(unsafe_code, reason = "no crate has this function of nss.h")]
 pub fn use_built_in_resolver() {
@@ -9,10 +11,12 @@ pub fn use_built_in_resolver() {
     unsafe extern "C" {
         fn __nss_configure_lookup(database: *const c_char, sources: *const c_char) -> c_int;
     }
-    // SAFETY: it only reads both texts. It fails only for a database that does not exist.
+    // SAFETY: the call only reads the two strings. It fails only for an unknown database, and
+    // `hosts` always exists.
     unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
 }
 
-/// A program that uses the C library of its machine can also use the modules.
+/// Does nothing, because only a program that links glibc statically is unable to load the
+/// machine's resolver modules.
 #[cfg(not(all(target_env = "gnu", target_feature = "crt-static")))]
 pub fn use_built_in_resolver() {}

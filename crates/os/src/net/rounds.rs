@@ -1,32 +1,39 @@
 //! Lets a busy thread work in rounds: first it reads and handles all messages that have arrived,
-//! and then it writes for all of them. A write runs so much of the kernel's code that ours leaves
-//! the processor's caches, so alternating between the two is slower (ADR 33).
+//! and then it writes for all of them. A write runs so much kernel code that it evicts our code
+//! from the processor's caches, so alternating between the two is slower (ADR 33).
 //!
 //! Invariant: a task waits only for tasks that can run already, never for a timer or a peer.
 
 use std::cell::Cell;
 
-/// A task that was alone in its round has yielded for nothing. This many writes then do not yield.
+/// If a task yields and no other task is writing, the yield was wasted. This many of the thread's
+/// next writes then skip the yield.
 const SKIPPED_WRITES: u32 = 64;
 
 thread_local! {
     /// Counts how often the tasks of this thread have joined or left a round.
     static MOVES: Cell<u64> = const { Cell::new(0) };
+    /// The number of writes on this thread that will still skip the yield.
     static SKIPS_LEFT: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Call this just before writing a message.
+/// Lets the other ready tasks of this thread run first, so that their writes happen together. Call
+/// this just before writing a message.
 pub async fn before_write() {
     if let Some(left) = SKIPS_LEFT.get().checked_sub(1) {
-        return SKIPS_LEFT.set(left);
+        SKIPS_LEFT.set(left);
+        return;
     }
-    let joined = count_move();
+    let moves_at_join = count_move();
     tokio::task::yield_now().await;
-    if count_move() == joined + 1 {
+    let moves_at_leave = count_move();
+    let was_alone = moves_at_leave == moves_at_join + 1;
+    if was_alone {
         SKIPS_LEFT.set(SKIPPED_WRITES);
     }
 }
 
+/// Records that a task has joined or left a round, and returns the previous count.
 fn count_move() -> u64 {
     MOVES.replace(MOVES.get() + 1)
 }

@@ -1,5 +1,5 @@
 //! Opens listening sockets. At `0.0.0.0` and at `::` they serve both IPv4 and IPv6, as Go's do.
-//! Such a socket names an IPv4 peer `::ffff:192.0.2.1`, which [`canonical`] undoes.
+//! Such a socket reports an IPv4 peer as `::ffff:192.0.2.1`, which [`canonical`] converts back.
 //!
 //! Source: RFC 3493, 3.7 and 5.3; the documentation of Go's `net.Listen`.
 
@@ -16,23 +16,25 @@ use super::tcp::lengthen_backlog;
 /// Listens for TCP.
 ///
 /// # Errors
-/// If the address is in use, or is not one of this machine.
+/// Fails if the address is in use, or does not belong to this machine.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    with_both_families(address, tcp)
+    with_both_families(address, listen_tcp)
 }
 
-/// Listens for TCP in the family of the address only, so that another socket can have the other.
+/// Listens for TCP only in the address family of `address`, so that another socket can use the
+/// same port in the other family.
 ///
 /// # Errors
-/// As [`listen`].
+/// Fails in the same cases as [`listen`].
 pub fn listen_in_one_family(address: SocketAddr) -> io::Result<TcpListener> {
-    listening(bound(address, Type::STREAM, Families::Own)?)
+    listening(bound_socket(address, Type::STREAM, Families::Single)?)
 }
 
-/// Listens as [`TcpListener::bind`] does, but on no system shares its port with another listener.
+/// Listens like [`TcpListener::bind`], but never shares its port with another listener, not even
+/// on macOS.
 ///
 /// # Errors
-/// As [`listen`], or if the name has no address.
+/// Fails in the same cases as [`listen`], or if the name resolves to no address.
 pub fn listen_at(name: impl ToSocketAddrs) -> io::Result<TcpListener> {
     if cfg!(linux_forms) {
         TcpListener::bind(name)
@@ -43,11 +45,12 @@ pub fn listen_at(name: impl ToSocketAddrs) -> io::Result<TcpListener> {
 
 fn listen_alone_at(name: impl ToSocketAddrs) -> io::Result<TcpListener> {
     let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
-    // macOS lists `::1` first for `localhost`, but many clients try only 127.0.0.1.
-    let mut addresses = Vec::from_iter(name.to_socket_addrs()?);
+    // IPv4 addresses are tried first. macOS lists `::1` first for `localhost`, but many clients try
+    // only 127.0.0.1.
+    let mut addresses: Vec<SocketAddr> = name.to_socket_addrs()?.collect();
     addresses.sort_by_key(SocketAddr::is_ipv6);
     for address in addresses {
-        match tcp(address) {
+        match listen_tcp(address) {
             Ok(listener) => return Ok(listener),
             Err(error) => failure = error,
         }
@@ -58,11 +61,11 @@ fn listen_alone_at(name: impl ToSocketAddrs) -> io::Result<TcpListener> {
 /// Listens for TCP and UDP on one port.
 ///
 /// # Errors
-/// As [`listen`].
+/// Fails in the same cases as [`listen`].
 pub fn listen_with_udp(address: SocketAddr) -> io::Result<(TcpListener, UdpSocket)> {
     with_both_families(address, |address| {
-        let listener = tcp(address)?;
-        let packets = bound(listener.local_addr()?, Type::DGRAM, Families::Both)?;
+        let listener = listen_tcp(address)?;
+        let packets = bound_socket(listener.local_addr()?, Type::DGRAM, Families::Both)?;
         Ok((listener, packets.into()))
     })
 }
@@ -87,8 +90,8 @@ fn halve_until_accepted(bytes: usize, set: impl Fn(usize) -> io::Result<()>) -> 
     }
 }
 
-/// True if the system has no room now. macOS says so instead of waiting for the receiver of a
-/// datagram on a unix socket.
+/// Returns true for `ENOBUFS`. macOS returns this error instead of blocking when the receiver of a
+/// datagram on a Unix socket has a full buffer.
 pub fn is_out_of_buffers(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::ENOBUFS)
 }
@@ -96,27 +99,28 @@ pub fn is_out_of_buffers(error: &io::Error) -> bool {
 /// Checks that a path fits into the address of a unix socket.
 ///
 /// # Errors
-/// If it is too long. The message names the limit.
+/// Fails if the path is too long. The message states the limit.
 pub fn check_unix_path(path: &Path) -> io::Result<()> {
     let bytes = path.as_os_str().len();
     if bytes <= UNIX_PATH_BYTES_MAX {
         return Ok(());
     }
-    let why = format!(
+    let message = format!(
         "the path has {bytes} bytes, but this system allows {UNIX_PATH_BYTES_MAX} for a socket: \
          choose a shorter one"
     );
-    Err(io::Error::new(io::ErrorKind::InvalidInput, why))
+    Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
-/// The address of a peer, as IPv4 if it is one.
+/// Converts an IPv4-mapped IPv6 address to plain IPv4, and leaves other addresses unchanged.
 pub fn canonical(mut address: SocketAddr) -> SocketAddr {
     address.set_ip(address.ip().to_canonical());
     address
 }
 
-/// For `0.0.0.0`, IPv4 is required and IPv6 is optional: the system may lack it, or another program
-/// may have the port for it.
+/// Calls `open` for `address`, but prefers a dual-stack socket at `::` if the address is `0.0.0.0`.
+/// IPv4 is then required, and IPv6 is optional: the system may lack IPv6, or another program may
+/// use the port for it.
 fn with_both_families<T>(
     address: SocketAddr,
     open: impl Fn(SocketAddr) -> io::Result<T>,
@@ -124,7 +128,8 @@ fn with_both_families<T>(
     if address.is_ipv6() || !address.ip().is_unspecified() {
         return open(address);
     }
-    // IPv4 is tried first, so that a process that is just ending cannot pass for such a program.
+    // Check first that the port is free for IPv4. Otherwise a previous process that is still
+    // exiting could be mistaken for a program that uses the port only for IPv6.
     drop(open(address)?);
     open((Ipv6Addr::UNSPECIFIED, address.port()).into()).or_else(|error| {
         let opened = open(address)?;
@@ -139,8 +144,8 @@ fn with_both_families<T>(
     })
 }
 
-fn tcp(address: SocketAddr) -> io::Result<TcpListener> {
-    listening(bound(address, Type::STREAM, Families::Both)?)
+fn listen_tcp(address: SocketAddr) -> io::Result<TcpListener> {
+    listening(bound_socket(address, Type::STREAM, Families::Both)?)
 }
 
 fn listening(socket: Socket) -> io::Result<TcpListener> {
@@ -148,16 +153,16 @@ fn listening(socket: Socket) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
-/// What a socket for IPv6 serves.
+/// Says whether an IPv6 socket serves only its own address family, or IPv4 as well.
 #[derive(Clone, Copy, PartialEq)]
 enum Families {
-    Own,
+    Single,
     Both,
 }
 
-fn bound(address: SocketAddr, kind: Type, families: Families) -> io::Result<Socket> {
+fn bound_socket(address: SocketAddr, kind: Type, families: Families) -> io::Result<Socket> {
     let bind = |may_reuse| bind(address, kind, families, may_reuse);
-    // For UDP, reuse would let two programs share a port.
+    // Only TCP sockets get `SO_REUSEADDR`. For UDP, it would let two programs share a port.
     let is_tcp = kind == Type::STREAM;
     if cfg!(linux_forms) {
         return bind(is_tcp);
@@ -170,7 +175,9 @@ fn bound(address: SocketAddr, kind: Type, families: Families) -> io::Result<Sock
     bound.map_err(|error| with_alias_hint(address.ip(), error))
 }
 
-/// A restart needs `SO_REUSEADDR` while old connections linger. But on macOS that option also lets
+/// Binds a TCP socket without sharing its port. `bind` takes whether to set `SO_REUSEADDR`.
+///
+/// A restart needs `SO_REUSEADDR` while old connections linger. But on macOS, that option also lets
 /// a listener at the wildcard and one at a single address share a port, and the second one takes
 /// the clients of the first. Source: macOS manual page setsockopt(2); XNU's `in_pcb.c`.
 fn bind_alone(
@@ -178,10 +185,10 @@ fn bind_alone(
     is_served: impl FnOnce() -> bool,
 ) -> io::Result<Socket> {
     match bind(false) {
-        // Its connections inherit the option, and then do not block the next start.
+        // Accepted connections inherit `SO_REUSEADDR`, so they will not block the next start.
         Ok(socket) => socket.set_reuse_address(true).map(|()| socket),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            // A bound socket would hide the other listener.
+            // The trial socket is closed before probing, because it would hide the other listener.
             drop(bind(true)?);
             if is_served() { Err(error) } else { bind(true) }
         }
@@ -189,29 +196,33 @@ fn bind_alone(
     }
 }
 
-/// True if a listener accepts clients that a socket at this address would get.
+/// Returns true if another listener already accepts connections that a socket at `address` would
+/// receive. This is tested by connecting.
 fn is_served(address: SocketAddr, families: Families) -> bool {
     let accepts =
         |address: SocketAddr| TcpStream::connect_timeout(&address, PROBE_TIME_MAX).is_ok();
     if !address.ip().is_unspecified() {
         return accepts(address);
     }
-    let is_covered = |ip: &IpAddr| {
-        ip.is_ipv6() == address.is_ipv6() || address.is_ipv6() && families == Families::Both
-    };
-    let own_ips = interfaces::read().into_iter().map(|entry| entry.address);
-    own_ips
-        .filter(is_covered)
-        .any(|ip| accepts((ip, address.port()).into()))
+    let is_dual_stack = address.is_ipv6() && families == Families::Both;
+    for entry in interfaces::read() {
+        let ip = entry.address;
+        let is_covered = is_dual_stack || ip.is_ipv6() == address.is_ipv6();
+        if is_covered && accepts((ip, address.port()).into()) {
+            return true;
+        }
+    }
+    false
 }
 
-/// Of 127.0.0.0/8, macOS has only 127.0.0.1.
+/// Adds advice to the error for a missing loopback address. By default, macOS configures only
+/// 127.0.0.1, and not the rest of 127.0.0.0/8.
 fn with_alias_hint(ip: IpAddr, error: io::Error) -> io::Error {
     if error.kind() != io::ErrorKind::AddrNotAvailable || ip.is_ipv6() || !ip.is_loopback() {
         return error;
     }
-    let why = format!("{error}. On macOS, add the address with `sudo ifconfig lo0 alias {ip}`");
-    io::Error::new(error.kind(), why)
+    let message = format!("{error}. On macOS, add the address with `sudo ifconfig lo0 alias {ip}`");
+    io::Error::new(error.kind(), message)
 }
 
 fn bind(
@@ -222,16 +233,18 @@ fn bind(
 ) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), kind, None)?;
     if address.is_ipv6() {
-        socket.set_only_v6(families == Families::Own)?;
+        socket.set_only_v6(families == Families::Single)?;
     }
     socket.set_reuse_address(may_reuse)?;
     socket.bind(&address.into())?;
     Ok(socket)
 }
 
-/// This machine answers at once, unless its firewall drops the attempt.
+/// The timeout for probing a local port. A local connection succeeds or fails at once, unless a
+/// firewall drops the attempt.
 const PROBE_TIME_MAX: Duration = Duration::from_millis(100);
-/// `sun_path` without its final zero. Source: unix(7) of Linux, unix(4) of macOS.
+/// The size of `sun_path`, without its terminating zero. Source: unix(7) of Linux, unix(4) of
+/// macOS.
 const UNIX_PATH_BYTES_MAX: usize = if cfg!(linux_forms) { 107 } else { 103 };
 
 #[cfg(test)]
@@ -250,7 +263,7 @@ mod tests {
         let wildcard = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         let listener = listen(wildcard).unwrap();
         let packets = with_both_families(wildcard, |address| {
-            bound(address, Type::DGRAM, Families::Both)
+            bound_socket(address, Type::DGRAM, Families::Both)
         });
         let packets = UdpSocket::from(packets.unwrap());
         let port = listener.local_addr().unwrap().port();

@@ -16,12 +16,13 @@ use tokio::time::sleep;
 use super::family::POLL_INTERVAL;
 use super::process_table::{self, Table, ancestors};
 
-/// Says that all processes below `adopter` belong to one program, except the bystanders.
+/// Records that all descendants of `adopter` belong to one program, except the bystanders.
 #[derive(Clone, Debug)]
 pub struct Adoption {
     /// The id of the process that has started the program.
     pub adopter: i32,
-    /// The ids of its other children, such as those that a shell leaves behind with `exec`.
+    /// The adopter's children that are not part of the program, such as those that it inherited
+    /// from a shell through `exec`.
     pub bystanders: BTreeSet<i32>,
 }
 
@@ -44,8 +45,8 @@ impl Adoption {
         }
     }
 
-    /// Reaps the adopted processes as they end, so that no zombies pile up. The caller waits for
-    /// `program` and the bystanders itself.
+    /// Reaps adopted processes as they exit, so that no zombies pile up. `program` and the
+    /// bystanders are not reaped, because the caller waits for them itself.
     pub async fn reap_orphans(&self, program: i32) -> Infallible {
         let Ok(mut exits) = signal(SignalKind::child()) else {
             return pending().await;
@@ -62,7 +63,8 @@ impl Adoption {
         }
     }
 
-    /// True if a process belongs to the program. The adopter's own group never does.
+    /// Returns true if a process belongs to the program. A process in the adopter's own process
+    /// group never does.
     pub(super) fn includes(&self, table: &Table, id: i32) -> bool {
         let Some(adopter) = table.get(&self.adopter) else {
             return false;

@@ -1,4 +1,5 @@
-//! A program with all that it has started. A shell ends before those, and passes no signals on.
+//! Signals and waits for a program together with all processes that it has started. The program
+//! alone is not enough: a shell may exit before its children, and does not forward signals to them.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
@@ -18,12 +19,12 @@ use super::process_table;
 use super::shared_terminal::StopFollower;
 use super::terminal::{self, Interrupt, JobSignals, TerminalLoan};
 
-/// How often to check whether the rest of the processes has ended.
+/// How often to check whether the processes that a program has started have exited.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The signals of Ctrl-C and Ctrl-\.
 const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 
-/// A program and all that it has started.
+/// A running program, together with all processes that it has started.
 pub struct Processes {
     members: Members,
     /// True once this process has sent one of [`KEYBOARD_SIGNALS`] itself.
@@ -31,45 +32,51 @@ pub struct Processes {
 }
 
 enum Members {
-    /// With a loan, they may read the terminal of this process.
+    /// The program runs in process groups of its own. If there is a `TerminalLoan`, it may read
+    /// the terminal of this process.
     Groups(FollowedGroups, Option<Box<TerminalLoan>>),
-    /// All below this process, which adopts the orphans among them. They share its group, and so
-    /// its terminal.
+    /// The members are all descendants of this process, which adopts the orphans among them. They
+    /// share its process group, and therefore its terminal.
     #[cfg(linux_forms)]
     Descendants { _stops: StopFollower },
 }
 
 impl Processes {
-    /// Starts a program. `reads_terminal` says that its standard input is that of this process,
-    /// and a terminal. Needs a runtime with one thread.
+    /// Starts a program. Set `reads_terminal` if the program inherits the standard input of this
+    /// process, and that input is a terminal. Requires a single-threaded tokio runtime.
     ///
     /// # Errors
     /// If the program cannot start.
     pub fn spawn(command: &mut Command, reads_terminal: bool) -> io::Result<(Child, Processes)> {
-        let of = |members| Processes {
-            members,
-            has_sent_interrupt: AtomicBool::new(false),
-        };
         #[cfg(linux_forms)]
         if reads_terminal && process_table::is_readable() {
             rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
             let _stops = StopFollower::start()?;
-            return Ok((command.spawn()?, of(Members::Descendants { _stops })));
+            let child = command.spawn()?;
+            return Ok((child, Processes::new(Members::Descendants { _stops })));
         }
+
         let needs_loan = reads_terminal && terminal::has_job_control();
-        let job_signals = needs_loan.then(JobSignals::listen).transpose()?;
+        let job_signals = if needs_loan {
+            Some(JobSignals::listen()?)
+        } else {
+            None
+        };
         let child = command.process_group(0).spawn()?;
         let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         let group = group.ok_or_else(|| io::Error::other("the program has no process id"))?;
         let groups = FollowedGroups::new(group);
         let loan = job_signals.map(|signals| TerminalLoan::start(group, &groups, signals).into());
-        Ok((child, of(Members::Groups(groups, loan))))
+        Ok((child, Processes::new(Members::Groups(groups, loan))))
     }
 
-    /// Follows the process group `group`, which another process in this session has started. Needs
-    /// a runtime.
+    /// Tracks the process group `group`, which another process in this session has started.
+    /// Requires a tokio runtime.
     pub fn of_group(group: Pid) -> Processes {
-        let members = Members::Groups(FollowedGroups::new(group), None);
+        Processes::new(Members::Groups(FollowedGroups::new(group), None))
+    }
+
+    fn new(members: Members) -> Processes {
         Processes {
             members,
             has_sent_interrupt: AtomicBool::new(false),
@@ -86,8 +93,8 @@ impl Processes {
         }
     }
 
-    /// Waits until none runs. Call it after the program itself has been waited for. From then on,
-    /// Ctrl-C reaches this process.
+    /// Waits until all of the processes have exited. Call this after waiting for the program
+    /// itself. This process takes its terminal back first, so that Ctrl-C reaches it again.
     pub async fn ended(&self) {
         if let Some(loan) = self.loan() {
             loan.end();
@@ -97,7 +104,8 @@ impl Processes {
         }
     }
 
-    /// Sends a signal to all, or to the parents that can pass it on. Some may have ended already.
+    /// Sends a signal to all of the processes, or to the parents that can forward it. Errors are
+    /// ignored, because some processes may have exited already.
     pub fn send(&self, signal: Signal) {
         self.has_sent_interrupt
             .fetch_or(KEYBOARD_SIGNALS.contains(&signal), Ordering::Relaxed);
@@ -122,22 +130,29 @@ impl Processes {
         self.loan().is_some()
     }
 
-    /// True if the program's status suggests such a hidden Ctrl-C or Ctrl-\.
+    /// Returns true if the exit status suggests that the program got a Ctrl-C or Ctrl-\ which this
+    /// process did not see.
     pub fn was_interrupted(&self, status: ExitStatus) -> bool {
         // Shells and many other programs exit with 128 plus the number of the signal.
         let signal = status.signal().or(status.code().map(|code| code - 128));
         self.hides_interrupts() && signal.and_then(keyboard_signal).is_some()
     }
 
-    /// The hidden Ctrl-C or Ctrl-\ of which the program has died. Call it before [`Self::ended`].
+    /// Returns the Ctrl-C or Ctrl-\ that killed the program without reaching this process, if there
+    /// was one. Call this before [`Self::ended`].
     ///
     /// As in a shell, an exit code such as 130 is not enough. It may have another cause, and the
     /// signal would then end processes that nobody has asked to stop.
     pub fn interrupt(&self, status: ExitStatus) -> Option<Interrupt> {
         let signal = keyboard_signal(status.signal()?)?;
-        let is_of_keyboard =
-            self.loan()?.is_in_use() && !self.has_sent_interrupt.load(Ordering::Relaxed);
-        is_of_keyboard.then_some(Interrupt(signal))
+        if !self.loan()?.is_in_use() {
+            return None;
+        }
+        // The signal may have come from this process, and not from the keyboard.
+        if self.has_sent_interrupt.load(Ordering::Relaxed) {
+            return None;
+        }
+        Some(Interrupt(signal))
     }
 
     fn loan(&self) -> Option<&TerminalLoan> {
@@ -148,7 +163,8 @@ impl Processes {
         }
     }
 
-    /// True while any runs.
+    /// Returns true while any of the processes is running, and delivers signals that orphans have
+    /// missed.
     fn poll(&self) -> bool {
         match &self.members {
             Members::Groups(groups, _) => groups.poll(),

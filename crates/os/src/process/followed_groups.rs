@@ -1,4 +1,4 @@
-//! Keeps a program's [`Groups`] up to date, and sends the signals that they decide on.
+//! Keeps a program's [`Groups`] up to date, and sends signals to the groups that it selects.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -19,47 +19,49 @@ pub(super) struct FollowedGroups(Arc<Mutex<Groups>>);
 
 impl FollowedGroups {
     pub fn new(first: Pid) -> FollowedGroups {
-        FollowedGroups(Arc::new(
-            Groups::new(getpid().as_raw_pid(), first.as_raw_pid()).into(),
-        ))
+        let groups = Groups::new(getpid().as_raw_pid(), first.as_raw_pid());
+        FollowedGroups(Arc::new(Mutex::new(groups)))
     }
 
     pub fn include_detached(&self, adoption: &Adoption) {
-        existing(&self.0).include_detached(adoption.clone());
+        lock_and_prune(&self.0).include_detached(adoption.clone());
     }
 
     pub fn send(&self, signal: Signal) {
-        // The signal may end the parents, which are the only link to the other groups.
+        // Look for new groups first. The signal may kill their parents, which are the only way to
+        // tell that they belong to the program.
         let (mut groups, table) = self.refresh();
         for group in groups.recipients(&table, signal) {
             send_to_group(group, signal);
         }
     }
 
-    /// Sends the signals that orphans have missed. True while any process runs.
+    /// Sends the signals that orphans have missed. Returns true while any process is running.
     pub fn poll(&self) -> bool {
         let (mut groups, table) = self.refresh();
         for (group, signal) in groups.take_missed(&table) {
             send_to_group(group, signal);
         }
-        // This form does not wait for zombies, which nobody may reap in a container.
+        // On Linux, the process table is used because it omits zombies. In a container, nobody may
+        // ever reap them, so their groups would exist forever.
         if cfg!(linux_forms) && !table.is_empty() {
             return table.values().any(|entry| groups.contains(entry.group));
         }
         !groups.is_empty()
     }
 
-    /// Notes the groups that exist now, before a signal from elsewhere ends their parents.
+    /// Records the program's current groups, before a signal from elsewhere kills their parents.
     pub fn note(&self) {
         drop(self.refresh());
     }
 
+    /// Reads the process table, and adds the program's new groups. Returns the groups still locked.
     fn refresh(&self) -> (MutexGuard<'_, Groups>, Table) {
-        let mut groups = existing(&self.0);
+        let mut groups = lock_and_prune(&self.0);
         let mut table = process_table::all();
         if groups.includes_detached() {
             // A daemon of another user cannot be stopped, so a wait for it would never end.
-            let session = table.get(&getpid().as_raw_pid()).map(|own| own.session);
+            let session = table.get(&getpid().as_raw_pid()).map(|entry| entry.session);
             table.retain(|id, entry| Some(entry.session) == session || may_signal(*id));
         }
         let had_others = groups.has_others();
@@ -71,18 +73,19 @@ impl FollowedGroups {
     }
 }
 
-/// Hours may pass between two signals, and a stranger could get the id of a group meanwhile.
+/// Keeps forgetting the groups that have exited. Hours may pass between two signals, and the system
+/// could meanwhile give the id of such a group to an unrelated process.
 async fn forget_ended(groups: Weak<Mutex<Groups>>) {
     while groups
         .upgrade()
-        .is_some_and(|groups| existing(&groups).has_others())
+        .is_some_and(|groups| lock_and_prune(&groups).has_others())
     {
         sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Locks the groups, and forgets those that have ended.
-fn existing(groups: &Mutex<Groups>) -> MutexGuard<'_, Groups> {
+fn lock_and_prune(groups: &Mutex<Groups>) -> MutexGuard<'_, Groups> {
     let mut groups = groups.lock().unwrap_or_else(PoisonError::into_inner);
     groups.retain(|group| Pid::from_raw(group).is_some_and(group_exists));
     groups
@@ -93,14 +96,15 @@ fn may_signal(id: i32) -> bool {
 }
 
 fn send_to_group(group: i32, signal: Signal) {
-    // For the group 1, the call would signal every process.
+    // Group 1 is skipped, because `kill(-1)` would signal every process.
     if let Some(group) = Pid::from_raw(group).filter(|group| !group.is_init()) {
         let _ = kill_process_group(group, signal);
     }
 }
 
-/// EPERM counts as yes: the members belong to another user, as under `sudo`. macOS also returns it
-/// for a group of zombies, but launchd reaps those at once.
+/// Returns true if a process group exists. EPERM means that it does, but that its members belong to
+/// another user, as under `sudo`. macOS also returns EPERM for a group of zombies, but launchd
+/// reaps those at once.
 ///
 /// Source: the manual page kill(2); `killpg1` in XNU's bsd/kern/kern_sig.c.
 pub(super) fn group_exists(id: Pid) -> bool {

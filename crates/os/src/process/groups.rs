@@ -3,7 +3,7 @@
 //! `timeout`, an interactive shell and Tribune itself start programs in new groups. A process in
 //! another session has left on purpose, and belongs to the program only after
 //! [`Groups::include_detached`]. This file makes no system calls.
-//! Invariant: the group of this process is never among them.
+//! Invariant: the group of this process is never one of the program's groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ use rustix::process::Signal;
 use super::adoption::Adoption;
 use super::process_table::{Entry, Table, ancestors};
 
-/// No parent can pass these on: it cannot catch the first two, and may not have stopped itself.
+/// These signals go to every group directly, because a parent cannot forward them. It cannot catch
+/// SIGKILL or SIGSTOP, and SIGCONT must also reach children whose parent was never stopped.
 const FOR_ALL_GROUPS: [Signal; 3] = [Signal::KILL, Signal::STOP, Signal::CONT];
 
 pub(super) struct Groups {
@@ -20,20 +21,21 @@ pub(super) struct Groups {
     own_id: i32,
     /// The group in which the program has started.
     first: i32,
-    /// Each with the request to end that its parent is expected to pass on.
-    noted: BTreeMap<i32, Option<Signal>>,
+    /// The program's groups. The value is the SIGINT or SIGTERM that the group did not get
+    /// directly, because its parent is expected to forward it.
+    known: BTreeMap<i32, Option<Signal>>,
     /// Set once the workers that have detached themselves belong to the program too.
     adoption: Option<Adoption>,
 }
 
 impl Groups {
     pub fn new(own_id: i32, first: i32) -> Groups {
-        let mut noted = BTreeMap::new();
-        noted.insert(first, None);
+        let mut known = BTreeMap::new();
+        known.insert(first, None);
         Groups {
             own_id,
             first,
-            noted,
+            known,
             adoption: None,
         }
     }
@@ -47,85 +49,101 @@ impl Groups {
     }
 
     pub fn contains(&self, group: i32) -> bool {
-        self.noted.contains_key(&group)
+        self.known.contains_key(&group)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.noted.is_empty()
+        self.known.is_empty()
     }
 
     /// True if there is a group besides the first.
     pub fn has_others(&self) -> bool {
-        self.noted.keys().any(|group| *group != self.first)
+        self.known.keys().any(|group| *group != self.first)
     }
 
-    /// Forgets the groups that have ended, whose ids the system may use again. A table cannot show
-    /// that: it misses a process that starts while it is read.
+    /// Forgets the groups that no longer exist, because the system may reuse their ids. The process
+    /// table cannot decide that, since it misses a process that starts while the table is read.
     pub fn retain(&mut self, exists: impl Fn(i32) -> bool) {
-        self.noted.retain(|group, _| exists(*group));
+        self.known.retain(|group, _| exists(*group));
     }
 
-    /// Notes the groups of all that the members of the noted groups have started.
+    /// Adds the groups of all processes that members of the known groups have started.
     pub fn extend(&mut self, table: &Table) {
-        let Some(own) = table.get(&self.own_id) else {
+        let Some(this_process) = table.get(&self.own_id) else {
             return;
         };
+
+        // Forget the groups in other sessions, unless detached workers belong to the program.
         let includes_detached = self.includes_detached();
-        let is_in_reach = |entry: &Entry| includes_detached || entry.session == own.session;
-        for stranger in table.values().filter(|entry| !is_in_reach(entry)) {
-            self.noted.remove(&stranger.group);
+        let is_in_reach =
+            |entry: &Entry| includes_detached || entry.session == this_process.session;
+        for out_of_reach in table.values().filter(|entry| !is_in_reach(entry)) {
+            self.known.remove(&out_of_reach.group);
         }
+
+        // Each new group may reveal further ones, so repeat until none is found.
         loop {
-            let new = table.iter().filter(|(id, entry)| {
-                is_in_reach(entry)
-                    && entry.group != own.group
-                    && !self.contains(entry.group)
-                    && self.is_of_program(table, **id)
-                    // A process may also join the group of a stranger.
-                    && (!table.contains_key(&entry.group) || self.is_of_program(table, entry.group))
-            });
-            let new: BTreeSet<i32> = new.map(|(_, entry)| entry.group).collect();
-            if new.is_empty() {
+            let mut new_groups = BTreeSet::new();
+            for (id, entry) in table {
+                let is_candidate = is_in_reach(entry)
+                    && entry.group != this_process.group
+                    && !self.contains(entry.group);
+                if !is_candidate || !self.belongs_to_program(table, *id) {
+                    continue;
+                }
+                // A process of the program may have joined a group that an unrelated process leads.
+                let has_unrelated_leader = table.contains_key(&entry.group)
+                    && !self.belongs_to_program(table, entry.group);
+                if !has_unrelated_leader {
+                    new_groups.insert(entry.group);
+                }
+            }
+            if new_groups.is_empty() {
                 return;
             }
-            self.noted
-                .extend(new.into_iter().map(|group| (group, None)));
+            for group in new_groups {
+                self.known.insert(group, None);
+            }
         }
     }
 
-    /// The groups that get a signal now. Many programs skip their cleanup at a second SIGTERM, so
-    /// a group gets none while its parent can pass it on.
+    /// Returns the groups that should get `signal` now. A group is skipped while its parent can
+    /// forward the signal, because many programs abandon their cleanup at a second SIGTERM.
     pub fn recipients(&mut self, table: &Table, signal: Signal) -> Vec<i32> {
         let with_parent = self.with_parent(table);
         let mut recipients = Vec::new();
-        for (group, expected) in &mut self.noted {
+        for (group, expected) in &mut self.known {
             let is_direct = FOR_ALL_GROUPS.contains(&signal) || !with_parent.contains(group);
             if [Signal::INT, Signal::TERM].contains(&signal) {
-                *expected = (!is_direct).then_some(signal);
+                *expected = if is_direct { None } else { Some(signal) };
             }
-            recipients.extend(is_direct.then_some(*group));
+            if is_direct {
+                recipients.push(*group);
+            }
         }
         recipients
     }
 
-    /// The requests to end that groups have probably missed, because their parents have ended
-    /// without waiting for them, as a shell does. Each is returned once.
+    /// Returns each SIGINT or SIGTERM that a group has probably missed, because its parent exited
+    /// without waiting for it, as a shell does. Each signal is returned only once.
     pub fn take_missed(&mut self, table: &Table) -> Vec<(i32, Signal)> {
         let with_parent = self.with_parent(table);
-        let orphans = self
-            .noted
-            .iter_mut()
-            .filter(|(group, _)| !with_parent.contains(group));
-        orphans
-            .filter_map(|(group, expected)| Some((*group, expected.take()?)))
-            .collect()
+        let mut missed = Vec::new();
+        for (group, expected) in &mut self.known {
+            if with_parent.contains(group) {
+                continue;
+            }
+            if let Some(signal) = expected.take() {
+                missed.push((*group, signal));
+            }
+        }
+        missed
     }
 
-    fn is_of_program(&self, table: &Table, id: i32) -> bool {
-        if self
-            .adoption
-            .as_ref()
-            .is_some_and(|adoption| adoption.includes(table, id))
+    /// Returns true if a process was adopted for the program, or has an ancestor in a known group.
+    fn belongs_to_program(&self, table: &Table, id: i32) -> bool {
+        if let Some(adoption) = &self.adoption
+            && adoption.includes(table, id)
         {
             return true;
         }
@@ -136,14 +154,20 @@ impl Groups {
         parents.any(|parent| self.contains(parent.group))
     }
 
-    /// The groups, other than the first, with a member whose parent is in another noted group.
+    /// Returns the groups that have a member whose parent is in another of the program's groups.
+    /// The program's first group is never included.
     fn with_parent(&self, table: &Table) -> BTreeSet<i32> {
-        let has_parent = |entry: &&Entry| {
-            let parent = table.get(&entry.parent);
-            parent.is_some_and(|parent| parent.group != entry.group && self.contains(parent.group))
-        };
-        let groups = table.values().filter(has_parent).map(|entry| entry.group);
-        groups.filter(|group| *group != self.first).collect()
+        let mut groups = BTreeSet::new();
+        for entry in table.values() {
+            let Some(parent) = table.get(&entry.parent) else {
+                continue;
+            };
+            let has_parent = parent.group != entry.group && self.contains(parent.group);
+            if has_parent && entry.group != self.first {
+                groups.insert(entry.group);
+            }
+        }
+        groups
     }
 }
 

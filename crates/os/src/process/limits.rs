@@ -20,10 +20,11 @@ pub const ENVIRONMENT_BYTES_MAX: usize = if cfg!(linux_forms) {
 /// more, but enforces at most `kern.maxfilesperproc`.
 const PORTABLE_OPEN_FILES_MAX: u64 = 10_240;
 
-/// A process touches some tens of megabytes in this time.
+/// How often the memory guard checks the process's memory. Between two checks, a process can touch
+/// only some tens of megabytes more.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How many files this process may have open; none if there is no limit.
+/// Returns how many files this process may have open, or `None` if there is no limit.
 pub fn open_files_max() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
@@ -52,40 +53,42 @@ pub fn raise_open_files(wanted: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes this process end, without a core dump, if it needs more memory than this.
+/// Makes this process terminate, without a core dump, if it uses more than `bytes_max` of memory.
 ///
 /// macOS counts the whole address space towards `RLIMIT_DATA`, used or not, and refuses a limit
-/// below its current size. So in the portable form a thread watches the peak.
+/// below its current size. The portable form therefore starts a thread that watches the peak usage.
 ///
 /// # Errors
-/// If that thread cannot start.
+/// Fails if the watching thread cannot start.
 pub fn confine_memory(bytes_max: u64) -> io::Result<()> {
-    let lower = |resource, most| {
-        // The limit may be lower already.
-        let _ = setrlimit(
-            resource,
-            Rlimit {
-                current: Some(most),
-                maximum: Some(most),
-            },
-        );
-    };
-    lower(Resource::Core, 0);
+    lower_limit(Resource::Core, 0);
     if cfg!(linux_forms) {
-        lower(Resource::Data, bytes_max);
+        lower_limit(Resource::Data, bytes_max);
         return Ok(());
     }
-    let watch = move || {
-        while resident_bytes_peak() <= bytes_max {
-            thread::sleep(MEMORY_POLL_INTERVAL);
-        }
-        // Unlike an abort, this leaves no crash report.
-        let _ = kill_process(getpid(), Signal::KILL);
-    };
     thread::Builder::new()
         .name("memory-guard".to_owned())
-        .spawn(watch)
-        .map(drop)
+        .spawn(move || guard_memory(bytes_max))?;
+    Ok(())
+}
+
+/// Sets both the soft and the hard limit of a resource to `value`.
+fn lower_limit(resource: Resource, value: u64) {
+    let limit = Rlimit {
+        current: Some(value),
+        maximum: Some(value),
+    };
+    // The call fails if the hard limit is already lower, which is fine.
+    let _ = setrlimit(resource, limit);
+}
+
+/// Waits until the peak memory of this process exceeds `bytes_max`, and then kills the process.
+fn guard_memory(bytes_max: u64) {
+    while resident_bytes_peak() <= bytes_max {
+        thread::sleep(MEMORY_POLL_INTERVAL);
+    }
+    // Unlike an abort, SIGKILL leaves no crash report.
+    let _ = kill_process(getpid(), Signal::KILL);
 }
 
 #[expect(unsafe_code, reason = "rustix has no getrusage")]

@@ -33,8 +33,8 @@ pub const BROWSER_OPENER: &str = if cfg!(target_os = "macos") {
     "xdg-open"
 };
 
-/// The signals that end a process by default. Consul ignores them, as all Go programs do, so
-/// Tribune's commands ignore them too.
+/// Signals that have no meaning for Tribune, but end a process by default. Consul ignores them, as
+/// all Go programs do, so Tribune's commands ignore them too.
 pub const UNUSED_SIGNALS: &[Signal] = &[
     Signal::ALARM,
     Signal::VTALARM,
@@ -53,12 +53,13 @@ pub fn is_linker_variable(name: &str) -> bool {
     name.starts_with("LD_") || (cfg!(not(linux_forms)) && name.starts_with("DYLD_"))
 }
 
-/// True under `nohup`.
+/// Returns true if this process ignores SIGHUP, as it does under `nohup`.
 pub fn ignores_hangup() -> bool {
     signal_action::is_ignored(Signal::HUP)
 }
 
-/// False once a process has ended. The portable form notices that only when it has been reaped.
+/// Returns true until a process has exited. The portable form also returns true for a zombie, which
+/// has exited but has not been reaped.
 pub fn is_running(id: Pid) -> bool {
     #[cfg(linux_forms)]
     if process_table::is_readable() {
@@ -67,16 +68,21 @@ pub fn is_running(id: Pid) -> bool {
     test_kill_process(id) != Err(rustix::io::Errno::SRCH)
 }
 
-/// True if the command line of a process is known to end with these arguments. The portable form
-/// never knows.
+/// Returns true if the command line of a process is known to end with these arguments. The portable
+/// form cannot read command lines, and always returns false.
 pub fn has_arguments(id: Pid, arguments: &[String]) -> bool {
-    cfg!(linux_forms)
-        && std::fs::read(format!("/proc/{}/cmdline", id.as_raw_pid()))
-            .is_ok_and(|line| line.ends_with((arguments.join("\0") + "\0").as_bytes()))
+    if cfg!(not(linux_forms)) {
+        return false;
+    }
+    let Ok(command_line) = std::fs::read(format!("/proc/{}/cmdline", id.as_raw_pid())) else {
+        return false;
+    };
+    let suffix = arguments.join("\0") + "\0";
+    command_line.ends_with(suffix.as_bytes())
 }
 
-/// Keeps a file open in the programs that this process starts, and returns its path there.
-/// On macOS, they read from the file's current offset, so rewind it first.
+/// Lets the programs that this process starts inherit an open file, and returns the path at which
+/// they can open it. On macOS, they read from the file's current offset, so rewind it first.
 ///
 /// Source: the manual page fd(4) of macOS.
 ///
@@ -92,22 +98,28 @@ pub fn pass_on(file: &File) -> io::Result<String> {
 /// Without `pipe2`, a new pipe is inheritable for a moment. A program that starts just then would
 /// keep it open, and its reader would wait for that program to end.
 pub fn without_leaking_pipes<T>(step: impl FnOnce() -> T) -> T {
-    static TURN: Mutex<()> = Mutex::new(());
-    let _turn = cfg!(not(linux_forms)).then(|| TURN.lock().unwrap_or_else(PoisonError::into_inner));
+    static LOCK: Mutex<()> = Mutex::new(());
+    let _guard = if cfg!(linux_forms) {
+        None
+    } else {
+        Some(LOCK.lock().unwrap_or_else(PoisonError::into_inner))
+    };
     step()
 }
 
-/// How far a thread gives way to others that compete with it. macOS treats both alike.
+/// A reduced scheduling priority for a thread. macOS makes no difference between the two levels.
 #[derive(Clone, Copy, Debug)]
 pub enum Priority {
-    /// It gets a tenth of their processor time.
+    /// The thread gets about a tenth of the processor time of a normal thread that competes with
+    /// it.
     Low,
-    /// It gets a seventieth.
+    /// The thread gets about a seventieth of the processor time of a competing normal thread.
     Lowest,
 }
 
-/// Lets this thread give way to the others. POSIX has only a niceness for the whole process, so
-/// the portable form does nothing. After an error, other threads only wait a little longer.
+/// Lowers the scheduling priority of this thread on Linux and macOS. Elsewhere it does nothing,
+/// because POSIX has only a niceness for the whole process. Errors are ignored, since their only
+/// effect is that other threads wait a little longer.
 ///
 /// Source: the manual page setpriority(2) of Linux; `<sys/qos.h>` of macOS.
 pub fn lower_thread_priority(priority: Priority) {

@@ -1,5 +1,5 @@
-//! The processes of this machine, with their parents, groups and sessions. Zombies do not count.
-//! This file fetches them: from `/proc` where that is mounted, and from libproc on macOS.
+//! Lists the processes of this machine, with their parents, groups and sessions. Zombies are
+//! omitted. The data comes from libproc on macOS, and from `/proc` elsewhere.
 //!
 //! Source: the manual page proc(5) of Linux; libproc.h, sys/proc_info.h and getsid(2) of macOS.
 
@@ -17,7 +17,7 @@ use rustix::process::getpid;
 #[cfg(not(target_os = "macos"))]
 use crate::files::read_lossy;
 
-/// By process id.
+/// The processes of the machine, keyed by process id.
 pub(super) type Table = HashMap<i32, Entry>;
 
 #[derive(Clone, Copy)]
@@ -27,7 +27,7 @@ pub(super) struct Entry {
     pub session: i32,
 }
 
-/// Empty where the system does not list its processes.
+/// Reads the process table. It is empty if the system does not list its processes.
 pub(super) fn all() -> Table {
     ids()
         .into_iter()
@@ -37,7 +37,8 @@ pub(super) fn all() -> Table {
 
 /// The parent of a process, its parent, and so on.
 pub(super) fn ancestors(table: &Table, entry: Entry) -> impl Iterator<Item = i32> {
-    // The table is not read in one step, so a reused id can close a loop.
+    // The table is not read atomically, so a reused process id can create a cycle. `take` keeps
+    // the iterator finite.
     std::iter::successors(Some(entry.parent), |id| Some(table.get(id)?.parent)).take(table.len())
 }
 
@@ -53,7 +54,7 @@ pub(super) fn descendants() -> Vec<Pid> {
     ids.into_iter().filter_map(Pid::from_raw).collect()
 }
 
-/// False where `/proc` is not mounted, or has the ids of another namespace.
+/// Returns true if `/proc` is mounted, and shows the process ids of this process's namespace.
 #[cfg(not(target_os = "macos"))]
 pub(super) fn is_readable() -> bool {
     let own_id = getpid().as_raw_pid().to_string();
@@ -71,7 +72,7 @@ pub(super) fn ids() -> Vec<i32> {
         .collect()
 }
 
-/// None for a process that has ended.
+/// Reads the entry of one process. Returns `None` if the process has exited.
 #[cfg(not(target_os = "macos"))]
 pub(super) fn entry(id: i32) -> Option<Entry> {
     parse_stat(&read_lossy(format!("/proc/{id}/stat")).ok()?)
@@ -80,7 +81,7 @@ pub(super) fn entry(id: i32) -> Option<Entry> {
 /// Parses the file `/proc/ID/stat`. Returns `None` for a zombie.
 #[cfg(not(target_os = "macos"))]
 fn parse_stat(stat: &str) -> Option<Entry> {
-    // The name, in brackets, may contain any bytes, so only the last bracket ends it.
+    // The program's name is in parentheses and may contain any bytes, so only the last `)` ends it.
     let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
     // The fields are numbered as in proc(5), where the state is the third.
     let field = |position: usize| fields.get(position - 3).copied();
@@ -100,31 +101,36 @@ fn parse_stat(stat: &str) -> Option<Entry> {
 #[cfg(target_os = "macos")]
 #[expect(unsafe_code, reason = "no safe wrapper exists")]
 pub(super) fn ids() -> Vec<i32> {
-    // SAFETY: without a buffer, the call only returns a number that is a little too high.
-    let room = unsafe { libc::proc_listallpids(std::ptr::null_mut(), 0) };
-    let mut ids = vec![0; usize::try_from(room).unwrap_or(0)];
+    // SAFETY: without a buffer, the call only returns a slight overestimate of the process count.
+    let capacity = unsafe { libc::proc_listallpids(std::ptr::null_mut(), 0) };
+    let mut ids = vec![0; usize::try_from(capacity).unwrap_or(0)];
     let bytes = i32::try_from(size_of_val(ids.as_slice())).unwrap_or(0);
-    // SAFETY: the buffer has that many bytes.
+    // SAFETY: `bytes` is the size of the buffer `ids`.
     let count = unsafe { libc::proc_listallpids(ids.as_mut_ptr().cast(), bytes) };
     ids.truncate(count.try_into().unwrap_or(0));
-    // The kernel has the id 0, for which getsid reports the caller's session.
+    // Omit the kernel, whose id is 0. For that id, `getsid` would report the caller's session.
     ids.retain(|id| *id > 0);
     ids
 }
 
-/// None for a process that has ended. This flavor also describes the processes of other users.
+/// Reads the entry of one process. Returns `None` if the process has exited.
+/// `PROC_PIDT_SHORTBSDINFO` is used because it also works for the processes of other users.
 #[cfg(target_os = "macos")]
 #[expect(unsafe_code, reason = "no safe wrapper exists")]
 fn entry(id: i32) -> Option<Entry> {
     let bytes = i32::try_from(size_of::<libc::proc_bsdshortinfo>()).ok()?;
-    // SAFETY: zeros are a valid value, and `bytes` is its size. The last call takes a number.
+    // SAFETY: all zeros are a valid `proc_bsdshortinfo`, and `bytes` is the size of that struct.
+    // `getsid` takes only a number.
     let (written, info, session) = unsafe {
         let mut info: libc::proc_bsdshortinfo = std::mem::zeroed();
         let place = (&raw mut info).cast();
         let written = libc::proc_pidinfo(id, libc::PROC_PIDT_SHORTBSDINFO, 0, place, bytes);
         (written, info, libc::getsid(id))
     };
-    (written == bytes && info.pbsi_status != libc::SZOMB && session >= 0).then_some(Entry {
+    if written != bytes || info.pbsi_status == libc::SZOMB || session < 0 {
+        return None;
+    }
+    Some(Entry {
         parent: info.pbsi_ppid.cast_signed(),
         group: info.pbsi_pgid.cast_signed(),
         session,

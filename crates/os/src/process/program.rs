@@ -1,4 +1,4 @@
-//! The file of this program, for starting it again.
+//! Finds the executable file of this program, so that the program can start itself again.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -9,23 +9,19 @@ use std::{env, io};
 use rustix::fs::{Access, access};
 
 static AT_START: LazyLock<Option<Location>> = LazyLock::new(|| {
-    let by_name = || {
-        find(
-            &env::args_os().next()?,
-            &env::var_os("PATH").unwrap_or_default(),
-        )
-    };
-    Location::of(&env::current_exe().ok().or_else(by_name)?)
+    let path = env::current_exe().ok().or_else(find_by_name)?;
+    Location::of(&path)
 });
 
-/// Call it first in `main`, before a link or the working directory can change.
+/// Records where this program's file is. Call this first in `main`, before a symbolic link or the
+/// working directory can change.
 pub fn remember() {
     if cfg!(not(linux_forms)) {
         LazyLock::force(&AT_START);
     }
 }
 
-/// The path of this program. After an upgrade, it may hold another version.
+/// Returns the path of this program. After an upgrade, the file there may be another version.
 ///
 /// # Errors
 /// If the file cannot be found.
@@ -41,7 +37,7 @@ pub fn path() -> io::Result<PathBuf> {
 /// portable form is [`path`].
 ///
 /// # Errors
-/// As [`path`].
+/// Fails if the program's file cannot be found.
 pub fn running_version() -> io::Result<PathBuf> {
     let link = Path::new("/proc/self/exe");
     // A chroot or a container may have no `/proc`.
@@ -53,10 +49,10 @@ pub fn running_version() -> io::Result<PathBuf> {
 }
 
 struct Location {
-    /// Without links.
+    /// The path of the program, with all symbolic links resolved.
     file: PathBuf,
-    /// As it was called. A package manager points this link to a new version, and later deletes
-    /// the old one.
+    /// The path by which the program was started, which may be a symbolic link. During an upgrade,
+    /// a package manager points that link to the new version, and later deletes the old file.
     called: PathBuf,
 }
 
@@ -75,7 +71,14 @@ impl Location {
     }
 }
 
-/// The file that a shell runs for a name. Source: the manual page execvp(3).
+/// Finds this program by the name that it was started with.
+fn find_by_name() -> Option<PathBuf> {
+    let name = env::args_os().next()?;
+    let search_path = env::var_os("PATH").unwrap_or_default();
+    find(&name, &search_path)
+}
+
+/// Finds the file that a shell would run for `name`. Source: the manual page execvp(3).
 fn find(name: &OsStr, search_path: &OsStr) -> Option<PathBuf> {
     if name.as_bytes().contains(&b'/') {
         return Some(PathBuf::from(name));

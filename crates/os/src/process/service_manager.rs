@@ -1,4 +1,5 @@
-//! The socket on which systemd hears from a service. launchd has none: it only watches the process.
+//! The socket through which a service notifies systemd. launchd has no such socket, and only
+//! watches the process.
 //!
 //! Source: the manual pages sd_notify(3) and launchd.plist(5).
 
@@ -8,10 +9,10 @@ use std::os::unix::net::SocketAddr;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The address in `NOTIFY_SOCKET`: a path, or on Linux `@` and an abstract name.
+/// Parses the value of `NOTIFY_SOCKET`. It is a path or, on Linux, `@` and an abstract name.
 ///
 /// # Errors
-/// If it is too long.
+/// Fails if the value is too long for a socket address.
 pub fn notify_address(value: &OsStr) -> io::Result<SocketAddr> {
     #[cfg(linux_forms)]
     if let Some(name) = value.as_encoded_bytes().strip_prefix(b"@") {
@@ -21,7 +22,7 @@ pub fn notify_address(value: &OsStr) -> io::Result<SocketAddr> {
     SocketAddr::from_pathname(value)
 }
 
-/// The time for `MONOTONIC_USEC`.
+/// Returns the monotonic clock in microseconds, for the `MONOTONIC_USEC` field of a notification.
 pub fn monotonic_micros() -> i128 {
     let time = clock_gettime(ClockId::Monotonic);
     i128::from(time.tv_sec) * 1_000_000 + i128::from(time.tv_nsec) / 1000

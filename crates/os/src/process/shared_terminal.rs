@@ -1,6 +1,6 @@
-//! Ctrl-Z for a program that shares the process group of this process, and so its terminal.
-//! Invariant: workers in other groups, which the key does not reach, stop before this process
-//! does, because a stopped process cannot renew a lock.
+//! Handles Ctrl-Z for a program that shares the process group and the terminal of this process.
+//! Invariant: workers in other groups, which Ctrl-Z does not reach, are stopped before this process
+//! stops, because a stopped process cannot renew a lock.
 
 use std::io;
 
@@ -17,15 +17,17 @@ pub(super) struct StopFollower(JoinHandle<()>);
 impl StopFollower {
     pub fn start() -> io::Result<StopFollower> {
         let mut stop_requested = signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?;
-        Ok(StopFollower(spawn_boxed(async move {
+        let task = spawn_boxed(async move {
             while stop_requested.recv().await.is_some() {
                 let stopped = stop_other_groups();
+                // This call returns only when this process is continued.
                 signal_action::raise_with_default_action(Signal::TSTP);
                 for id in stopped {
                     let _ = kill_process(id, Signal::CONT);
                 }
             }
-        })))
+        });
+        Ok(StopFollower(task))
     }
 }
 
@@ -35,10 +37,10 @@ impl Drop for StopFollower {
     }
 }
 
-/// Returns the processes that it has stopped.
+/// Stops all descendants outside the process group of this process, and returns their ids.
 fn stop_other_groups() -> Vec<Pid> {
     let mut stopped = Vec::new();
-    // A worker may start another one before its signal arrives.
+    // Several rounds are needed, because a worker may start another one before its signal arrives.
     for _ in 0..ROUNDS_MAX {
         let mut running = process_table::descendants();
         running.retain(|id| !stopped.contains(id) && getpgid(Some(*id)) != Ok(getpgrp()));
@@ -53,5 +55,6 @@ fn stop_other_groups() -> Vec<Pid> {
     stopped
 }
 
-/// Only a process of another user, which cannot be stopped, goes on starting others.
+/// Limits the rounds of stopping workers. Only a process of another user can keep starting new
+/// ones, because it cannot be stopped.
 const ROUNDS_MAX: usize = 10;

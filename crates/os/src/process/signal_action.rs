@@ -1,4 +1,4 @@
-//! Reads what a signal does to this process, and changes that for a while.
+//! Reads the action that this process takes on a signal, and changes it temporarily.
 //!
 //! Source: the manual page sigaction(2).
 
@@ -26,7 +26,7 @@ pub(super) fn raise_with_default_action(signal: Signal) {
 /// for this thread is pending by then, and SIGCONT discards it, so the process never stops twice.
 pub(super) fn stop_with_own_group(stop: Signal) {
     let _default = TemporaryAction::set(stop, libc::SIG_DFL);
-    // SAFETY: the sets are valid, and no handler runs. The thread gets its earlier mask back.
+    // SAFETY: the signal sets are valid, and no handler runs. The thread's mask is restored.
     unsafe {
         let mut blocked = mem::zeroed();
         let mut earlier = mem::zeroed();
@@ -39,7 +39,7 @@ pub(super) fn stop_with_own_group(stop: Signal) {
     }
 }
 
-/// The earlier action returns when this is dropped.
+/// Overrides the action for a signal, and restores the previous action when it is dropped.
 pub(super) struct TemporaryAction {
     signal: Signal,
     earlier: libc::sigaction,
@@ -66,7 +66,7 @@ impl Drop for TemporaryAction {
     }
 }
 
-/// Returns the action before the call.
+/// Installs `new` as the action for a signal, if it is given. Returns the previous action.
 fn exchange(signal: Signal, new: Option<&libc::sigaction>) -> libc::sigaction {
     let mut earlier = default_action();
     let new = new.map_or(ptr::null(), ptr::from_ref);

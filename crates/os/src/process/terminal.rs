@@ -22,7 +22,8 @@ use super::followed_groups::{FollowedGroups, group_exists};
 use super::signal_action::{self, TemporaryAction};
 use super::task::spawn_boxed;
 
-/// How often to look for new process groups. Ctrl-C ends their parents without any warning.
+/// How often to look for new process groups. They must be found in advance, because Ctrl-C kills
+/// their parents without warning.
 const NOTE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// True if this process has a terminal on which its children can prompt, even if its standard input
@@ -31,12 +32,14 @@ pub fn has_controlling_terminal() -> bool {
     File::open("/dev/tty").is_ok()
 }
 
-/// True if the standard input is the controlling terminal. Any group may read another terminal.
+/// Returns true if the standard input is the controlling terminal. Job control applies only to that
+/// terminal, and any process group may read a different one.
 pub(super) fn has_job_control() -> bool {
     tcgetpgrp(stdin()).is_ok()
 }
 
-/// The signals that tell of a stop. Listen before the program starts, so that none is missed.
+/// Receives the signals that announce a stop: SIGCHLD and SIGTSTP. Start listening before the
+/// program starts, so that none is missed.
 pub(super) struct JobSignals {
     child_changed: unix::Signal,
     stop_requested: unix::Signal,
@@ -51,16 +54,17 @@ impl JobSignals {
     }
 }
 
-/// The terminal returns to this process when this is dropped.
+/// Lends the terminal to a program's process group. Dropping the loan takes the terminal back.
 pub(super) struct TerminalLoan {
     group: Pid,
     follower: JoinHandle<()>,
-    /// SIGTTIN and SIGTTOU would stop this process, which is now in the background.
+    /// Ignores SIGTTIN and SIGTTOU, which would stop this process now that it is in the background.
     _ignored: [TemporaryAction; 2],
 }
 
 impl TerminalLoan {
-    /// Call it after the program has started, which would otherwise inherit the ignored signals.
+    /// Lends the terminal to `group`. Call this after the program has started, because the program
+    /// would otherwise inherit the ignored signals.
     pub fn start(group: Pid, groups: &FollowedGroups, signals: JobSignals) -> TerminalLoan {
         let _ignored = [Signal::TTIN, Signal::TTOU].map(TemporaryAction::ignore);
         // In a pipeline, a pager may need the terminal. The program then gets it on first use.
@@ -81,7 +85,7 @@ impl TerminalLoan {
         }
     }
 
-    /// True if the keys of the terminal signal the program, and not this process.
+    /// Returns true if keys such as Ctrl-C currently signal the program, and not this process.
     pub fn is_in_use(&self) -> bool {
         is_lent_to(self.group)
     }
@@ -120,9 +124,9 @@ impl Interrupt {
 }
 
 struct Job {
-    /// Its leader is the program.
+    /// The process group that the program leads.
     group: Pid,
-    /// That group, and the others that the program has started.
+    /// All of the program's process groups, including those that it has started itself.
     groups: FollowedGroups,
     wants_terminal: bool,
 }
@@ -142,31 +146,37 @@ impl Job {
             let Some(stop) = stop else { continue };
             let needs_terminal = stop != Signal::TSTP;
             self.wants_terminal |= needs_terminal;
-            let is_available = [getpgrp(), self.group].into_iter().any(is_in_foreground);
-            if !(needs_terminal && is_available) {
+            // A program that stopped only to use the terminal can get it at once if this job is in
+            // the foreground. After any other stop, this process stops too.
+            let is_available = is_in_foreground(getpgrp()) || is_in_foreground(self.group);
+            let can_continue = needs_terminal && is_available;
+            if !can_continue {
                 self.suspend(stop);
             }
             self.resume();
-            // Without a shell above it, this process does not stop, and the program tries again.
+            // Without a shell above it, this process does not stop, and the program tries to use
+            // the terminal again. The pause keeps that from becoming a busy loop.
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Why the program has stopped, if it has. This does not reap it.
+    /// Returns the signal that has stopped the program, or `None` if it has not stopped. Any signal
+    /// other than SIGTTIN and SIGTTOU is reported as SIGTSTP. The program is not reaped.
     fn stop_signal(&self) -> Option<Signal> {
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
         let number = waitid(WaitId::Pid(self.group), options)
             .ok()??
             .stopping_signal()?;
-        let of_access = [Signal::TTIN, Signal::TTOU]
+        let terminal_access = [Signal::TTIN, Signal::TTOU]
             .into_iter()
             .find(|stop| stop.as_raw() == number);
-        Some(of_access.unwrap_or(Signal::TSTP))
+        Some(terminal_access.unwrap_or(Signal::TSTP))
     }
 
-    /// Returns when the shell continues this process, with `fg` or `bg`.
+    /// Stops the program and this process. Returns when the shell continues them with `fg` or `bg`.
     fn suspend(&self, stop: Signal) {
-        // Some members may ignore Ctrl-Z, and it reaches no other group.
+        // SIGSTOP is needed because some processes may ignore Ctrl-Z, and because Ctrl-Z reaches
+        // only the foreground group.
         self.groups.send(Signal::STOP);
         take_back(self.group);
         // The shell waits for the whole job, which may include a script or a pipeline.
@@ -180,7 +190,7 @@ impl Job {
 
     fn lend_terminal(&self) {
         if self.wants_terminal && is_in_foreground(getpgrp()) {
-            // This fails if the program has ended.
+            // The call fails if the program has already exited, which is harmless.
             let _ = tcsetpgrp(stdin(), self.group);
         }
     }
@@ -190,16 +200,16 @@ fn is_in_foreground(group: Pid) -> bool {
     tcgetpgrp(stdin()) == Ok(group)
 }
 
-/// Once the group in the foreground has ended, the system names a group that does not exist, but
-/// not always the same one.
+/// Returns true if `group` has the terminal, or if the foreground group has exited. In that case,
+/// the system reports a group that does not exist, but not always the same one.
 fn is_lent_to(group: Pid) -> bool {
     tcgetpgrp(stdin()).is_ok_and(|holder| holder == group || !group_exists(holder))
 }
 
-/// Leaves the terminal alone if the shell has it.
+/// Takes the terminal back from `group`. Does nothing if another group, such as the shell, has it.
 fn take_back(group: Pid) {
     if is_lent_to(group) {
-        // This fails if the terminal has hung up.
+        // The call fails if the terminal has hung up, which is harmless.
         let _ = tcsetpgrp(stdin(), getpgrp());
     }
 }

@@ -1,5 +1,5 @@
-//! What this process and its threads spend their time on. Only Linux names functions and threads;
-//! the portable form measures the process as a whole.
+//! Profiles what this process and its threads spend their time on. Only the Linux implementation
+//! reports functions and threads. The portable one measures the process as a whole.
 
 #[cfg(linux_forms)]
 mod linux;

@@ -1,6 +1,7 @@
-//! The processor time of the whole process, under a name that says what is missing.
+//! Reports the processor time of the whole process as one sample, whose name explains that no
+//! details are available.
 //!
-//! It takes no stacks: no manual page of macOS promises that a signal handler may call the
+//! No stacks are recorded: no manual page of macOS promises that a signal handler may call the
 //! unwinder, and a profile must not put the agent at risk.
 
 use std::collections::BTreeMap;
@@ -16,8 +17,10 @@ pub struct Sampler {
 }
 
 impl Sampler {
+    /// Starts to measure processor time.
+    ///
     /// # Errors
-    /// Only in the form for Linux.
+    /// Never fails. The `Result` matches the signature of the Linux implementation.
     pub fn start() -> io::Result<Sampler> {
         Ok(Sampler {
             start_ns: process_ns(),
@@ -25,12 +28,12 @@ impl Sampler {
         })
     }
 
-    /// Counts the time up to now.
+    /// Records the processor time that the process has used since the sampler started.
     pub fn count(&mut self) {
         self.counted_ns = process_ns().saturating_sub(self.start_ns);
     }
 
-    /// One sample with all nanoseconds that were counted.
+    /// Returns a single sample that contains all the nanoseconds recorded by `count`.
     pub fn finish(self) -> Vec<(Vec<Name>, u64)> {
         vec![(
             vec!["all functions (stacks are not available on this system)".into()],
@@ -39,10 +42,10 @@ impl Sampler {
     }
 }
 
-/// One sample for the process.
+/// Returns a single placeholder sample for the whole process, because threads cannot be listed.
 ///
 /// # Errors
-/// Only in the form for Linux.
+/// Never fails. The `Result` matches the signature of the Linux implementation.
 pub fn waiting_places() -> io::Result<Vec<(Vec<Name>, u64)>> {
     Ok(vec![(
         vec!["the process (threads are not available on this system)".into()],
@@ -53,7 +56,7 @@ pub fn waiting_places() -> io::Result<Vec<(Vec<Name>, u64)>> {
 /// How long all threads together have run.
 ///
 /// # Errors
-/// Only in the form for Linux.
+/// Never fails. The `Result` matches the signature of the Linux implementation.
 pub fn running_ns() -> io::Result<BTreeMap<String, u64>> {
     Ok(BTreeMap::from([("all threads".to_owned(), process_ns())]))
 }

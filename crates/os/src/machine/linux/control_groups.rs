@@ -1,4 +1,4 @@
-//! The limit of memory that control groups set.
+//! The memory limit that control groups set for this process.
 //!
 //! Source: Linux documentation, "Control Group v2".
 
@@ -6,30 +6,40 @@ use std::path::Path;
 
 use crate::machine::readings::read;
 
-/// Returns `None` if no group of this process has a limit.
+/// Returns the lowest memory limit of this process's control groups, or `None` if none has a limit.
 pub fn group_bytes_max() -> Option<u64> {
-    of_control_groups(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup"))
+    lowest_limit(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup"))
 }
 
-/// `membership` has a line for each hierarchy. The limit of any group above counts too.
-fn of_control_groups(root: &Path, membership: &str) -> Option<u64> {
-    let of_line = |line: &str| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
-        let (top, file) = match controllers {
-            "" => (root.to_owned(), "memory.max"),
-            "memory" => (root.join("memory"), "memory.limit_in_bytes"),
-            _ => return None,
-        };
-        let limit = |group: &Path| {
-            std::fs::read_to_string(top.join(group).join(file))
-                .ok()?
-                .trim()
-                .parse::<u64>()
-                .ok()
-        };
-        Path::new(group).ancestors().filter_map(limit).min()
+/// Returns the lowest memory limit of the groups in `membership`. That is the content of
+/// `/proc/self/cgroup`, which has one line for each hierarchy.
+fn lowest_limit(root: &Path, membership: &str) -> Option<u64> {
+    membership
+        .lines()
+        .filter_map(|line| hierarchy_limit(root, line))
+        .min()
+}
+
+/// Returns the lowest memory limit of the group in one line of `/proc/self/cgroup`, and of all its
+/// ancestors, because their limits apply too.
+fn hierarchy_limit(root: &Path, line: &str) -> Option<u64> {
+    let (_hierarchy_id, rest) = line.split_once(':')?;
+    let (controllers, group) = rest.split_once(":/")?;
+    // Version 2 of control groups lists no controllers. Version 1 has a hierarchy for memory.
+    let (mount_point, file) = match controllers {
+        "" => (root.to_owned(), "memory.max"),
+        "memory" => (root.join("memory"), "memory.limit_in_bytes"),
+        _ => return None,
     };
-    membership.lines().filter_map(of_line).min()
+    Path::new(group)
+        .ancestors()
+        .filter_map(|group| read_limit(&mount_point.join(group).join(file)))
+        .min()
+}
+
+/// Returns `None` if the file is missing or contains no number, as with `max` for "no limit".
+fn read_limit(path: &Path) -> Option<u64> {
+    std::fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
 #[cfg(test)]
@@ -54,7 +64,7 @@ mod tests {
             ("0::/\n", None),
         ] {
             assert_eq!(
-                of_control_groups(root.path(), membership),
+                lowest_limit(root.path(), membership),
                 expected,
                 "{membership}"
             );

@@ -23,13 +23,13 @@ pub(super) fn processors(text: &str) -> Vec<HostCpu> {
             });
         }
         if let Some(cpu) = found.last_mut() {
-            take(cpu, name, value);
+            set_field(cpu, name, value);
         }
     }
     found
 }
 
-fn take(cpu: &mut HostCpu, name: &str, value: &str) {
+fn set_field(cpu: &mut HostCpu, name: &str, value: &str) {
     let number = |text: &str| text.parse().unwrap_or(0);
     match name {
         "vendor_id" => value.clone_into(&mut cpu.vendor_id),
@@ -53,39 +53,44 @@ fn take(cpu: &mut HostCpu, name: &str, value: &str) {
     }
 }
 
-/// The lines `cpu0`, `cpu1` and so on.
+/// Parses the lines of `/proc/stat` for single processors: `cpu0`, `cpu1` and so on.
 pub(super) fn ticks(stat: &str) -> BTreeMap<String, Ticks> {
-    let line = |line: &str| {
-        let mut words = line.split_whitespace();
-        let name = words.next()?;
-        let is_one = name
-            .strip_prefix("cpu")
-            .is_some_and(|number| !number.is_empty());
-        let numbers: Vec<u64> = words.map(|word| word.parse().unwrap_or(0)).collect();
-        let [user, nice, system, idle, iowait, ..] = numbers.as_slice() else {
-            return None;
-        };
-        // The time of guests, which follows, is already part of the user's.
-        let all = numbers
-            .iter()
-            .take(8)
-            .fold(0, |sum, number| u64::saturating_add(sum, *number));
-        let user = user.saturating_add(*nice);
-        let ticks = Ticks {
-            user,
-            system: *system,
-            idle: *idle,
-            iowait: Some(*iowait),
-            all,
-        };
-        is_one.then(|| (name.to_owned(), ticks))
-    };
     let mut by_name = BTreeMap::new();
-    by_name.extend(stat.lines().filter_map(line));
+    for (name, ticks) in stat.lines().filter_map(parse_processor_line) {
+        by_name.insert(name.to_owned(), ticks);
+    }
     by_name
 }
 
-/// Ticks of the kernel's clock in seconds: programs see hundredths on every machine.
+fn parse_processor_line(line: &str) -> Option<(&str, Ticks)> {
+    let mut words = line.split_whitespace();
+    let name = words.next()?;
+    // The line `cpu`, without a number, is the sum of all processors.
+    if name.strip_prefix("cpu")?.is_empty() {
+        return None;
+    }
+
+    let numbers: Vec<u64> = words.map(|word| word.parse().unwrap_or(0)).collect();
+    let [user, nice, system, idle, iowait, ..] = numbers.as_slice() else {
+        return None;
+    };
+    // The columns after the eighth count the time of virtual guests, which is already included
+    // in the user time.
+    let all = numbers
+        .iter()
+        .take(8)
+        .fold(0, |sum, number| u64::saturating_add(sum, *number));
+    let ticks = Ticks {
+        user: user.saturating_add(*nice),
+        system: *system,
+        idle: *idle,
+        iowait: Some(*iowait),
+        all,
+    };
+    Some((name, ticks))
+}
+
+/// Converts clock ticks to seconds. Linux reports 100 ticks per second to programs on any machine.
 pub(super) fn ticks_as_seconds(ticks: u64) -> f64 {
     count_as_f64(ticks) / 100.0
 }

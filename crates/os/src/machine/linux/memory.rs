@@ -1,26 +1,11 @@
-//! Memory, from /proc/meminfo: names and kibibytes.
+//! Parses /proc/meminfo, in which each line has a name and a size in kibibytes.
 
 use tribune_api::agent::host::HostMemory;
 
 use crate::machine::readings::percent;
 
 pub(super) fn parse(text: &str) -> HostMemory {
-    let value = |name: &str| {
-        let line = text
-            .lines()
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        let mut words = line.unwrap_or_default().split_whitespace();
-        let number: u64 = words
-            .next()
-            .and_then(|number| number.parse().ok())
-            .unwrap_or(0);
-        // Counts of huge pages have no unit.
-        if words.next() == Some("kB") {
-            number.saturating_mul(1024)
-        } else {
-            number
-        }
-    };
+    let value = |name: &str| read_value(text, name);
     let total = value("MemTotal");
     let free = value("MemFree");
     let buffers = value("Buffers");
@@ -67,6 +52,24 @@ pub(super) fn parse(text: &str) -> HostMemory {
         huge_pages_rsvd: value("HugePages_Rsvd"),
         huge_pages_surp: value("HugePages_Surp"),
         huge_page_size: value("Hugepagesize"),
+    }
+}
+
+/// Returns the value of the line `name`, with sizes converted to bytes. A missing line yields 0.
+fn read_value(text: &str, name: &str) -> u64 {
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    let mut words = line.unwrap_or_default().split_whitespace();
+    let number: u64 = words
+        .next()
+        .and_then(|number| number.parse().ok())
+        .unwrap_or(0);
+    // Counts of huge pages have no unit.
+    if words.next() == Some("kB") {
+        number.saturating_mul(1024)
+    } else {
+        number
     }
 }
 

@@ -40,11 +40,11 @@ pub(super) fn ticks() -> BTreeMap<String, Ticks> {
 }
 
 pub(super) fn file_system(path: &Path) -> Option<String> {
-    let whole = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    Some(system::file_system(&read("/proc/mounts"), &whole))
+    let resolved = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    Some(system::file_system(&read("/proc/mounts"), &resolved))
 }
 
-/// The kernel does not know the version of the distribution.
+/// Always returns `None`, because the Linux kernel does not know the distribution's version.
 pub(super) fn product_version() -> Option<String> {
     None
 }

@@ -6,14 +6,14 @@ use crate::clock::unix_time;
 use crate::machine::process::{Process, descriptors_max};
 use crate::machine::readings::{count_as_f64, read};
 
-/// Returns `None` where there is no /proc.
+/// Returns the resources that this process uses, or `None` if /proc is not mounted.
 pub fn process() -> Option<Process> {
     let stat = parse_stat(&read("/proc/self/stat"))?;
     let [cpu_ticks, start_ticks, virtual_bytes, resident_pages] = stat;
-    let page = count_as_f64(rustix::param::page_size());
+    let page_bytes = count_as_f64(rustix::param::page_size());
     let booted = unix_time().as_secs().saturating_sub(uptime_s());
     Some(Process {
-        resident_bytes: Some(count_as_f64(resident_pages) * page),
+        resident_bytes: Some(count_as_f64(resident_pages) * page_bytes),
         virtual_bytes: Some(count_as_f64(virtual_bytes)),
         cpu_s: Some(cpu::ticks_as_seconds(cpu_ticks)),
         fds: std::fs::read_dir("/proc/self/fd")
@@ -24,13 +24,14 @@ pub fn process() -> Option<Process> {
     })
 }
 
-/// The processor time and the start in ticks, the virtual memory in bytes, and the resident memory
-/// in pages. The program's name may contain blanks and brackets: the fields begin after the last
-/// bracket.
+/// Parses `/proc/self/stat`. Returns the processor time in ticks, the start time in ticks, the
+/// virtual memory in bytes, and the resident memory in pages.
 fn parse_stat(text: &str) -> Option<[u64; 4]> {
+    // The program's name may contain spaces and parentheses, so the fields start after the last
+    // `)`.
     let (_, rest) = text.rsplit_once(')')?;
     let words: Vec<&str> = rest.split_whitespace().collect();
-    // Numbered as in proc(5), where the state that comes first here is the third.
+    // The field numbers are those of proc(5), in which the first field after the name is number 3.
     let field = |number: usize| words.get(number - 3)?.parse::<u64>().ok();
     Some([
         field(14)?.saturating_add(field(15)?),

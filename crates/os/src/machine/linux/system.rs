@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::machine::readings::read;
 
-/// In a container, this file may count from the start of the container.
+/// Reads the uptime from `/proc/uptime`. In a container, it may count from the container's start.
 pub fn uptime_s() -> u64 {
     let text = read("/proc/uptime");
     text.split(['.', ' '])
@@ -14,21 +14,26 @@ pub fn uptime_s() -> u64 {
 }
 
 pub fn process_count() -> u64 {
-    let is_process = |entry: &std::fs::DirEntry| {
-        entry
-            .file_name()
-            .to_string_lossy()
-            .bytes()
-            .all(|byte| byte.is_ascii_digit())
+    let Ok(entries) = std::fs::read_dir("/proc") else {
+        return 0;
     };
-    let count = std::fs::read_dir("/proc")
-        .map_or(0, |entries| entries.flatten().filter(is_process).count());
+    let count = entries.flatten().filter(is_process_directory).count();
     u64::try_from(count).unwrap_or(0)
 }
 
-/// The id of the hardware. Only root can read it.
+/// Returns true for an entry of `/proc` whose name is a process id.
+fn is_process_directory(entry: &std::fs::DirEntry) -> bool {
+    entry
+        .file_name()
+        .to_string_lossy()
+        .bytes()
+        .all(|byte| byte.is_ascii_digit())
+}
+
+/// Returns the UUID of the hardware. Only root can read it, so other users get `None`.
 pub fn hardware_id() -> Option<String> {
-    Some(read("/sys/class/dmi/id/product_uuid").trim().to_lowercase()).filter(|id| !id.is_empty())
+    let id = read("/sys/class/dmi/id/product_uuid").trim().to_lowercase();
+    if id.is_empty() { None } else { Some(id) }
 }
 
 /// The virtualization system and the machine's role in it, as far as files show them.
@@ -52,20 +57,25 @@ pub fn virtualization() -> (String, String) {
     }
 }
 
-/// The kind of file system that a path is on: that of the longest mount point above it.
+/// Returns the type of the file system that contains `path`. Among `mounts`, that is the one with
+/// the longest mount point that is an ancestor of the path.
 pub(super) fn file_system(mounts: &str, path: &Path) -> String {
-    let mount = |line: &str| {
-        let mut words = line.split(' ').skip(1);
-        let point = words.next()?.replace("\\040", " ");
-        let kind = words.next()?.to_owned();
-        path.starts_with(&point).then_some((point.len(), kind))
-    };
-    // Of two mounts at one point, the later hides the earlier.
+    // For equal mount points, `max_by_key` returns the last. That is right, because a later mount
+    // hides an earlier one.
     let longest = mounts
         .lines()
-        .filter_map(mount)
-        .max_by_key(|(length, _)| *length);
-    longest.map(|(_, kind)| kind).unwrap_or_default()
+        .filter_map(parse_mount)
+        .filter(|(mount_point, _)| path.starts_with(mount_point))
+        .max_by_key(|(mount_point, _)| mount_point.len());
+    longest.map(|(_, kind)| kind.to_owned()).unwrap_or_default()
+}
+
+/// Parses a line of `/proc/mounts` into the mount point and the type of the file system.
+fn parse_mount(line: &str) -> Option<(String, &str)> {
+    let mut words = line.split(' ').skip(1);
+    let mount_point = words.next()?.replace("\\040", " ");
+    let kind = words.next()?;
+    Some((mount_point, kind))
 }
 
 #[cfg(test)]

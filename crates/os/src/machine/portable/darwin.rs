@@ -1,4 +1,5 @@
-//! The numbers and names that only calls of macOS report. This file fetches them, and no more.
+//! Information about the machine that needs macOS-specific calls. This file only fetches the
+//! values, and the parent module interprets them.
 //!
 //! Source: the headers libproc.h, sys/proc_info.h, mach/mach_host.h, mach/vm_statistics.h,
 //! mach/processor_info.h, mach/machine.h and gethostuuid.h; XNU's `libproc.c` and `proc_info.c`;
@@ -14,7 +15,7 @@ use super::{MemoryUse, ProcessorTicks, Task, sysconf};
 
 pub(super) fn memory_use() -> Option<MemoryUse> {
     let mut count = libc::HOST_VM_INFO64_COUNT;
-    // SAFETY: zeros are valid statistics, and `count` is their size.
+    // SAFETY: all zeros are a valid `vm_statistics64`, and `count` gives the size of that struct.
     let (result, pages) = unsafe {
         let mut pages: libc::vm_statistics64 = mem::zeroed();
         let place = (&raw mut pages).cast();
@@ -34,18 +35,18 @@ pub(super) fn memory_use() -> Option<MemoryUse> {
 }
 
 pub fn process_count() -> u64 {
-    // SAFETY: without a buffer, the call only returns a number that is a little too high.
-    let room = unsafe { libc::proc_listallpids(ptr::null_mut(), 0) };
-    let mut ids: Vec<libc::pid_t> = vec![0; usize::try_from(room).unwrap_or(0)];
+    // SAFETY: without a buffer, the call only returns a slight overestimate of the process count.
+    let capacity = unsafe { libc::proc_listallpids(ptr::null_mut(), 0) };
+    let mut ids: Vec<libc::pid_t> = vec![0; usize::try_from(capacity).unwrap_or(0)];
     let bytes = c_int::try_from(size_of_val(ids.as_slice())).unwrap_or(0);
-    // SAFETY: the buffer has that many bytes.
+    // SAFETY: `bytes` is the size of the buffer `ids`.
     let count = unsafe { libc::proc_listallpids(ids.as_mut_ptr().cast(), bytes) };
     count.try_into().unwrap_or(0)
 }
 
 pub(super) fn task() -> Option<Task> {
     let bytes = c_int::try_from(size_of::<libc::proc_taskallinfo>()).ok()?;
-    // SAFETY: zeros are a valid value, and `bytes` is its size.
+    // SAFETY: all zeros are a valid `proc_taskallinfo`, and `bytes` is the size of that struct.
     let (written, info) = unsafe {
         let mut info: libc::proc_taskallinfo = mem::zeroed();
         let place = (&raw mut info).cast();
@@ -67,7 +68,7 @@ pub(super) fn processor_ticks() -> Vec<ProcessorTicks> {
     let mut list = ptr::null_mut();
     let mut words = 0;
     let flavor = libc::PROCESSOR_CPU_LOAD_INFO;
-    // SAFETY: the call writes one value to each of the three places.
+    // SAFETY: the call writes one value through each of the three pointers, which are valid.
     let result = unsafe {
         libc::host_processor_info(*HOST, flavor, &raw mut count, &raw mut list, &raw mut words)
     };
@@ -76,13 +77,15 @@ pub(super) fn processor_ticks() -> Vec<ProcessorTicks> {
     }
     // SAFETY: the kernel has mapped four counters for each processor.
     let loads = unsafe { slice::from_raw_parts(list.cast::<[u32; 4]>(), count as usize) };
-    let named = |&[user, system, idle, nice]: &[u32; 4]| ProcessorTicks {
-        user,
-        nice,
-        system,
-        idle,
-    };
-    let ticks = loads.iter().map(named).collect();
+    let ticks = loads
+        .iter()
+        .map(|&[user, system, idle, nice]| ProcessorTicks {
+            user,
+            nice,
+            system,
+            idle,
+        })
+        .collect();
     // SAFETY: the mapping belongs to the caller, and nothing refers to it any more.
     unsafe {
         libc::vm_deallocate(
@@ -109,40 +112,40 @@ pub fn hardware_id() -> Option<String> {
         tv_sec: 1,
         tv_nsec: 0,
     };
-    // SAFETY: the call writes 16 bytes.
+    // SAFETY: the call writes 16 bytes, which is the size of `id`.
     let result = unsafe { libc::gethostuuid(id.as_mut_ptr(), &raw const wait) };
-    (result == 0).then(|| uuid::Uuid::from_bytes(id).to_string())
+    if result != 0 {
+        return None;
+    }
+    Some(uuid::Uuid::from_bytes(id).to_string())
 }
 
 pub fn file_system(path: &Path) -> Option<String> {
-    text(
-        &rustix::fs::statfs(path)
-            .ok()?
-            .f_fstypename
-            .map(i8::cast_unsigned),
-    )
+    let status = rustix::fs::statfs(path).ok()?;
+    string_until_nul(&status.f_fstypename.map(i8::cast_unsigned))
 }
 
 fn sysctl_text(name: &CStr) -> Option<String> {
     let mut value = [0_u8; 256];
     let place = value.as_mut_ptr().cast();
     let mut bytes = value.len();
-    // SAFETY: the call writes at most `bytes`, and sets nothing without a new value.
+    // SAFETY: the call writes at most `bytes` bytes to `value`. It changes no setting, because the
+    // pointer to a new value is null.
     let result =
         unsafe { libc::sysctlbyname(name.as_ptr(), place, &raw mut bytes, ptr::null_mut(), 0) };
-    text(&value).filter(|_| result == 0)
+    if result != 0 {
+        return None;
+    }
+    string_until_nul(&value)
 }
 
-fn text(bytes: &[u8]) -> Option<String> {
-    Some(
-        CStr::from_bytes_until_nul(bytes)
-            .ok()?
-            .to_string_lossy()
-            .into_owned(),
-    )
+fn string_until_nul(bytes: &[u8]) -> Option<String> {
+    let string = CStr::from_bytes_until_nul(bytes).ok()?;
+    Some(string.to_string_lossy().into_owned())
 }
 
-/// Each call for this port adds a reference to it, so there is only one call.
+/// The Mach port of the host. It is cached, because each call of `mach_host_self` adds a reference
+/// to the port.
 static HOST: LazyLock<libc::mach_port_t> = LazyLock::new(|| mach_host_self());
 
 // SAFETY: these are the declarations in mach/mach_init.h, which the crate libc has deprecated.

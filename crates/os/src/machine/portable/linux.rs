@@ -1,4 +1,5 @@
-//! What Linux reports without /proc. It stands in for `darwin.rs` in tests of the portable forms.
+//! What Linux reports without /proc. This file replaces `darwin.rs` when the portable
+//! implementation is tested on Linux.
 //!
 //! Source: the manual page sysinfo(2).
 
@@ -8,7 +9,7 @@ use rustix::system::sysinfo;
 
 use super::{MemoryUse, ProcessorTicks, Task};
 
-/// The page cache counts as active, because the call does not report it.
+/// Counts the page cache as active memory, because `sysinfo` does not report it separately.
 pub(super) fn memory_use() -> Option<MemoryUse> {
     let info = sysinfo();
     let bytes = |units| u64::try_from(u128::from(units) * u128::from(info.mem_unit)).ok();
@@ -25,7 +26,7 @@ pub(super) fn memory_use() -> Option<MemoryUse> {
     })
 }
 
-/// Each thread counts as a process.
+/// Returns the number of processes. `sysinfo` counts each thread as a process.
 pub fn process_count() -> u64 {
     sysinfo().procs.into()
 }

@@ -1,4 +1,5 @@
-//! Facts from the calls of POSIX, and from the kernel's own where POSIX has none.
+//! Information about the machine from POSIX calls, and from kernel-specific calls where POSIX has
+//! none.
 //!
 //! Source: the manual pages sysconf(3), fcntl(2) and clock_gettime(3) of macOS.
 
@@ -21,7 +22,7 @@ use crate::clock;
 struct MemoryUse {
     free: u64,
     active: u64,
-    /// The kernel takes this back when programs need more.
+    /// Memory that the kernel reclaims when programs need more.
     inactive: u64,
     wired: u64,
 }
@@ -49,15 +50,13 @@ pub(super) fn memory() -> io::Result<HostMemory> {
     Ok(memory_of(total, &usage))
 }
 
-fn memory_of(
-    total: u64,
-    &MemoryUse {
+fn memory_of(total: u64, usage: &MemoryUse) -> HostMemory {
+    let MemoryUse {
         free,
         active,
         inactive,
         wired,
-    }: &MemoryUse,
-) -> HostMemory {
+    } = *usage;
     let available = free.saturating_add(inactive).min(total);
     let used = total - available;
     HostMemory {
@@ -77,7 +76,7 @@ pub(super) fn memory_bytes() -> Option<u64> {
     sysconf(libc::_SC_PHYS_PAGES)?.checked_mul(sysconf(libc::_SC_PAGESIZE)?)
 }
 
-/// Only Linux has control groups.
+/// Always returns `None`, because only Linux has control groups.
 pub(super) fn group_bytes_max() -> Option<u64> {
     None
 }
@@ -86,7 +85,7 @@ pub(super) fn uptime_s() -> u64 {
     clock::since_boot().as_secs()
 }
 
-/// No portable call names the virtual machine.
+/// Returns empty strings, because no portable call identifies the virtualization system.
 pub(super) fn virtualization() -> (String, String) {
     Default::default()
 }
@@ -112,23 +111,22 @@ pub(super) fn ticks() -> BTreeMap<String, Ticks> {
 }
 
 fn ticks_of(processors: &[ProcessorTicks]) -> BTreeMap<String, Ticks> {
-    let named = processors.iter().enumerate().map(|(number, ticks)| {
+    let mut by_name = BTreeMap::new();
+    for (number, ticks) in processors.iter().enumerate() {
         let user = u64::from(ticks.user) + u64::from(ticks.nice);
         let system = u64::from(ticks.system);
         let idle = u64::from(ticks.idle);
         let all = user + system + idle;
-        (
-            format!("cpu{number}"),
-            Ticks {
-                user,
-                system,
-                idle,
-                iowait: None,
-                all,
-            },
-        )
-    });
-    named.collect()
+        let totals = Ticks {
+            user,
+            system,
+            idle,
+            iowait: None,
+            all,
+        };
+        by_name.insert(format!("cpu{number}"), totals);
+    }
+    by_name
 }
 
 pub(super) fn process() -> Option<Process> {
@@ -148,18 +146,17 @@ pub(super) fn process() -> Option<Process> {
     })
 }
 
-/// A new descriptor gets the lowest free number. So if there are too many slots to try, the count
-/// is that of the first ones, and unknown if they are used to their end.
+/// Counts the open file descriptors below `slots`, and probes at most `DESCRIPTORS_TRIED_MAX`.
+///
+/// A new descriptor gets the lowest free number, so the open ones cluster at the start. If the last
+/// probed descriptor is open and more slots follow, the count is unknown and the result is `None`.
 fn count_descriptors(slots: u64, is_open: impl Fn(c_int) -> bool) -> Option<usize> {
     let slots = c_int::try_from(slots).unwrap_or(c_int::MAX);
     if slots > DESCRIPTORS_TRIED_MAX && is_open(DESCRIPTORS_TRIED_MAX - 1) {
         return None;
     }
-    Some(
-        (0..slots.min(DESCRIPTORS_TRIED_MAX))
-            .filter(|number| is_open(*number))
-            .count(),
-    )
+    let probed = 0..slots.min(DESCRIPTORS_TRIED_MAX);
+    Some(probed.filter(|number| is_open(*number)).count())
 }
 
 #[expect(
@@ -167,7 +164,7 @@ fn count_descriptors(slots: u64, is_open: impl Fn(c_int) -> bool) -> Option<usiz
     reason = "rustix takes only descriptors that are known to be open"
 )]
 fn is_open(descriptor: c_int) -> bool {
-    // SAFETY: this command takes any number, and changes nothing.
+    // SAFETY: `F_GETFD` accepts any number as a descriptor, and changes nothing.
     unsafe { libc::fcntl(descriptor, libc::F_GETFD) != -1 }
 }
 
@@ -179,7 +176,7 @@ fn sysconf(name: c_int) -> Option<u64> {
         .filter(|value| *value > 0)
 }
 
-/// Each takes a system call, so these take a few milliseconds.
+/// Probing a descriptor takes one system call, so probing this many takes a few milliseconds.
 const DESCRIPTORS_TRIED_MAX: c_int = 16_384;
 
 #[cfg(test)]

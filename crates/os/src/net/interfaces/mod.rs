@@ -1,6 +1,6 @@
-//! The interfaces of the machine with their addresses, as the kernel lists them. Routes only tell
-//! which interface has the default one: an address needs no route, and two interfaces may share a
-//! network.
+//! The network interfaces of the machine and their addresses, as the kernel lists them. Routes are
+//! used only to find the interface with the default route. They cannot map addresses to interfaces,
+//! because an address may have no route, and two interfaces may share a network.
 
 #[cfg(any(test, not(linux_forms)))]
 mod route_probe;
@@ -34,30 +34,30 @@ pub struct InterfaceAddress {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interface {
     pub name: String,
-    /// The kernel's number.
+    /// The kernel's index for the interface.
     pub index: u32,
-    /// Empty if it has none.
+    /// The MAC address of the interface. Empty if it has none.
     pub hardware_address: String,
     pub flags: InterfaceFlags,
-    /// Whether the default route for IPv4 leads through it to a gateway.
+    /// True if the default IPv4 route leads through this interface to a gateway.
     pub has_default_route: bool,
-    /// Whether it has the default route of a machine without such a gateway: to a tunnel, or for
-    /// IPv6.
+    /// True if this interface has the default route that counts on a machine without an IPv4
+    /// gateway: a route into a tunnel, or the default route for IPv6.
     pub has_other_default_route: bool,
 }
 
 impl InterfaceAddress {
-    /// The bits of an address of this family.
+    /// Returns the number of bits in an address of this family: 32 for IPv4, and 128 for IPv6.
     pub fn prefix_bits_max(&self) -> u8 {
         if self.address.is_ipv4() { 32 } else { 128 }
     }
 
-    /// The bits that follow a prefix in an address of this family.
+    /// Returns a mask of the host bits, which follow a network prefix of length `prefix_bits`.
     pub fn host_mask(&self, prefix_bits: u8) -> u128 {
         !u128::MAX.unbounded_shl(self.prefix_bits_max().saturating_sub(prefix_bits).into())
     }
 
-    /// The address of this family that ends with these bits.
+    /// Converts a number to an address of this family. IPv4 uses only the lowest 32 bits.
     pub fn with_bits(&self, bits: u128) -> IpAddr {
         let all @ [.., a, b, c, d] = bits.to_be_bytes();
         if self.address.is_ipv4() {
@@ -67,7 +67,7 @@ impl InterfaceAddress {
         }
     }
 
-    /// As in `10.1.2.3/24`; without the prefix if it is the whole address.
+    /// Formats the address as in `10.1.2.3/24`. A prefix that covers the whole address is omitted.
     pub fn with_prefix(&self) -> String {
         if self.prefix_bits == self.prefix_bits_max() {
             self.address.to_string()
@@ -95,12 +95,12 @@ impl fmt::Display for InterfaceAddress {
 }
 
 impl Interface {
-    /// True if it has this flag.
+    /// Returns true if the interface has this flag.
     pub fn has(&self, flag: InterfaceFlags) -> bool {
         self.flags.contains(flag)
     }
 
-    /// The names of its flags, with bars between.
+    /// Returns the names of the interface's flags, separated by `|`.
     pub fn flags(&self) -> String {
         let names = [
             (InterfaceFlags::IFF_UP, "up"),
@@ -114,12 +114,13 @@ impl Interface {
     }
 }
 
-/// The addresses in the order of their interfaces; none if the system does not tell them.
+/// Lists the machine's addresses, ordered by interface index. The list is empty if the system does
+/// not report them.
 pub fn read() -> Vec<InterfaceAddress> {
     let mut interfaces: HashMap<String, Interface> = HashMap::new();
     let mut found = Vec::new();
     for entry in getifaddrs().into_iter().flatten() {
-        // An address may have a label, as in `eth0:1`.
+        // The interface name may be followed by a label, as in `eth0:1`.
         let name = entry.interface_name.split(':').next().unwrap_or_default();
         let interface = interfaces
             .entry(name.to_owned())
@@ -137,27 +138,26 @@ pub fn read() -> Vec<InterfaceAddress> {
             .as_ref()
             .and_then(SockaddrStorage::as_link_addr)
         {
-            let octets = link
-                .addr()
-                .filter(|octets| octets.iter().any(|octet| *octet != 0));
-            let octets = octets.iter().flatten().map(|octet| format!("{octet:02x}"));
-            interface.hardware_address = octets.collect::<Vec<String>>().join(":");
+            interface.hardware_address = format_hardware_address(link.addr());
         } else if let Some(address) = entry.address.as_ref().and_then(ip) {
             let mask = entry.netmask.as_ref().and_then(ip).map_or(0, to_bits);
             let prefix_bits = u8::try_from(mask.count_ones()).unwrap_or(u8::MAX);
             found.push((name.to_owned(), address, prefix_bits));
         }
     }
-    let complete = |(name, address, prefix_bits)| {
-        let interface = interfaces.get(&name)?.clone();
-        Some(InterfaceAddress {
-            interface,
-            address,
-            prefix_bits,
-        })
-    };
-    let mut addresses: Vec<InterfaceAddress> = found.into_iter().filter_map(complete).collect();
+
+    let mut addresses = Vec::new();
+    for (name, address, prefix_bits) in found {
+        if let Some(interface) = interfaces.get(&name) {
+            addresses.push(InterfaceAddress {
+                interface: interface.clone(),
+                address,
+                prefix_bits,
+            });
+        }
+    }
     addresses.sort_by_key(|address| address.interface.index);
+
     let DefaultRoutes { to_gateway, other } = default_routes(&addresses);
     for InterfaceAddress { interface, .. } in &mut addresses {
         interface.has_default_route = to_gateway.as_ref() == Some(&interface.name);
@@ -166,14 +166,24 @@ pub fn read() -> Vec<InterfaceAddress> {
     addresses
 }
 
-/// The names of the interfaces that have the two kinds of default route of [`Interface`].
+/// Formats a MAC address as in `02:00:5e:10:00:01`. A missing or all-zero address, such as that of
+/// the loopback interface, yields an empty string.
+fn format_hardware_address(octets: Option<[u8; 6]>) -> String {
+    match octets {
+        None | Some([0, 0, 0, 0, 0, 0]) => String::new(),
+        Some(octets) => octets.map(|octet| format!("{octet:02x}")).join(":"),
+    }
+}
+
+/// The names of the interfaces for which `has_default_route` and `has_other_default_route` of
+/// [`Interface`] are true.
 #[derive(Debug, PartialEq)]
 struct DefaultRoutes {
     to_gateway: Option<String>,
     other: Option<String>,
 }
 
-/// The kernel's number for the interface with this name.
+/// Returns the kernel's index for the interface with this name.
 pub fn index_of(name: &str) -> Option<u32> {
     if_nametoindex(name).ok()
 }
@@ -183,7 +193,7 @@ fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
     v4.or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))
 }
 
-/// An address as a number.
+/// Converts an address to a number. An IPv4 address takes the lowest 32 bits.
 pub fn to_bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(v4) => v4.to_bits().into(),

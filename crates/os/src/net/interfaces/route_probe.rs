@@ -1,10 +1,10 @@
-//! The default routes in the portable form: the system says which address it would use for a
-//! distant network. Connecting a UDP socket sends nothing.
+//! Finds the default routes portably, by asking the system which source address it would use for a
+//! distant network. It connects a UDP socket for that, which sends no packet.
 //! Source: RFC 5737 and RFC 3849, whose addresses belong to no network.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
-use super::{DefaultRoutes, InterfaceAddress, InterfaceFlags};
+use super::{DefaultRoutes, Interface, InterfaceAddress, InterfaceFlags};
 
 #[cfg_attr(
     linux_forms,
@@ -28,21 +28,23 @@ fn source_for(wildcard: IpAddr, distant: IpAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip())
 }
 
-/// A route counts as one to a gateway unless its interface is a tunnel.
+/// Finds the interfaces that own the source addresses. The IPv4 route is assumed to lead to a
+/// gateway, unless its interface is a tunnel.
 fn from_sources(addresses: &[InterfaceAddress], sources: Sources) -> DefaultRoutes {
-    let interface_of = |source: Option<IpAddr>| {
-        addresses
-            .iter()
-            .find(|entry| Some(entry.address) == source)
-            .map(|entry| &entry.interface)
-    };
-    let ipv4 = interface_of(sources.ipv4);
-    let ipv6 = interface_of(sources.ipv6);
+    let ipv4 = interface_with(addresses, sources.ipv4);
+    let ipv6 = interface_with(addresses, sources.ipv6);
     let to_gateway = ipv4.filter(|interface| !interface.has(InterfaceFlags::IFF_POINTOPOINT));
     DefaultRoutes {
         to_gateway: to_gateway.map(|interface| interface.name.clone()),
         other: ipv4.or(ipv6).map(|interface| interface.name.clone()),
     }
+}
+
+fn interface_with(addresses: &[InterfaceAddress], address: Option<IpAddr>) -> Option<&Interface> {
+    let entry = addresses
+        .iter()
+        .find(|entry| Some(entry.address) == address)?;
+    Some(&entry.interface)
 }
 
 const DISTANT_IPV4: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);

@@ -13,40 +13,48 @@ pub fn default_routes(_: &[InterfaceAddress]) -> DefaultRoutes {
     }
 }
 
-/// A route that refuses packets.
+/// The flag of a route that rejects packets.
 const REJECT: u32 = 0x200;
-/// A route to a gateway.
+/// The flag of a route that leads to a gateway.
 const GATEWAY: u32 = 0x2;
 
-/// The interface of the first default route with some flags, as `/proc/net/route` has it.
-fn default_ipv4(routes: &str, needed: u32) -> Option<String> {
-    let mut columns = routes
-        .lines()
-        .map(|line| line.split_whitespace().collect::<Vec<&str>>());
-    columns.find_map(|columns| match columns.as_slice() {
-        [name, "00000000", _, flags, _, _, _, "00000000", ..] => usable(name, flags, needed),
-        _ => None,
-    })
-}
-
-/// The same of `/proc/net/ipv6_route`.
-fn default_ipv6(routes: &str) -> Option<String> {
-    let mut columns = routes
-        .lines()
-        .map(|line| line.split_whitespace().collect::<Vec<&str>>());
-    columns.find_map(|columns| match columns.as_slice() {
-        [destination, "00", _, _, _, _, _, _, flags, name]
-            if destination.trim_start_matches('0').is_empty() =>
+/// Returns the interface of the first default route that has all of `required_flags`. `routes` is
+/// the content of `/proc/net/route`.
+fn default_ipv4(routes: &str, required_flags: u32) -> Option<String> {
+    for line in routes.lines() {
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        // The destination and the mask of a default route are both zero.
+        if let [name, "00000000", _, flags, _, _, _, "00000000", ..] = columns.as_slice()
+            && is_usable(flags, required_flags)
         {
-            usable(name, flags, 0)
+            return Some((*name).to_owned());
         }
-        _ => None,
-    })
+    }
+    None
 }
 
-fn usable(name: &str, flags: &str, needed: u32) -> Option<String> {
-    let flags = u32::from_str_radix(flags, 16).ok()?;
-    (flags & (REJECT | needed) == needed).then(|| name.to_owned())
+/// Returns the interface of the first default route for IPv6. `routes` is the content of
+/// `/proc/net/ipv6_route`.
+fn default_ipv6(routes: &str) -> Option<String> {
+    for line in routes.lines() {
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        // The destination and the prefix length of a default route are both zero.
+        if let [destination, "00", _, _, _, _, _, _, flags, name] = columns.as_slice()
+            && destination.trim_start_matches('0').is_empty()
+            && is_usable(flags, 0)
+        {
+            return Some((*name).to_owned());
+        }
+    }
+    None
+}
+
+/// Returns true if a route's hexadecimal `flags` include `required_flags`, and not `REJECT`.
+fn is_usable(flags: &str, required_flags: u32) -> bool {
+    let Ok(flags) = u32::from_str_radix(flags, 16) else {
+        return false;
+    };
+    flags & (REJECT | required_flags) == required_flags
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The form for Linux, which keeps all that is needed in `TCP_INFO`.
+//! Reads the state of a TCP connection on Linux, where `TCP_INFO` provides everything needed.
 //! Source: Linux manual page tcp(7).
 
 use std::os::fd::RawFd;
@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::PeerState;
 
+/// Needs no state of its own, because the kernel tracks the progress of the connection.
 #[derive(Clone)]
 pub struct Gauge;
 
@@ -18,7 +19,7 @@ impl Gauge {
     #[inline]
     pub fn count_written(&self, _bytes: usize) {}
 
-    /// All is zero if the system does not tell.
+    /// Reads the state of the connection. If the system call fails, all fields are zero or false.
     #[expect(
         unsafe_code,
         reason = "neither the standard library nor rustix reads TCP_INFO"

@@ -1,7 +1,7 @@
 //! The options of TCP sockets, and what the system knows of the other end of a connection.
 //!
-//! Linux tells when the peer last answered. The portable form knows only how many bytes wait, so
-//! it sees a pause, and leaves it to the system to end the connection to a dead peer.
+//! Linux reports when the peer last responded. The portable form knows only how many bytes are
+//! queued. It can detect that the peer pauses, but relies on the system to detect a dead peer.
 
 #[cfg(linux_forms)]
 mod info;
@@ -19,7 +19,7 @@ use self::info::Gauge;
 #[cfg(not(linux_forms))]
 use self::queue::Gauge;
 
-/// Inspects a socket without owning it. It is valid only while that socket is open.
+/// Inspects a TCP socket without owning it. An observer is valid only while its socket is open.
 #[derive(Clone)]
 pub struct Observer {
     fd: RawFd,
@@ -37,21 +37,21 @@ impl Observer {
         }
     }
 
-    /// To be called after each write to the socket.
+    /// Records that bytes were written. Call this after each write to the socket.
     #[inline]
     pub fn count_written(&self, bytes: usize) {
         self.gauge.count_written(bytes);
     }
 
-    /// Asks the system.
+    /// Asks the system for the current state of the connection.
     #[inline]
     pub fn peer(&self) -> PeerState {
         self.gauge.peer(self.fd)
     }
 
-    /// Makes the peer see an error instead of the usual end.
+    /// Makes closing the socket send a reset, so that the peer sees an error and not a clean end.
     pub fn reset_on_close(&self) {
-        // Systems differ in the unit of this time, but not in what zero means.
+        // Systems differ in the unit of the linger time, but zero means a reset on all of them.
         let _ = SockRef::from(&self.socket()).set_linger(Some(Duration::ZERO));
     }
 
@@ -68,11 +68,12 @@ impl Observer {
 /// What the system knows of a connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PeerState {
+    /// The time since the peer last sent data or an acknowledgement.
     since_heard: Duration,
-    /// For how long the peer has taken no data.
+    /// The time since data was last sent to the peer.
     pub since_sent: Duration,
     has_unacknowledged: bool,
-    /// True if data waits for the peer, or for the network.
+    /// True if data is queued, because the peer or the network cannot take it yet.
     pub has_unsent: bool,
     /// True if the connection is over, as after a reset.
     pub is_closed: bool,
@@ -80,28 +81,43 @@ pub struct PeerState {
 }
 
 impl PeerState {
-    /// For how long the peer has taken nothing. None if its system has all that was written.
+    /// Returns how long the peer has not accepted any data. Returns `None` if no written data is
+    /// still waiting to reach the peer's system.
     pub fn pause(&self) -> Option<Duration> {
-        (self.has_unsent || self.has_unacknowledged && !self.is_closed).then_some(self.since_sent)
+        let awaits_acknowledgement = self.has_unacknowledged && !self.is_closed;
+        if self.has_unsent || awaits_acknowledgement {
+            Some(self.since_sent)
+        } else {
+            None
+        }
     }
 
-    /// Probes and repeated data become rare, so the silence counts only if they are unanswered.
+    /// Returns true if the peer has been silent for `time`, and has ignored data or probes.
+    ///
+    /// Silence alone proves nothing, because the system sends probes and retransmissions less and
+    /// less often. A live peer may simply have had nothing to answer.
     pub fn is_dead(&self, time: Duration) -> bool {
+        if self.since_heard < time {
+            return false;
+        }
+        // The peer ignores data if some was sent after its last sign of life, and long enough ago
+        // for an answer to have arrived.
         let ignores_data = self.has_unacknowledged
             && (ROUND_TRIP_MAX..self.since_heard).contains(&self.since_sent);
-        self.since_heard >= time && (ignores_data || self.unanswered_probes > 1)
+        ignores_data || self.unanswered_probes > 1
     }
 
-    /// True if the peer has all data, and none was sent for `quiet_time`.
+    /// Returns true if the peer has acknowledged all data, and none was sent for `quiet_time`.
     pub fn has_all(&self, quiet_time: Duration) -> bool {
         !self.has_unacknowledged && !self.has_unsent && self.since_sent >= quiet_time
     }
 }
 
-/// How the system watches a silent connection. Times are rounded up to seconds.
+/// The TCP keepalive settings, with which the system probes an idle connection. Times are rounded
+/// up to whole seconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Keepalive {
-    /// The silence before the first probe.
+    /// How long the connection must be idle before the first probe.
     pub idle: Duration,
     /// The time between probes.
     pub interval: Duration,
@@ -110,7 +126,7 @@ pub struct Keepalive {
 }
 
 impl Keepalive {
-    /// Turns it on for a socket.
+    /// Enables keepalive probes on a socket.
     ///
     /// # Errors
     /// If a value is out of range. On macOS also if the peer has reset the connection.
@@ -123,16 +139,14 @@ impl Keepalive {
     }
 }
 
-/// Rounds up. socket2 would round down, and the system refuses zero.
+/// Rounds a time up to whole seconds. socket2 would round down, and the system refuses zero.
 fn whole_seconds(time: Duration) -> Duration {
-    Duration::from_secs(
-        time.as_secs()
-            .saturating_add(u64::from(time.subsec_nanos() > 0)),
-    )
+    let partial_second = u64::from(time.subsec_nanos() > 0);
+    Duration::from_secs(time.as_secs().saturating_add(partial_second))
 }
 
-/// Listens on a bound socket, with more room for waiting connections than the standard library asks
-/// for. The socket may be listening already.
+/// Listens on a bound socket, with a longer backlog of waiting connections than the standard
+/// library asks for. The socket may already be listening.
 ///
 /// # Errors
 /// If the socket cannot listen.
@@ -140,12 +154,12 @@ pub fn lengthen_backlog(socket: &impl AsFd) -> io::Result<()> {
     SockRef::from(socket).listen(BACKLOG)
 }
 
-/// True if `accept` has failed only because that client has left, so the next call may follow at
-/// once.
+/// Returns true if `accept` failed only because the waiting client has disconnected. The caller
+/// can then accept again at once.
 ///
 /// If a client resets its connection while it waits, macOS may return an empty address. Rust
-/// reports that as `InvalidInput` without an error number. With a number it is `EINVAL`: the socket
-/// does not listen, and that lasts.
+/// reports that as `InvalidInput` without an error number. `InvalidInput` with an error number is
+/// `EINVAL`, which is permanent: the socket is not listening.
 ///
 /// Source: XNU's `uipc_syscalls.c` and `tcp_usrreq.c`.
 pub fn is_client_gone(error: &io::Error) -> bool {
@@ -156,8 +170,9 @@ pub fn is_client_gone(error: &io::Error) -> bool {
     }
 }
 
-/// The connections that wait to be accepted. The system may allow fewer.
+/// The maximum number of connections that can wait to be accepted. The system may allow fewer.
 const BACKLOG: i32 = 4096;
+/// The longest time that a live peer is expected to take to acknowledge data.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
-//! The portable form. What was written and is no longer in the send queue has reached the peer,
-//! so the peer pauses while that number stands still.
+//! Estimates the state of a TCP connection portably, from the length of its send queue. Bytes that
+//! were written and are no longer queued have reached the peer. The peer is pausing as long as the
+//! number of those bytes does not grow.
 //!
-//! Invariant: a pause is never reported as longer than it is. It counts from the look that last
-//! saw progress. Data that is on its way counts as unsent.
+//! Invariant: a pause is never reported as longer than it is, because it is measured from the last
+//! observation that saw progress. Data that is in flight counts as unsent.
 
 use std::os::fd::RawFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,7 +26,7 @@ impl Gauge {
 
     pub fn peer(&self, fd: RawFd) -> PeerState {
         self.progress()
-            .look(system::queued_bytes(fd), Instant::now())
+            .observe(system::queued_bytes(fd), Instant::now())
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
@@ -34,8 +35,9 @@ impl Gauge {
 }
 
 struct Progress {
-    /// What the queue holds if the peer has taken nothing since the last look.
+    /// The length that the send queue has if the peer took nothing since the last observation.
     expected_bytes: usize,
+    /// When the peer was last seen to make progress.
     advanced_at: Instant,
 }
 
@@ -48,18 +50,19 @@ impl Progress {
     }
 
     fn count_written(&mut self, bytes: usize, now: Instant) {
-        // The time in which there was nothing to take is not a pause.
+        // The time during which the queue was empty does not count as a pause of the peer.
         if self.expected_bytes == 0 {
             self.advanced_at = now;
         }
         self.expected_bytes = self.expected_bytes.saturating_add(bytes);
     }
 
-    /// `queued_bytes` is none if the connection is over.
-    fn look(&mut self, queued_bytes: Option<usize>, now: Instant) -> PeerState {
+    /// Compares the send queue with its expected length, and returns the peer's state.
+    /// `queued_bytes` is `None` if the connection is closed.
+    fn observe(&mut self, queued_bytes: Option<usize>, now: Instant) -> PeerState {
         let is_closed = queued_bytes.is_none();
         let queued_bytes = queued_bytes.unwrap_or(0);
-        // The queue may also be longer: Linux counts the end of the stream as a byte.
+        // The queue can also be longer than expected, because Linux counts the FIN as one byte.
         if queued_bytes != self.expected_bytes {
             *self = Progress {
                 expected_bytes: queued_bytes,
@@ -87,7 +90,7 @@ mod system {
 
     use super::{Duration, RawFd};
 
-    /// The bytes that the peer has not acknowledged; none if the connection is over.
+    /// Returns the number of unacknowledged bytes, or `None` if the connection is closed.
     pub fn queued_bytes(fd: RawFd) -> Option<usize> {
         let mut length = socklen_t::try_from(size_of::<tcp_connection_info>()).ok()?;
         // SAFETY: the struct has only numbers, and the system writes at most `length` bytes of it.
@@ -97,13 +100,14 @@ mod system {
             libc::getsockopt(fd, IPPROTO_TCP, TCP_CONNECTION_INFO, place, &raw mut length);
             info
         };
-        let is_open = !matches!(info.tcpi_state, TCPS_CLOSED | TCPS_TIME_WAIT);
-        usize::try_from(info.tcpi_snd_sbbytes)
-            .ok()
-            .filter(|_| is_open)
+        if matches!(info.tcpi_state, TCPS_CLOSED | TCPS_TIME_WAIT) {
+            return None;
+        }
+        usize::try_from(info.tcpi_snd_sbbytes).ok()
     }
 
-    /// Ends the connection if repeated data gets no answer. A closed window does not count.
+    /// Makes the system drop the connection if retransmissions get no answer for `time`. A peer
+    /// that only keeps its receive window closed is not affected.
     pub fn limit_retransmissions(fd: RawFd, time: Duration) {
         let seconds = c_int::from(u16::try_from(time.as_secs()).unwrap_or(u16::MAX).max(1));
         let place = (&raw const seconds).cast();
@@ -123,7 +127,7 @@ mod system {
 
     use super::{Duration, RawFd};
 
-    /// The bytes that the peer has not acknowledged; none if the connection is over.
+    /// Returns the number of unacknowledged bytes, or `None` if the connection is closed.
     #[expect(
         unsafe_code,
         reason = "neither the standard library nor rustix has this request"
@@ -140,7 +144,8 @@ mod system {
         usize::try_from(bytes).ok()
     }
 
-    /// The system's own limit stays: `TCP_USER_TIMEOUT` would also end a pause.
+    /// Does nothing, so the system's default limit applies. `TCP_USER_TIMEOUT` is unsuitable,
+    /// because it would also drop a live peer that has only paused reading.
     pub fn limit_retransmissions(_: RawFd, _: Duration) {}
 }
 
@@ -159,7 +164,7 @@ mod tests {
         let at = |seconds| start + Duration::from_secs(seconds);
         let pause = |progress: &mut Progress, queued_bytes, seconds| {
             progress
-                .look(queued_bytes, at(seconds))
+                .observe(queued_bytes, at(seconds))
                 .pause()
                 .map(|pause| pause.as_secs())
         };

@@ -1,4 +1,4 @@
-//! The form for Linux: one system call takes or sends many packets.
+//! The Linux implementation, in which one system call receives or sends many UDP packets.
 //! Source: Linux manual pages recvmmsg(2) and sendmmsg(2).
 
 use std::io::{self, IoSlice, IoSliceMut};
@@ -11,20 +11,20 @@ use nix::sys::socket::{
     sendmmsg,
 };
 
-use super::{Path, Source, send_one, standard};
+use super::{Path, Source, send_one, to_socket_addr};
 
-/// Returns the length and the path of the packet in each buffer that was filled. It leaves a
-/// buffer unused only if the socket is empty.
+/// Receives at most one packet into each buffer, and returns the length and the path of each. A
+/// buffer stays unused only if no more packets are waiting.
 pub fn receive<const BYTES: usize>(
     socket: RawFd,
-    is_for_all: bool,
+    is_wildcard: bool,
     buffers: &mut [[u8; BYTES]],
 ) -> io::Result<Vec<Option<(usize, Path)>>> {
-    let control = is_for_all.then(|| cmsg_space!(in6_pktinfo));
+    let control = is_wildcard.then(|| cmsg_space!(in6_pktinfo));
     let mut headers = MultiHeaders::preallocate(buffers.len(), control);
     let mut parts: Vec<_> = buffers
         .iter_mut()
-        .map(|one| [IoSliceMut::new(one)])
+        .map(|buffer| [IoSliceMut::new(buffer)])
         .collect();
     let flags = MsgFlags::MSG_DONTWAIT;
     let packets = recvmmsg(socket, &mut headers, &mut parts, flags, None)?.map(|packet| {
@@ -33,13 +33,8 @@ pub fn receive<const BYTES: usize>(
             ControlMessageOwned::Ipv6PacketInfo(info) => Source::V6(info).for_answers(),
             _ => None,
         });
-        Some((
-            packet.bytes,
-            Path {
-                client: standard(&packet.address?)?,
-                source,
-            },
-        ))
+        let client = to_socket_addr(&packet.address?)?;
+        Some((packet.bytes, Path { client, source }))
     });
     Ok(packets.collect())
 }
@@ -49,7 +44,7 @@ pub fn receive<const BYTES: usize>(
 pub fn send(socket: RawFd, answers: &[(Vec<u8>, Path)]) -> io::Result<usize> {
     let source = match answers {
         [] => return Ok(0),
-        // A batch needs several allocations.
+        // A single answer is sent directly, because a batch needs several allocations.
         [(bytes, path)] => return send_one(socket, bytes, path).map(|()| 1),
         [(_, path), ..] => &path.source,
     };
@@ -74,13 +69,13 @@ pub fn send(socket: RawFd, answers: &[(Vec<u8>, Path)]) -> io::Result<usize> {
         .map(|(_, path)| Some(path.client.into()))
         .collect();
     let flags = MsgFlags::MSG_DONTWAIT;
-    Ok(sendmmsg(
+    let sent = sendmmsg(
         socket,
         &mut headers,
         &parts,
         &clients,
         control.as_slice(),
         flags,
-    )?
-    .count())
+    )?;
+    Ok(sent.count())
 }

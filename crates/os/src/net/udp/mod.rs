@@ -1,8 +1,8 @@
-//! The UDP socket of DNS, and which address of a name gets datagrams.
+//! The UDP socket of the DNS server, and the choice of addresses to send datagrams to.
 //!
-//! Each answer leaves from the address that was asked: clients drop answers from another one. The
-//! system chooses that address if the socket is bound to all of a machine with several. On Linux,
-//! one system call takes or sends many packets.
+//! Each answer is sent from the address that the question was sent to, because clients drop answers
+//! from any other. On a socket that is bound to all addresses, the system might choose a different
+//! one, so the source is set explicitly. On Linux, one system call receives or sends many packets.
 //! Source: Linux manual pages ip(7) and ipv6(7), `IP_PKTINFO` and `IPV6_PKTINFO`.
 
 #[cfg(linux_forms)]
@@ -26,21 +26,22 @@ use self::batched as form;
 #[cfg(not(linux_forms))]
 use self::single as form;
 
-/// A UDP socket that answers questions.
+/// A UDP socket that sends each answer from the address at which its question arrived.
 pub struct AnsweringSocket {
     socket: UdpSocket,
     /// True if the socket is bound to all addresses.
-    is_for_all: bool,
+    is_wildcard: bool,
 }
 
 /// Where an answer goes to, and which address it comes from.
 #[derive(Clone, Copy, Debug)]
 pub struct Path {
-    /// Who has asked.
+    /// The client that sent the question.
     pub client: SocketAddr,
     source: Option<Source>,
 }
 
+/// The local address to send an answer from, as the system's control messages express it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Source {
     V4(in_pktinfo),
@@ -48,7 +49,7 @@ enum Source {
 }
 
 impl AnsweringSocket {
-    /// Needs the context of a tokio runtime.
+    /// Wraps a bound socket. This must be called within a tokio runtime.
     ///
     /// # Errors
     /// If the system refuses an option of the socket.
@@ -58,16 +59,20 @@ impl AnsweringSocket {
         let socket = UdpSocket::from_std(socket)?;
         #[cfg(not(linux_forms))]
         single::allow_large_packets(&socket)?;
-        let is_for_all = address.ip().is_unspecified();
-        match address {
-            _ if !is_for_all => {}
-            SocketAddr::V4(_) => setsockopt(&socket, Ipv4PacketInfo, &true)?,
-            SocketAddr::V6(_) => setsockopt(&socket, Ipv6RecvPacketInfo, &true)?,
+        let is_wildcard = address.ip().is_unspecified();
+        if is_wildcard {
+            match address {
+                SocketAddr::V4(_) => setsockopt(&socket, Ipv4PacketInfo, &true)?,
+                SocketAddr::V6(_) => setsockopt(&socket, Ipv6RecvPacketInfo, &true)?,
+            }
         }
-        Ok(AnsweringSocket { socket, is_for_all })
+        Ok(AnsweringSocket {
+            socket,
+            is_wildcard,
+        })
     }
 
-    /// Waits for packets, and takes one for each buffer at most.
+    /// Waits for packets, and receives at most one into each buffer.
     ///
     /// # Errors
     /// If the operating system fails to receive from the socket.
@@ -75,7 +80,7 @@ impl AnsweringSocket {
         &self,
         buffers: &'a mut [[u8; BYTES]],
     ) -> io::Result<impl Iterator<Item = (&'a [u8], Path)>> {
-        // Neither `readable` nor `try_io` gives way to other tasks while packets keep arriving.
+        // Neither `readable` nor `try_io` yields to other tasks while packets keep arriving.
         consume_budget().await;
         let packets = loop {
             self.socket.readable().await?;
@@ -89,9 +94,9 @@ impl AnsweringSocket {
         }))
     }
 
-    /// Takes the packets that are waiting. A batch that leaves a buffer unused has emptied the
-    /// socket, so it clears tokio's readiness without the system call that would confirm this.
-    /// tokio keeps the readiness if it has seen another packet arrive in the meantime.
+    /// Receives the packets that are waiting. If a buffer stays unused, the socket must be empty,
+    /// so tokio's readiness is cleared without another system call to confirm that. tokio keeps
+    /// the readiness if it has seen another packet arrive in the meantime.
     fn try_receive<const BYTES: usize>(
         &self,
         buffers: &mut [[u8; BYTES]],
@@ -99,7 +104,7 @@ impl AnsweringSocket {
         let mut received = Err(io::Error::from(ErrorKind::WouldBlock));
         // The result of the closure only tells tokio whether the socket is still readable.
         let _ = self.socket.try_io(Interest::READABLE, || {
-            received = form::receive(self.socket.as_raw_fd(), self.is_for_all, buffers);
+            received = form::receive(self.socket.as_raw_fd(), self.is_wildcard, buffers);
             let is_drained = match &received {
                 Ok(packets) => packets.len() < buffers.len(),
                 Err(error) => error.kind() == ErrorKind::WouldBlock,
@@ -113,23 +118,30 @@ impl AnsweringSocket {
         received
     }
 
-    /// Sends answers along the paths of their questions. One that the system refuses is lost, as
-    /// any packet may be.
+    /// Sends each answer along the path of its question. An answer that the system refuses to send
+    /// is dropped, since any UDP packet may be lost.
     pub async fn send(&self, answers: &[(Vec<u8>, Path)]) {
         for mut rest in answers.chunk_by(|(_, one), (_, next)| one.source == next.source) {
             while !rest.is_empty() {
                 let send = || form::send(self.socket.as_raw_fd(), rest);
-                let sent = self.socket.async_io(Interest::WRITABLE, send);
-                rest = rest.get(sent.await.unwrap_or(1)..).unwrap_or_default();
+                // After an error, skip the one answer that failed.
+                let done = self
+                    .socket
+                    .async_io(Interest::WRITABLE, send)
+                    .await
+                    .unwrap_or(1);
+                rest = rest.get(done..).unwrap_or_default();
             }
         }
     }
 }
 
 impl Source {
-    /// What the system needs to send from the address; none if that is the address of a group. The
-    /// system chooses the interface by its routes, as for other packets. Only an address that is
-    /// valid on one link needs its interface.
+    /// Converts the destination of a question to the source of its answer. Returns `None` for an
+    /// IPv6 multicast address, which cannot be a source.
+    ///
+    /// The interface index is cleared, so that the system routes the answer like any other packet.
+    /// Only a link-local address keeps its interface.
     #[inline]
     fn for_answers(self) -> Option<Source> {
         match self {
@@ -143,13 +155,15 @@ impl Source {
             }
             Source::V6(info) => {
                 let address = Ipv6Addr::from(info.ipi6_addr.s6_addr);
-                let is_of_link = address.is_unicast_link_local();
-                let ipi6_ifindex = if is_of_link { info.ipi6_ifindex } else { 0 };
-                let source = Source::V6(in6_pktinfo {
+                if address.is_multicast() {
+                    return None;
+                }
+                let is_link_local = address.is_unicast_link_local();
+                let ipi6_ifindex = if is_link_local { info.ipi6_ifindex } else { 0 };
+                Some(Source::V6(in6_pktinfo {
                     ipi6_ifindex,
                     ..info
-                });
-                (!address.is_multicast()).then_some(source)
+                }))
             }
         }
     }
@@ -173,30 +187,28 @@ fn send_one(socket: RawFd, bytes: &[u8], path: &Path) -> io::Result<()> {
 }
 
 #[inline]
-fn standard(address: &SockaddrStorage) -> Option<SocketAddr> {
-    let v4 = address
-        .as_sockaddr_in()
-        .map(|address| SocketAddr::from(*address));
-    v4.or_else(|| {
-        address
-            .as_sockaddr_in6()
-            .map(|address| SocketAddr::from(*address))
-    })
+fn to_socket_addr(address: &SockaddrStorage) -> Option<SocketAddr> {
+    if let Some(v4) = address.as_sockaddr_in() {
+        return Some(SocketAddr::from(*v4));
+    }
+    address.as_sockaddr_in6().map(|v6| SocketAddr::from(*v6))
 }
 
-/// The addresses of a name to send datagrams to, each only if the one before has failed.
+/// Selects the addresses to send datagrams to from those that a name resolved to. The caller should
+/// try each one only if the previous one has failed.
 ///
-/// That is the resolver's first choice. But macOS lists `::1` first for `localhost`, and many
-/// programs listen only for IPv4. A refusal on this machine comes at once, so both can be tried.
+/// Usually, only the resolver's first choice is returned. But macOS lists `::1` first for
+/// `localhost`, and many programs listen only on IPv4. A local refusal arrives at once, so in that
+/// case the first IPv4 address follows as a fallback.
 pub fn targets(found: &[SocketAddr]) -> Vec<SocketAddr> {
     let Some(first) = found.first() else {
         return Vec::new();
     };
     let is_local_ipv6 = first.is_ipv6() && first.ip().is_loopback();
-    let ipv4 = found
-        .iter()
-        .find(|address| is_local_ipv6 && address.is_ipv4());
-    [first].into_iter().chain(ipv4).copied().collect()
+    if is_local_ipv6 && let Some(ipv4) = found.iter().find(|address| address.is_ipv4()) {
+        return vec![*first, *ipv4];
+    }
+    vec![*first]
 }
 
 #[cfg(test)]

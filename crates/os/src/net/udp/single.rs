@@ -1,7 +1,7 @@
-//! The portable form: one system call for each packet.
+//! The portable implementation, which makes one system call for each UDP packet.
 //!
-//! macOS reports the address that was asked only in `ipi_addr`. For an IPv4 client of a socket for
-//! both families, it reports `IPV6_PKTINFO`, but the answer needs `IP_PKTINFO`. Linux accepts both.
+//! macOS reports the destination of a packet only in `ipi_addr`. For an IPv4 client of a dual-stack
+//! socket, it reports `IPV6_PKTINFO`, but the answer needs `IP_PKTINFO`. Linux accepts both.
 //! Source: XNU's `ip_input.c`, `ip6_input.c`, `udp_usrreq.c` and `udp6_usrreq.c`.
 
 use std::io::{self, ErrorKind, IoSliceMut};
@@ -13,9 +13,10 @@ use nix::cmsg_space;
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg};
 use socket2::SockRef;
 
-use super::{Path, Source, send_one, standard};
+use super::{Path, Source, send_one, to_socket_addr};
 
-/// macOS refuses a packet that is larger than the send buffer, which starts at 9,216 bytes.
+/// Enlarges the send buffer to fit any UDP packet. macOS refuses a packet that is larger than this
+/// buffer, which has 9,216 bytes by default.
 pub fn allow_large_packets(socket: &impl AsFd) -> io::Result<()> {
     let socket = SockRef::from(socket);
     if socket.send_buffer_size()? < PACKET_BYTES_MAX {
@@ -24,14 +25,14 @@ pub fn allow_large_packets(socket: &impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the length and the path of the packet in each buffer that was filled. It leaves a
-/// buffer unused only if the socket is empty.
+/// Receives at most one packet into each buffer, and returns the length and the path of each. A
+/// buffer stays unused only if no more packets are waiting.
 pub fn receive<const BYTES: usize>(
     socket: RawFd,
-    is_for_all: bool,
+    is_wildcard: bool,
     buffers: &mut [[u8; BYTES]],
 ) -> io::Result<Vec<Option<(usize, Path)>>> {
-    fill(buffers, |buffer| receive_one(socket, is_for_all, buffer))
+    fill(buffers, |buffer| receive_one(socket, is_wildcard, buffer))
 }
 
 fn fill<const BYTES: usize>(
@@ -44,7 +45,8 @@ fn fill<const BYTES: usize>(
             Ok(packet) => packets.push(packet),
             Err(error) if packets.is_empty() => return Err(error),
             Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-            // More packets may be waiting. If the error lasts, the next call reports it.
+            // More packets may be waiting behind this error, so continue. If the error persists,
+            // the next call reports it.
             Err(_) => packets.push(None),
         }
     }
@@ -53,10 +55,10 @@ fn fill<const BYTES: usize>(
 
 fn receive_one(
     socket: RawFd,
-    is_for_all: bool,
+    is_wildcard: bool,
     buffer: &mut [u8],
 ) -> io::Result<Option<(usize, Path)>> {
-    let mut control = is_for_all.then(|| cmsg_space!(in6_pktinfo));
+    let mut control = is_wildcard.then(|| cmsg_space!(in6_pktinfo));
     let mut parts = [IoSliceMut::new(buffer)];
     let flags = MsgFlags::MSG_DONTWAIT;
     let packet = recvmsg::<SockaddrStorage>(socket, &mut parts, control.as_deref_mut(), flags)?;
@@ -74,23 +76,25 @@ fn receive_one(
             }
             _ => None,
         });
-    let client = packet.address.as_ref().and_then(standard);
+    let client = packet.address.as_ref().and_then(to_socket_addr);
     Ok(client.map(|client| (packet.bytes, Path { client, source })))
 }
 
-/// None for the address of a group.
-fn ipv4_source(asked: Ipv4Addr) -> Option<Source> {
+/// Returns the source for the answer to a packet that was sent to `destination`. Returns `None` for
+/// a multicast or broadcast address, which cannot be a source.
+fn ipv4_source(destination: Ipv4Addr) -> Option<Source> {
+    if destination.is_multicast() || destination.is_broadcast() {
+        return None;
+    }
     let address = in_addr {
-        s_addr: u32::from_ne_bytes(asked.octets()),
+        s_addr: u32::from_ne_bytes(destination.octets()),
     };
     let info = in_pktinfo {
         ipi_ifindex: 0,
         ipi_spec_dst: address,
         ipi_addr: address,
     };
-    Source::V4(info)
-        .for_answers()
-        .filter(|_| !asked.is_multicast() && !asked.is_broadcast())
+    Source::V4(info).for_answers()
 }
 
 /// Sends the first answer. Returns how many were sent.

@@ -1,4 +1,4 @@
-//! Stacks from a timer's signal, and threads from /proc.
+//! Profiling on Linux. Stacks are sampled on a timer's signal, and threads are read from /proc.
 //!
 //! Source: the manual page proc(5).
 
@@ -13,23 +13,25 @@ use std::{fs, io};
 pub use self::sampler::Sampler;
 use super::Name;
 
-/// A stack for each thread: the function of the kernel in which it waits, and then its name.
+/// Returns one sample for each thread. Its stack has two frames: the kernel function in which the
+/// thread waits, and the name of the thread.
 ///
 /// # Errors
 /// If the threads cannot be listed.
 pub fn waiting_places() -> io::Result<Vec<(Vec<Name>, u64)>> {
-    let sample = |(name, waits_in): (String, String)| {
+    let mut samples = Vec::new();
+    for (name, waits_in) in each_thread("wchan")? {
         let place = if matches!(waits_in.as_str(), "" | "0") {
             "running"
         } else {
             &waits_in
         };
-        (vec![place.into(), format!("thread {name}").into()], 1)
-    };
-    Ok(each_thread("wchan")?.into_iter().map(sample).collect())
+        samples.push((vec![place.into(), format!("thread {name}").into()], 1));
+    }
+    Ok(samples)
 }
 
-/// How long the threads of each name have run.
+/// Returns how long the threads have run, in nanoseconds, summed by thread name.
 ///
 /// # Errors
 /// If the threads cannot be listed.
@@ -45,18 +47,20 @@ pub fn running_ns() -> io::Result<BTreeMap<String, u64>> {
     Ok(times)
 }
 
-/// The name of each thread, and the content of one of its files.
+/// Returns the name of each thread, together with the content of `file` in its /proc directory.
 fn each_thread(file: &str) -> io::Result<Vec<(String, String)>> {
-    let read = |thread: &Path, file| {
-        crate::files::read_lossy(thread.join(file))
-            .unwrap_or_default()
-            .trim()
-            .to_owned()
-    };
-    let threads = fs::read_dir("/proc/self/task")?
-        .flatten()
-        .map(|entry| entry.path());
-    Ok(threads
-        .map(|thread| (read(&thread, "comm"), read(&thread, file)))
-        .collect())
+    let mut threads = Vec::new();
+    for entry in fs::read_dir("/proc/self/task")?.flatten() {
+        let directory = entry.path();
+        let name = read_thread_file(&directory, "comm");
+        let content = read_thread_file(&directory, file);
+        threads.push((name, content));
+    }
+    Ok(threads)
+}
+
+/// Returns an empty string if the file cannot be read, for example because the thread has exited.
+fn read_thread_file(directory: &Path, file: &str) -> String {
+    let content = crate::files::read_lossy(directory.join(file)).unwrap_or_default();
+    content.trim().to_owned()
 }

@@ -19,12 +19,14 @@ use crate::profile::Name;
 
 /// The processor time between two samples.
 const PERIOD_US: u32 = 10_000;
-/// How many samples can wait to be counted.
+/// The number of samples that are buffered between calls of `Sampler::count`. Further ones are
+/// lost.
 const WAITING_MAX: usize = 1024;
-/// The most different stacks, which need 16 MiB. Further ones count without a name.
+/// The maximum number of distinct stacks, which take 16 MiB. Samples of further stacks are counted
+/// under an empty stack.
 const STACKS_MAX: usize = 32_768;
 
-/// The samples that are not counted yet; none while no profile is made.
+/// The samples that have not been counted yet. `None` while no profile is running.
 static SAMPLES: Mutex<Option<Vec<Stack>>> = Mutex::new(None);
 
 /// Samples the stacks of this process while it exists.
@@ -34,8 +36,10 @@ pub struct Sampler {
 }
 
 impl Sampler {
+    /// Starts to sample stacks.
+    ///
     /// # Errors
-    /// If another profile is being made.
+    /// Fails if another profile is already running.
     pub fn start() -> io::Result<Sampler> {
         Ok(Sampler {
             sampling: Sampling::start()?,
@@ -43,19 +47,18 @@ impl Sampler {
         })
     }
 
-    /// Makes room for further samples. To be called several times a second.
+    /// Counts the buffered samples, which frees the buffer. Call this several times a second.
     pub fn count(&mut self) {
         let mut samples = SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
         for stack in samples.iter_mut().flat_map(|samples| samples.drain(..)) {
-            let has_room = self.counts.len() < STACKS_MAX || self.counts.contains_key(&stack);
-            *self
-                .counts
-                .entry(if has_room { stack } else { [0; DEPTH_MAX] })
-                .or_default() += 1;
+            let can_store = self.counts.len() < STACKS_MAX || self.counts.contains_key(&stack);
+            let key = if can_store { stack } else { [0; DEPTH_MAX] };
+            *self.counts.entry(key).or_default() += 1;
         }
     }
 
-    /// Each stack, the innermost function first, with its nanoseconds. This reads the program.
+    /// Stops sampling, and returns each stack with its processor time in nanoseconds. The innermost
+    /// function comes first. To find the function names, this reads the program's file.
     pub fn finish(self) -> Vec<(Vec<Name>, u64)> {
         drop(self.sampling);
         with_names(self.counts)
@@ -71,17 +74,20 @@ fn with_names(counts: BTreeMap<Stack, u64>) -> Vec<(Vec<Name>, u64)> {
             .iter()
             .map_while(|address| known.get(address).cloned());
         let mut names: Vec<Name> = names.collect();
-        // The handler, and the call of the system that returns from it.
+        // Remove the innermost frames, up to the signal handler and the system's trampoline that
+        // returns from it.
         let handler = names
             .iter()
             .rposition(|name| name.ends_with("sampler::take_sample"));
-        names.drain(..handler.map_or(0, |at| names.len().min(at + 2)));
+        if let Some(handler) = handler {
+            names.drain(..names.len().min(handler + 2));
+        }
         (names, count * u64::from(PERIOD_US) * 1000)
     });
     samples.collect()
 }
 
-/// The timer runs while this exists.
+/// A guard that keeps the sampling timer running until it is dropped.
 struct Sampling;
 
 impl Sampling {
@@ -91,20 +97,21 @@ impl Sampling {
             samples => *samples = Some(Vec::with_capacity(WAITING_MAX)),
         }
         let sampling = Sampling;
-        // The first walk of a stack may allocate.
+        // The first walk of a stack may allocate, so it must not happen in the signal handler.
         stack::current();
         let handler = SigHandler::Handler(take_sample);
         let action = SigAction::new(handler, SaFlags::SA_RESTART, SigSet::empty());
-        // SAFETY: the handler keeps the invariant of this file. It stays installed, since a late
+        // SAFETY: the handler neither allocates nor blocks. It stays installed, since a late
         // signal would otherwise end the process.
         unsafe { sigaction(Signal::SIGPROF, &action) }?;
-        set_timer(PERIOD_US).map(|()| sampling)
+        set_timer(PERIOD_US)?;
+        Ok(sampling)
     }
 }
 
 impl Drop for Sampling {
     fn drop(&mut self) {
-        // To stop a timer cannot fail.
+        // A period of zero stops the timer, which cannot fail.
         let _ = set_timer(0);
         *SAMPLES.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
@@ -129,12 +136,14 @@ fn set_timer(period_us: u32) -> io::Result<()> {
 }
 
 extern "C" fn take_sample(_signal: libc::c_int) {
-    // If another thread has the lock, or the code that was interrupted, this sample is lost.
+    // If the lock is held by another thread or by the interrupted code, this sample is dropped.
     let Ok(mut samples) = SAMPLES.try_lock() else {
         return;
     };
-    let Some(samples) = samples.as_mut().filter(|all| all.len() < WAITING_MAX) else {
-        return;
-    };
-    samples.push(stack::current());
+    // Pushing beyond the reserved capacity would allocate.
+    if let Some(samples) = samples.as_mut()
+        && samples.len() < WAITING_MAX
+    {
+        samples.push(stack::current());
+    }
 }

@@ -1,4 +1,5 @@
-//! The calls that the current thread is in, from the unwinder that the standard library links.
+//! Captures the call stack of the current thread, with the unwinder that the standard library
+//! links.
 //!
 //! Source: the Itanium C++ ABI, "Exception Handling", and the Linux Standard Base 5.0, "libgcc_s".
 #![expect(
@@ -9,13 +10,14 @@
 use std::ffi::{c_int, c_void};
 use std::slice::IterMut;
 
-/// The most calls in a stack. The outermost ones are cut off.
+/// The maximum number of frames in a stack. Beyond it, the outermost frames are dropped.
 pub const DEPTH_MAX: usize = 64;
 
 /// An address within each function, the innermost first, padded with zeros.
 pub type Stack = [usize; DEPTH_MAX];
 
-/// Only the first call in a process may allocate, so a signal handler can make later ones.
+/// Captures the stack of the current thread. Only the first call in a process may allocate, so
+/// later calls are safe in a signal handler.
 pub fn current() -> Stack {
     let mut stack = [0; DEPTH_MAX];
     let mut free = stack.iter_mut();
@@ -25,15 +27,16 @@ pub fn current() -> Stack {
 }
 
 extern "C" fn record_frame(frame: *mut c_void, free: *mut c_void) -> c_int {
-    // SAFETY: `current` passes this type, and does not use it meanwhile.
+    // SAFETY: `current` passes a pointer to an `IterMut`, and does not use it during the walk.
     let free = unsafe { &mut *free.cast::<IterMut<'_, usize>>() };
     let Some(slot) = free.next() else {
         return END_OF_STACK;
     };
     let mut is_interrupted = 0;
-    // SAFETY: the unwinder has passed the frame.
+    // SAFETY: `frame` is the pointer that the unwinder passed to this callback.
     let address = unsafe { _Unwind_GetIPInfo(frame, &raw mut is_interrupted) };
-    // A return address follows its call, so it may belong to the next function.
+    // A return address points just after its call, so it may belong to the next function.
+    // Subtracting 1 moves it back into the call.
     *slot = if is_interrupted == 0 {
         address.saturating_sub(1)
     } else {

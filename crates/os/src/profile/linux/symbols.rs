@@ -1,6 +1,6 @@
 //! The names of the functions in this process, from the program's symbol table.
 //!
-//! It reads no debug information, so an inlined function counts as part of its caller.
+//! Debug information is not read, so an inlined function counts as part of its caller.
 #![expect(unsafe_code, reason = "the dynamic loader has no safe interface")]
 
 use std::collections::{BTreeSet, HashMap};
@@ -15,7 +15,8 @@ use elf::endian::NativeEndian;
 
 use crate::profile::Name;
 
-/// Names the function at each address. An address without a symbol is its own name.
+/// Looks up the name of the function at each address. An address without a symbol is shown in
+/// hexadecimal.
 pub fn names(addresses: &BTreeSet<usize>) -> HashMap<usize, Name> {
     let mut names = in_program(addresses).unwrap_or_default();
     for &address in addresses {
@@ -25,9 +26,10 @@ pub fn names(addresses: &BTreeSet<usize>) -> HashMap<usize, Name> {
     names
 }
 
-/// Returns `None` if the program cannot be read or was stripped.
+/// Looks up addresses in the program's own symbol table. Returns `None` if the program's file
+/// cannot be read or was stripped.
 fn in_program(addresses: &BTreeSet<usize>) -> Option<HashMap<usize, Name>> {
-    // This link stays valid when an upgrade replaces the file.
+    // `/proc/self/exe` still opens the running version after an upgrade has replaced the file.
     let file = File::open("/proc/self/exe").ok()?;
     let mut program = ElfStream::<NativeEndian, _>::open_stream(file).ok()?;
     // SAFETY: the call takes and returns a number.
@@ -50,7 +52,7 @@ fn in_program(addresses: &BTreeSet<usize>) -> Option<HashMap<usize, Name>> {
     Some(names)
 }
 
-/// Finds only functions that a shared library exports.
+/// Looks up an address in the shared libraries. Only the functions that they export are found.
 fn in_library(address: usize) -> Option<Name> {
     let mut found = MaybeUninit::<libc::Dl_info>::zeroed();
     // SAFETY: the loader only compares the address, and zeros are a valid `Dl_info`.
@@ -58,8 +60,11 @@ fn in_library(address: usize) -> Option<Name> {
         libc::dladdr(ptr::without_provenance(address), found.as_mut_ptr());
         found.assume_init().dli_sname
     };
-    // SAFETY: a name lives as long as its library, and this program unloads none.
-    let symbol = (!symbol.is_null()).then(|| unsafe { CStr::from_ptr(symbol) })?;
+    if symbol.is_null() {
+        return None;
+    }
+    // SAFETY: a symbol's name lives as long as its library, and this program unloads no library.
+    let symbol = unsafe { CStr::from_ptr(symbol) };
     Some(demangle(&symbol.to_string_lossy()))
 }
 
