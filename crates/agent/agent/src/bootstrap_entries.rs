@@ -1,4 +1,4 @@
-//! Writes the configuration entries of a server's files.
+//! Writes the entries of the `config_entries.bootstrap` setting to the cluster, unless they exist.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -18,48 +18,21 @@ use tribune_replica::AutomaticEntries;
 use tribune_server::{Server, copies};
 use tribune_state::Caller;
 
-/// How often a server looks whether it has become the one to write them.
+/// How often a server checks whether it has become the leader, which writes the entries.
 const LEADER_PAUSE: Duration = Duration::from_millis(100);
 /// An entry that cannot be written is tried again after this time.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 const DENIAL_WARNING: &str = "unless the service already has intentions, all its callers are \
     denied: fix its entry in config_entries.bootstrap, and apply it with `config write`";
 
-/// A leader writes the missing entries of `config_entries.bootstrap`: once, and after a reload.
+/// Writes the missing entries of `config_entries.bootstrap` as soon as this server is the leader of
+/// the primary datacenter: once after the start, and again after each reload.
 pub async fn run(server: Server, handle: Arc<ApiHandle>) {
     let mut config = handle.config();
     loop {
-        let mut entries = Vec::new();
-        for (number, sent) in config
-            .borrow_and_update()
-            .bootstrap_entries
-            .expose()
-            .iter()
-            .enumerate()
-        {
-            match Entry::decode(sent) {
-                Ok(entry) => entries.push(entry),
-                Err(why) => {
-                    tracing::error!(
-                        number, %why,
-                        "an entry of config_entries.bootstrap is invalid"
-                    );
-                    if let Some(denial) = denial_for(sent) {
-                        tracing::error!(service = denial.name(), "{DENIAL_WARNING}");
-                        entries.push(denial);
-                    }
-                }
-            }
-        }
-        for entry in &entries {
-            for why in warnings::for_writer(entry) {
-                tracing::warn!(
-                    kind = entry.kind(),
-                    name = entry.name(),
-                    "config_entries.bootstrap: {why}"
-                );
-            }
-        }
+        let entries = decode_entries(config.borrow_and_update().bootstrap_entries.expose());
+        log_warnings(&entries);
+
         let api = handle.api();
         let is_needed = !entries.is_empty();
         let is_primary = api.config.node.primary_datacenter == api.config.node.datacenter;
@@ -77,12 +50,48 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
     }
 }
 
-/// The entries that a new cluster of this server gets without a user.
+/// Decodes the configured entries and logs the invalid ones. Invalid intentions are replaced by an
+/// entry that denies all callers.
+fn decode_entries(values: &[Value]) -> Vec<Entry> {
+    let mut entries = Vec::new();
+    for (number, value) in values.iter().enumerate() {
+        match Entry::decode(value) {
+            Ok(entry) => entries.push(entry),
+            Err(error) => {
+                tracing::error!(
+                    number, why = %error,
+                    "an entry of config_entries.bootstrap is invalid"
+                );
+                if let Some(denial) = denial_for(value) {
+                    tracing::error!(service = denial.name(), "{DENIAL_WARNING}");
+                    entries.push(denial);
+                }
+            }
+        }
+    }
+    entries
+}
+
+fn log_warnings(entries: &[Entry]) {
+    for entry in entries {
+        for warning in warnings::for_writer(entry) {
+            tracing::warn!(
+                kind = entry.kind(),
+                name = entry.name(),
+                "config_entries.bootstrap: {warning}"
+            );
+        }
+    }
+}
+
+/// Returns the configuration entries that a new cluster gets automatically, without any user
+/// writing them.
 pub fn automatic(config: &RuntimeConfig) -> AutomaticEntries {
     let mut bootstrap = EntryTables::default();
-    // Of two with the same name, only the first is written.
-    for sent in config.bootstrap_entries.expose().iter().rev() {
-        if let Some(entry) = Entry::decode(sent).ok().or_else(|| denial_for(sent)) {
+    // If two entries have the same kind and name, only the first is written. Iterating in
+    // reverse lets the first one overwrite the second here.
+    for value in config.bootstrap_entries.expose().iter().rev() {
+        if let Some(entry) = Entry::decode(value).ok().or_else(|| denial_for(value)) {
             bootstrap.put(entry.to_row());
         }
     }
@@ -93,33 +102,33 @@ pub fn automatic(config: &RuntimeConfig) -> AutomaticEntries {
     }
 }
 
-/// What the agent would log about the entries. None of it stops its start.
+/// Returns the warnings that the agent would log about `config_entries.bootstrap`. None of these
+/// problems prevents the agent from starting.
 pub fn warnings(config: &RuntimeConfig) -> Vec<String> {
     let mut all = Vec::new();
-    for (number, sent) in config.bootstrap_entries.expose().iter().enumerate() {
-        let found = match Entry::decode(sent) {
-            Err(why) if denial_for(sent).is_some() => {
-                vec![not_written(&why), DENIAL_WARNING.to_owned()]
+    for (number, value) in config.bootstrap_entries.expose().iter().enumerate() {
+        let entry_warnings = match Entry::decode(value) {
+            Err(error) if denial_for(value).is_some() => {
+                vec![not_written(&error), DENIAL_WARNING.to_owned()]
             }
-            Err(why) => vec![not_written(&why)],
+            Err(error) => vec![not_written(&error)],
             Ok(entry) => match validate(&entry, &entry.to_row()) {
-                Err(why) => vec![not_written(&why)],
+                Err(error) => vec![not_written(&error)],
                 Ok(()) => warnings::for_writer(&entry),
             },
         };
-        all.extend(
-            found
-                .iter()
-                .map(|why| format!("config_entries.bootstrap[{number}]: {why}")),
-        );
+        for warning in entry_warnings {
+            all.push(format!("config_entries.bootstrap[{number}]: {warning}"));
+        }
     }
     all
 }
 
-/// The warning about an invalid entry. A warning has one line, so a list of errors is joined.
-fn not_written(why: &dyn Display) -> String {
-    let why = why.to_string();
-    let lines: Vec<&str> = why
+/// Formats the warning about an invalid entry. A warning must fit on one line, so a list of errors
+/// is joined with semicolons.
+fn not_written(error: &dyn Display) -> String {
+    let message = error.to_string();
+    let lines: Vec<&str> = message
         .lines()
         .map(str::trim)
         .filter(|line| !line.is_empty())
@@ -128,20 +137,17 @@ fn not_written(why: &dyn Display) -> String {
         Some((heading, items)) if !items.is_empty() => {
             format!("it would not be written: {heading} {}", items.join("; "))
         }
-        _ => format!("it would not be written: {why}"),
+        _ => format!("it would not be written: {message}"),
     }
 }
 
-/// What stands in for invalid intentions, which may have been meant to deny.
-fn denial_for(sent: &Value) -> Option<Entry> {
-    let text = |key| {
-        let mut members = sent.as_object()?.iter();
-        members
-            .find(|(name, _)| name.eq_ignore_ascii_case(key))?
-            .1
-            .as_str()
-    };
-    let service = text("Name").filter(|_| text("Kind") == Some(kind::INTENTIONS))?;
+/// Returns an entry that denies all callers, to be written in place of invalid intentions, because
+/// those may have been meant to deny. Returns `None` for other kinds of entry.
+fn denial_for(invalid: &Value) -> Option<Entry> {
+    if string_field(invalid, "Kind") != Some(kind::INTENTIONS) {
+        return None;
+    }
+    let service = string_field(invalid, "Name")?;
     let all = IntentionSource {
         name: WILDCARD.to_owned(),
         action: Action::Deny.into(),
@@ -151,10 +157,19 @@ fn denial_for(sent: &Value) -> Option<Entry> {
     Some(Entry::from(ServiceIntentions::new(service, vec![all])).with_defaults())
 }
 
-/// An entry may depend on a later one, so the rounds go on while any succeeds.
+/// Looks up a string field of a JSON object, ignoring the case of the key.
+fn string_field<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
+    let mut fields = object.as_object()?.iter();
+    let (_, value) = fields.find(|(name, _)| name.eq_ignore_ascii_case(key))?;
+    value.as_str()
+}
+
+/// Writes each entry that does not exist yet. An entry may depend on a later one, so failed writes
+/// are retried immediately after a round that made progress, and after a pause otherwise.
 async fn write_missing(server: &Server, api: &Api, mut entries: Vec<Entry>) {
     while !entries.is_empty() {
-        // After a promotion, the files may still name this datacenter as the primary.
+        // After another datacenter has been promoted, the configuration files may still name this
+        // one as the primary, so check the server's state.
         while !api.cluster.status().is_leader || !copies::is_primary(server) {
             sleep(LEADER_PAUSE).await;
         }

@@ -2,6 +2,7 @@
 //! sends all requests to servers.
 
 use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot, watch};
@@ -39,9 +40,11 @@ use tribune_server::{
     ServerControl, ServerFailure,
 };
 
+use crate::data_dir::persistent_path;
 use crate::readiness::Starting;
+use crate::run::spawn_until;
 
-/// The agent's part in its cluster.
+/// The role in which this agent takes part in its cluster, with the tasks that the role needs.
 pub enum Participant {
     Server(Box<ServerPart>),
     Client(ClientPart),
@@ -50,16 +53,16 @@ pub enum Participant {
 pub struct ServerPart {
     server: Server,
     control: ServerControl,
-    /// The connections of Consul's agents, until the API is ready for them.
+    /// Queues the connections from Consul's agents until the API is ready to serve them.
     consul_agents: Option<mpsc::Receiver<ConsulConnection>>,
-    /// Serves the client agents.
+    /// The tasks that serve client agents and publish this server's state by gossip.
     tasks: JoinSet<()>,
     shutdown: CancellationToken,
 }
 
 pub struct ClientPart {
     agent: ClientAgent,
-    /// The connections to servers, and the list of their addresses.
+    /// The tasks that connect to the servers and keep the list of their addresses up to date.
     tasks: JoinSet<()>,
 }
 
@@ -81,49 +84,39 @@ impl Participant {
                 .map(Participant::Client);
         }
         let settings = server_config(config, identity.clone(), metrics, parts).await?;
-        let consul_agents = config
-            .join
-            .serves_consul_agents
-            .then(|| settings.rpc.access.admit_consul_agents());
-        if consul_agents.is_some() {
+        let mut consul_agents = None;
+        if config.join.serves_consul_agents {
+            let access = &settings.rpc.access;
+            consul_agents = Some(access.admit_consul_agents());
             let pool = parts.membership.lan.clone();
             let note = move |address| pool.refused.note_uncertified(address);
-            settings
-                .rpc
-                .access
-                .on_uncertified
-                .get_or_init(|| Box::new(note));
+            access.on_uncertified.get_or_init(|| Box::new(note));
         }
         let (server, mut control) = start_server(settings, dir).await?;
         server.set_authenticator(Logins::new(&config.node.datacenter));
+
         let mut tasks = JoinSet::new();
         let shutdown = CancellationToken::new();
         if let Some(agents) = control.take_agents() {
             tasks.spawn(agents.serve(server.clone(), shutdown.clone()));
         }
+
         let cluster = server.watch_cluster();
         let disk = server.watch_disk();
-        let read = |tag: &ClusterTag| (*tag, None, 0);
         let pool = parts.membership.lan.clone();
-        if let Some(data_dir) = config.role.data_dir.clone().filter(|_| !config.dev) {
-            let announce = free_space::announce(pool.clone(), data_dir);
-            let announce = shutdown.clone().run_until_cancelled_owned(announce);
-            tasks.spawn(boxed(async { announce.await.unwrap_or_default() }));
+        if let Some(data_dir) = persistent_path(config) {
+            let announce = free_space::announce(pool.clone(), data_dir.to_owned());
+            spawn_until(&shutdown, &mut tasks, announce);
         }
         let offset = clock_offset::announce(pool.clone(), server.watch_clock_offset());
-        let offset = shutdown.clone().run_until_cancelled_owned(offset);
-        tasks.spawn(boxed(async { offset.await.unwrap_or_default() }));
+        spawn_until(&shutdown, &mut tasks, offset);
         let offer = consul_agents::run_on_server(pool.clone(), server.clone(), config.clone());
-        let offer = shutdown.clone().run_until_cancelled_owned(offer);
-        tasks.spawn(boxed(async { offer.await.unwrap_or_default() }));
-        tasks.spawn(boxed(own_cluster::publish(
-            pool,
-            config.clone(),
-            cluster,
-            disk,
-            read,
-        )));
+        spawn_until(&shutdown, &mut tasks, offer);
+        let read = |tag: &ClusterTag| (*tag, None, 0);
+        let publish = own_cluster::publish(pool, config.clone(), cluster, disk, read);
+        tasks.spawn(boxed(publish));
         tasks.spawn(parts.membership.wan.clone().describe(server.clone()));
+
         Ok(Participant::Server(Box::new(ServerPart {
             server,
             control,
@@ -133,7 +126,7 @@ impl Participant {
         })))
     }
 
-    /// The interface of the cluster.
+    /// Returns the handle through which the agent reads and writes the cluster's data.
     pub fn cluster(&self) -> Arc<dyn Cluster> {
         match self {
             Participant::Server(running) => Arc::new(running.server.clone()),
@@ -141,7 +134,7 @@ impl Participant {
         }
     }
 
-    /// The way to other datacenters.
+    /// Creates the link through which this agent sends requests to other datacenters.
     pub fn federation(&self, config: &RuntimeConfig, parts: &AgentParts) -> Arc<Federation> {
         let federation = Federation::new(FederationConfig {
             home: self.cluster(),
@@ -167,7 +160,8 @@ impl Participant {
         }
     }
 
-    /// The task that serves Consul's agents, if this server does that.
+    /// Returns the task that serves Consul's agents, if `serve_consul_agents` is set on this
+    /// server.
     pub fn serve_consul_agents(&mut self, handle: &Arc<ApiHandle>) -> Option<Task> {
         let Participant::Server(running) = self else {
             return None;
@@ -180,7 +174,7 @@ impl Participant {
         ))
     }
 
-    /// What has to be ready before the start is complete.
+    /// Returns the server or client agent that must become ready before startup is complete.
     pub fn starting(&self) -> Starting {
         match self {
             Participant::Server(running) => Starting::Server(running.server.clone()),
@@ -196,21 +190,22 @@ impl Participant {
         }
     }
 
-    /// Compares the services and checks with the catalog when a server is reachable again.
+    /// Makes a client agent sync its services and checks with the catalog whenever a server becomes
+    /// reachable again.
     pub fn sync_after_loss(&mut self, local: Local) {
         if let Participant::Client(client) = self {
             let agent = client.agent.clone();
             client.tasks.spawn(boxed(async move {
                 loop {
                     agent.server_returned().await;
-                    // The log has the error.
+                    // A failed sync has already been logged, so the result is ignored.
                     let _ = local.request(Request::SyncNow).await;
                 }
             }));
         }
     }
 
-    /// Prepares the end: another server leads, so that clients need not wait for an election.
+    /// Transfers leadership before a shutdown, so that clients need not wait for an election.
     pub async fn hand_over(&self) {
         if let Participant::Server(running) = self {
             running.server.hand_over().await;
@@ -221,7 +216,7 @@ impl Participant {
     pub fn end_blocking_queries(&self) {
         match self {
             Participant::Server(running) => {
-                // Client agents go on at other servers.
+                // Stop serving client agents, which then continue on other servers.
                 running.shutdown.cancel();
                 running.server.end_blocking_queries();
             }
@@ -262,17 +257,18 @@ impl ClientPart {
         } else {
             None
         };
-        let data_dir = config.role.data_dir.clone().filter(|_| !config.dev);
+        let data_dir = persistent_path(config).map(Path::to_owned);
         let port = port_access(config, parts);
         if config.join.agents.is_empty() {
             tracing::warn!(
                 "retry_join is not set: this client agent finds only agents that it knew before"
             );
         }
-        let known = own_cluster::remembered(config);
-        let earlier = known.and_then(|known| known.earlier);
-        let mut own_cluster = OwnCluster::new(known.map(|known| known.id), earlier);
-        own_cluster.size = known.map_or(0, |known| known.size);
+
+        let remembered = own_cluster::remembered(config);
+        let earlier = remembered.and_then(|cluster| cluster.earlier);
+        let mut own_cluster = OwnCluster::new(remembered.map(|cluster| cluster.id), earlier);
+        own_cluster.size = remembered.map_or(0, |cluster| cluster.size);
         let (list, servers) = watch::channel(own_cluster);
         let datacenter = &config.node.datacenter;
         let settings = ClientAgentConfig {
@@ -289,6 +285,7 @@ impl ClientPart {
             },
         };
         let (agent, run) = ClientAgent::start(settings, servers.clone());
+
         let mut tasks = JoinSet::new();
         tasks.spawn(run);
         tasks.spawn(boxed(pool.clone().refresh(agent.foreign_servers())));
@@ -301,23 +298,17 @@ impl ClientPart {
             listener,
         }));
         if tribune_auth::agent_tokens::has_auto_encrypt(config) {
-            let config = config.clone();
-            let node_id = node_id.clone();
-            let agent = agent.clone();
-            let access = access.clone();
-            let own = tls.automatic.clone();
-            tasks.spawn(
-                AutoEncrypt {
-                    config,
-                    node_id,
-                    agent,
-                    port,
-                    access,
-                    own,
-                }
-                .run(),
-            );
+            let auto_encrypt = AutoEncrypt {
+                config: config.clone(),
+                node_id: node_id.clone(),
+                agent: agent.clone(),
+                port,
+                access: access.clone(),
+                own: tls.automatic.clone(),
+            };
+            tasks.spawn(auto_encrypt.run());
         }
+
         let (_, disk) = watch::channel(DiskHealth::Good);
         let read = |cluster: &OwnCluster| (cluster.tag(), cluster.earlier(), cluster.size);
         tasks.spawn(boxed(own_cluster::publish(
@@ -349,10 +340,14 @@ async fn open_server_port(config: &RuntimeConfig) -> Result<TcpListener, Failure
 fn port_access(config: &RuntimeConfig, parts: &AgentParts) -> Arc<PortAccess> {
     let pool = &parts.membership.lan;
     let tls = &parts.security.tls;
-    let without_gossip = || watch::channel(GossipKey::new(config.encrypt.expose()).into()).1;
-    let keyring = pool
-        .keys()
-        .map_or_else(without_gossip, |keys| keys.keyring.subscribe());
+    let keyring = match pool.keys() {
+        Some(keys) => keys.keyring.subscribe(),
+        None => {
+            // Without gossip, the configured key never changes, so no sender is needed.
+            let (_, keyring) = watch::channel(GossipKey::new(config.encrypt.expose()).into());
+            keyring
+        }
+    };
     let access = PortAccess::new(
         keyring,
         tls.port.subscribe(),
@@ -365,10 +360,11 @@ fn port_access(config: &RuntimeConfig, parts: &AgentParts) -> Arc<PortAccess> {
     access
 }
 
-/// The server stopped itself, so that nothing is lost.
-fn server_stopped(why: ServerFailure) -> Failure {
-    let text = format!("the server stopped: {why}");
-    match why.successor() {
+/// Converts the reason for which the server stopped itself into the agent's error. If another
+/// cluster replaces the server's, the error is a `Successor`, which makes the agent restart.
+fn server_stopped(failure: ServerFailure) -> Failure {
+    let text = format!("the server stopped: {failure}");
+    match failure.successor() {
         Some(successor) => own_cluster::Successor {
             cluster: successor,
             text,
@@ -378,26 +374,27 @@ fn server_stopped(why: ServerFailure) -> Failure {
     }
 }
 
-/// Recovers the server on a thread of its own, since that may take long.
+/// Starts the server on a separate thread, because recovering its data from disk may take long.
 async fn start_server(
     settings: ServerConfig,
     dir: Option<&DataDir>,
 ) -> Result<(Server, ServerControl), Failure> {
     let disk = dir.map(|dir| dir.disk.clone());
     let started = run_detached("start", move || tribune_server::start(settings, disk))?;
-    Ok(started
+    let result = started
         .await
-        .map_err(|_| server_stopped(ServerFailure::Thread("start")))??)
+        .map_err(|_| server_stopped(ServerFailure::Thread("start")))?;
+    Ok(result?)
 }
 
-/// Runs long work on a thread that does not keep the process from ending.
+/// Runs long work on a thread that does not prevent the process from exiting.
 fn run_detached<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> std::io::Result<oneshot::Receiver<T>> {
     let (sender, receiver) = oneshot::channel();
     spawn_thread(name, move || {
-        // The receiver is gone if a signal ended the agent.
+        // Sending fails if a signal has stopped the agent in the meantime.
         let _ = sender.send(work());
     })?;
     Ok(receiver)

@@ -9,15 +9,16 @@ use tribune_http_api::Api;
 use tribune_state::coordinate::{CoordinateQuery, CoordinateRow};
 use tribune_state::{NodeName, query};
 
-/// A shorter `sync_coordinate_interval_min` counts as this, so that zero does not busy the agent.
+/// The lower bound for `sync_coordinate_interval_min`, so that zero does not cause a busy loop.
 const PERIOD_MIN: Duration = Duration::from_millis(100);
-/// The agents of a large pool check less often: so many in each second.
+/// How many agents of the pool check their coordinate per second, at most. In a large pool, each
+/// agent therefore checks less often.
 ///
 /// Source: Consul 2.1 documentation, "Agent configuration reference",
 /// `sync_coordinate_rate_target`.
 const CHECKS_PER_S: u64 = 64;
 
-/// Never returns.
+/// Periodically writes this node's coordinate to the catalog if it has moved. Never returns.
 pub async fn report(api: Arc<Api>) {
     let cluster = &api.cluster;
     let access = &api.security.access;
@@ -35,12 +36,12 @@ pub async fn report(api: Arc<Api>) {
         let stored = cluster
             .read(query, Read::stale(&access.agent_token()))
             .await;
-        let is_due = |rows: &[Arc<CoordinateRow>]| {
-            rows.iter().all(|row| coordinate.replaces(&row.coordinate))
-        };
-        if !stored.is_ok_and(|rows| is_due(&rows)) {
+        let has_moved =
+            stored.is_ok_and(|rows| rows.iter().all(|row| coordinate.replaces(&row.coordinate)));
+        if !has_moved {
             continue;
         }
+
         let update = CoordinateRow {
             node: node.clone(),
             segment: String::new(),

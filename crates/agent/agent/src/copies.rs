@@ -1,4 +1,4 @@
-//! Gives a server its settings for the copies between datacenters, also after a reload.
+//! Runs a server's replication between datacenters, and keeps its settings up to date.
 
 use std::sync::Arc;
 
@@ -9,10 +9,11 @@ use tribune_ordering::CollectOrdered as _;
 use tribune_server::copies::Settings;
 use tribune_server::{Server, copies};
 
+/// Collects the replication settings from the configuration and the agent's current tokens.
 pub fn settings(config: &RuntimeConfig, access: &AgentAccess) -> Settings {
     let node = &config.node;
     let security = &config.security;
-    let others = node
+    let remote_sources = node
         .kv_replication
         .iter()
         .filter(|(_, source)| **source != node.datacenter);
@@ -24,13 +25,14 @@ pub fn settings(config: &RuntimeConfig, access: &AgentAccess) -> Settings {
         has_all_tokens: security.acl_token_replication,
         replication_token: access.tokens.borrow().replication.clone(),
         initial_management: access.resolver.settings.initial_management.clone(),
-        key_sources: others
+        key_sources: remote_sources
             .map(|(prefix, source)| (prefix.as_str().into(), source.clone()))
             .collect_map(),
     }
 }
 
-/// Runs until it is dropped.
+/// Runs replication, and updates its settings after a reload or a change of the agent's tokens.
+/// Runs until the future is dropped.
 pub async fn run(server: Server, handle: Arc<ApiHandle>) {
     let api = handle.api();
     let access = &api.security.access;

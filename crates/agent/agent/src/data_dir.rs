@@ -1,10 +1,11 @@
 //! The agent's data directory: opens it at the start, and notices when somebody removes it.
 //!
-//! A server that lost its log refuses writes itself. This only says so in the log.
+//! A server that has lost its Raft log refuses writes on its own. This module only reports the
+//! loss to the operator.
 
 use std::fmt::Display;
 use std::future::pending;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
@@ -20,31 +21,31 @@ use tribune_server::{
 };
 use tribune_takeover::{Report, Takeover, TakeoverError, has_taken_over, servers};
 
-/// How often the agent looks for its data directory.
+/// How often the agent checks that its data directory still exists.
 const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The agent's identity and its data directory.
 pub struct Data {
     pub identity: Identity,
-    /// Absent if the agent stores nothing.
+    /// The open data directory, or `None` if the agent stores nothing on disk.
     pub dir: Option<DataDir>,
-    /// Present if this start has imported the files of a Consul agent.
+    /// The report of the import, if this start has imported the files of a Consul agent.
     pub import: Option<Report>,
 }
 
 impl Data {
-    /// Opens the data directory of the configuration, if it has one. If that is a Consul client
-    /// agent's, takes it over and adapts the configuration.
+    /// Opens the configured data directory, if there is one. If the directory belongs to a Consul
+    /// client agent, this takes it over and adapts the configuration.
     ///
     /// # Errors
-    /// If it is in use, or lacks a file that is not accepted as missing.
+    /// If the directory is in use, or lacks a file that is not listed in `accepted`.
     pub fn open(config: &mut RuntimeConfig, accepted: &[String]) -> Result<Data, Failure> {
         let takeover = Takeover::find(config);
         if let Some(takeover) = &takeover {
             takeover.configure(config);
         }
         let node_id = uuid::Uuid::try_parse(&config.node.id).ok();
-        let Some(path) = config.role.data_dir.as_ref().filter(|_| !config.dev) else {
+        let Some(path) = persistent_path(config) else {
             return Ok(Data {
                 identity: Identity::fresh(node_id),
                 dir: None,
@@ -72,8 +73,18 @@ impl Data {
     }
 }
 
-/// Repeats an attempt while another process uses the directory: it may be about to exit.
-#[expect(clippy::print_stdout, reason = "the log is not there yet")]
+/// Returns the path of the data directory, or `None` if the agent stores nothing on disk. An agent
+/// in dev mode ignores a configured directory.
+pub fn persistent_path(config: &RuntimeConfig) -> Option<&Path> {
+    if config.dev {
+        return None;
+    }
+    config.role.data_dir.as_deref()
+}
+
+/// Retries `attempt` for a few seconds while another process uses the data directory, because that
+/// process may be about to exit.
+#[expect(clippy::print_stdout, reason = "logging is not set up yet")]
 fn await_exit<T, E: Display>(
     mut attempt: impl FnMut() -> Result<T, E>,
     is_in_use: impl Fn(&E) -> bool,
@@ -83,7 +94,8 @@ fn await_exit<T, E: Display>(
     loop {
         match attempt() {
             Err(error) if is_in_use(&error) && Instant::now() < until => {
-                if !std::mem::replace(&mut is_reported, true) {
+                if !is_reported {
+                    is_reported = true;
                     println!("==> {error}: waiting a few seconds for it to exit");
                 }
                 std::thread::sleep(ENDING_INTERVAL);
@@ -93,7 +105,8 @@ fn await_exit<T, E: Display>(
     }
 }
 
-/// Returns only if this agent replaces Consul's too early, while the servers are still Consul's.
+/// Returns an error if this agent has replaced a Consul agent too early, while the cluster's
+/// servers still run Consul. Otherwise it never returns.
 pub async fn refuse_consul_servers(
     config: &RuntimeConfig,
     identity: &Identity,
@@ -105,7 +118,7 @@ pub async fn refuse_consul_servers(
         if !identity.is_complete {
             return error.into();
         }
-        // It has used Tribune's servers before, and they may return.
+        // This agent has used Tribune servers before, and they may come back, so it keeps running.
         tracing::error!("{error}");
     }
     pending().await
@@ -120,10 +133,12 @@ pub async fn watch(mut monitor: DirMonitor, is_server: bool, shutdown: Cancellat
         .await
         .is_some()
     {
-        // A disk that hangs must not hold up other tasks.
-        let found = spawn_blocking(move || (monitor.removed(), monitor)).await;
-        let Ok((removed, same)) = found else { return };
-        monitor = same;
+        // Check on a blocking thread, because a disk that hangs must not hold up other tasks.
+        let checked = spawn_blocking(move || (monitor.removed(), monitor)).await;
+        let Ok((removed, returned_monitor)) = checked else {
+            return;
+        };
+        monitor = returned_monitor;
         if removed != reported {
             report(removed.as_ref(), is_server);
             reported = removed;
@@ -131,7 +146,8 @@ pub async fn watch(mut monitor: DirMonitor, is_server: bool, shutdown: Cancellat
     }
 }
 
-/// Records how far the log reaches, until the shutdown and once more after it.
+/// Periodically records in the data directory how far the Raft log reaches. The last record is
+/// written when the shutdown begins.
 pub async fn mark_log(server: Server, path: PathBuf, shutdown: CancellationToken) {
     let mut marked = None;
     let mut is_last = false;
@@ -141,8 +157,9 @@ pub async fn mark_log(server: Server, path: PathBuf, shutdown: CancellationToken
             .await
             .is_none();
         if let Some(mark) = log_mark::of(&server.view())
-            && marked.replace(mark) != Some(mark)
+            && marked != Some(mark)
         {
+            marked = Some(mark);
             let path = path.clone();
             let _ = spawn_blocking(move || log_mark::write(&path, mark)).await;
         }

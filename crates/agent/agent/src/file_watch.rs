@@ -1,7 +1,7 @@
 //! Notices changes of the configuration's files, for `auto_reload_config`.
 //!
-//! It looks at the files once a second. Events of the system would come sooner, but not for network
-//! file systems, nor for what a link leads to.
+//! The files are polled once a second. Notifications from the operating system would arrive sooner,
+//! but they do not cover network file systems or the targets of symbolic links.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,29 +14,29 @@ use tribune_base::task::spawn_blocking;
 use tribune_config::{AgentArgs, RuntimeConfig};
 use tribune_sorted::SortedMap;
 
-/// A change is complete when nothing else has changed for this time: editors and tools write a file
-/// in several steps, and several files one after the other.
+/// The time between two scans. A change is reported once a scan finds nothing new, because editors
+/// and tools write a file in several steps, and several files one after the other.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A change is reported after so many scans even if files go on changing: a program may write one
-/// of them all the time.
+/// A change is reported after this many scans even if the files keep changing, because a program
+/// may write one of them continuously.
 const SCANS_MAX: u32 = 10;
 
-/// See the module.
+/// Polls the configuration and certificate files, and compares them with their state at load time.
 #[derive(Debug, Default)]
 pub struct FileWatch {
     files: ConfigFiles,
-    /// The files when the configuration was read.
+    /// The state of the files when the configuration was read.
     read: FileStamps,
-    /// The files at the last scan.
+    /// The state of the files at the last scan.
     last: FileStamps,
-    /// The scans that found a change.
+    /// How many consecutive scans have found the files different from when they were read.
     changed_scans: u32,
 }
 
 impl FileWatch {
-    /// The files of a configuration that was read a moment ago, or is read next. A change from now
-    /// on is noticed.
+    /// Starts watching the files of a configuration that has just been read, or is about to be.
+    /// Every change from now on is noticed.
     pub async fn start(args: &AgentArgs, config: &RuntimeConfig) -> FileWatch {
         let files = ConfigFiles::new(args, config);
         let read = scan(&files).await;
@@ -48,7 +48,8 @@ impl FileWatch {
         }
     }
 
-    /// Uses the files of a new configuration. A new certificate counts as a change.
+    /// Switches to the files that a reloaded configuration names. A certificate file that was not
+    /// watched before counts as a change.
     pub fn follow(&mut self, args: &AgentArgs, config: &RuntimeConfig) {
         self.files = ConfigFiles::new(args, config);
     }
@@ -72,7 +73,7 @@ impl FileWatch {
     }
 }
 
-/// If a file system hangs, only this waits.
+/// Scans the files on a blocking thread, so that a file system that hangs stalls only the watch.
 async fn scan(files: &ConfigFiles) -> FileStamps {
     let files = files.clone();
     spawn_blocking(move || files.stamps())
@@ -84,83 +85,87 @@ async fn scan(files: &ConfigFiles) -> FileStamps {
 #[derive(Clone, Debug, Default)]
 struct ConfigFiles {
     args: Arc<AgentArgs>,
-    /// Files and folders with certificates and keys.
+    /// Files and directories that contain certificates and keys.
     certificates: Vec<PathBuf>,
 }
 
-/// What the system tells about the files. A difference means that one was edited, replaced, added
-/// or removed. Links are followed, so that a change of what they lead to counts.
+/// The file system's metadata for each watched file. A difference means that a file was edited,
+/// replaced, added or removed. Symbolic links are followed, so a change of the target counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct FileStamps(SortedMap<PathBuf, Option<FileStamp>>);
 
 impl ConfigFiles {
     fn new(args: &AgentArgs, config: &RuntimeConfig) -> ConfigFiles {
-        let of_agent = [&config.https, &config.grpc.tls, &config.rpc_tls.files].into_iter();
-        let of_agent =
-            of_agent.flat_map(|tls| [&tls.ca_file, &tls.ca_path, &tls.cert_file, &tls.key_file]);
-        let balancers = config.load_balancers.iter();
-        let of_balancers = balancers.flat_map(|balancer| {
-            [
-                &balancer.cert_file,
-                &balancer.key_file,
-                &balancer.instance_ca_file,
-            ]
-        });
-        // A front door follows its own certificates without a reload.
-        let of_front_doors = config.front_doors.iter().flat_map(|door| {
-            let tls = &door.settings.tls;
-            let mut files = vec![&door.balancer.instance_ca_file];
-            files.extend(&tls.client_ca_file);
-            files.extend(
-                door.settings
-                    .tracing
-                    .iter()
-                    .flat_map(|tracing| &tracing.ca_file),
-            );
-            if let Some(acme) = &tls.acme {
-                files.extend(&acme.ca_file);
-                files.extend(
-                    acme.external_account
-                        .iter()
-                        .map(|account| &account.key_file),
-                );
+        let mut certificates = Vec::new();
+        for tls in [&config.https, &config.grpc.tls, &config.rpc_tls.files] {
+            let files = [&tls.ca_file, &tls.ca_path, &tls.cert_file, &tls.key_file];
+            certificates.extend(files.into_iter().flatten().cloned());
+        }
+
+        let mut balancer_files = Vec::new();
+        for balancer in &config.load_balancers {
+            balancer_files.push(&balancer.cert_file);
+            balancer_files.push(&balancer.key_file);
+            balancer_files.push(&balancer.instance_ca_file);
+        }
+        // A front door picks up changes to the certificates that it serves without a reload, so
+        // only its other files are watched here.
+        for front_door in &config.front_doors {
+            let settings = &front_door.settings;
+            balancer_files.push(&front_door.balancer.instance_ca_file);
+            if let Some(file) = &settings.tls.client_ca_file {
+                balancer_files.push(file);
             }
-            files
-        });
-        let of_balancers = of_balancers.chain(of_front_doors);
-        let of_balancers = of_balancers
-            .filter(|file| !file.is_empty())
-            .map(PathBuf::from);
-        let certificates = of_agent.flatten().cloned();
+            if let Some(tracing) = &settings.tracing
+                && let Some(file) = &tracing.ca_file
+            {
+                balancer_files.push(file);
+            }
+            if let Some(acme) = &settings.tls.acme {
+                if let Some(file) = &acme.ca_file {
+                    balancer_files.push(file);
+                }
+                if let Some(account) = &acme.external_account {
+                    balancer_files.push(&account.key_file);
+                }
+            }
+        }
+        balancer_files.retain(|file| !file.is_empty());
+        certificates.extend(balancer_files.into_iter().map(PathBuf::from));
+
         ConfigFiles {
             args: Arc::new(args.clone()),
-            certificates: certificates.chain(of_balancers).collect(),
+            certificates,
         }
     }
 
-    /// The files as they are now. It reads no contents.
+    /// Returns the current metadata of all watched files, without reading their contents.
     fn stamps(&self) -> FileStamps {
         let mut stamps = FileStamps::default();
         for path in &self.args.config_paths {
-            // Editors and tools make others.
+            // Only the files that the agent reads count, because editors leave temporary files in
+            // the same directory.
             stamps.add_all(Path::new(path), |file| self.args.reads(file));
         }
-        self.certificates
-            .iter()
-            .for_each(|path| stamps.add_all(path, |_| true));
+        for path in &self.certificates {
+            stamps.add_all(path, |_| true);
+        }
         stamps
     }
 }
 
 impl FileStamps {
-    /// Adds a file, or the files in a folder that `counts` accepts.
-    fn add_all(&mut self, path: &Path, counts: impl Fn(&Path) -> bool) {
-        match fs::read_dir(path) {
-            Ok(entries) => entries
-                .filter_map(|entry| Some(entry.ok()?.path()))
-                .filter(|file| counts(file))
-                .for_each(|file| self.add(file)),
-            Err(_) => self.add(path.to_owned()),
+    /// Adds `path` if it is a file. If it is a directory, adds the files that `is_watched` accepts.
+    fn add_all(&mut self, path: &Path, is_watched: impl Fn(&Path) -> bool) {
+        let Ok(entries) = fs::read_dir(path) else {
+            self.add(path.to_owned());
+            return;
+        };
+        for entry in entries.flatten() {
+            let file = entry.path();
+            if is_watched(&file) {
+                self.add(file);
+            }
         }
     }
 
@@ -169,7 +174,7 @@ impl FileStamps {
         self.0.insert(path, stamp);
     }
 
-    /// The first file that differs between the two.
+    /// Returns the first file whose metadata differs between `self` and `other`.
     fn difference<'a>(&'a self, other: &'a FileStamps) -> Option<&'a Path> {
         let mut paths = self.0.keys().chain(other.0.keys());
         // A file that is not listed counts as a file that is gone.

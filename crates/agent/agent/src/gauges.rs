@@ -1,5 +1,6 @@
-//! Gauges that are computed on request: of the state, the members, the process and the machine.
-//! Invariant: requests count the rows of the state at most twice in an interval.
+//! Gauges that are computed on request. They describe the replicated state, the gossip members,
+//! the process and the machine.
+//! Invariant: the rows of the state are counted at most twice per metrics interval.
 //!
 //! Source: Consul 2.1 documentation, "Agent telemetry reference".
 
@@ -24,17 +25,17 @@ use tribune_replica::agents::is_server;
 use tribune_sorted::SortedMap;
 use tribune_state::{Index, View};
 
-/// Adds the gauges of the whole state to a registry. Only a server has that: `state` returns its
-/// newest one.
+/// Registers the gauges that describe the replicated state, which only a server has. `state`
+/// returns the server's newest view.
 pub fn register_state(
     registry: &Registry,
     config: Arc<RuntimeConfig>,
     state: impl Fn() -> View + Send + Sync + 'static,
 ) {
-    let kept = Mutex::new(StateGauges::default());
+    let cache = Mutex::new(StateGauges::default());
     registry.compute(move |gauges| {
-        let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
-        gauges.extend(kept.recent(&state(), &config.node.datacenter));
+        let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
+        gauges.extend(cache.recent(&state(), &config.node.datacenter));
     });
 }
 
@@ -48,29 +49,30 @@ pub fn register(
 ) {
     let cpu = Mutex::new(tribune_os::machine::CpuTimes::default());
     registry.compute(move |gauges| {
-        let mut put = Put {
+        let mut writer = GaugeWriter {
             gauges,
             datacenter: &config.node.datacenter,
         };
-        of_pool(&mut put, cluster.as_ref(), &pool);
+        add_pool_gauges(&mut writer, cluster.as_ref(), &pool);
         if !config.role.server {
-            estimate_autopilot(&mut put, cluster.as_ref(), &pool);
+            estimate_autopilot(&mut writer, cluster.as_ref(), &pool);
         }
-        of_runtime(&mut put);
-        of_certificates(&mut put, &tls);
+        add_runtime_gauges(&mut writer);
+        add_certificate_gauges(&mut writer, &tls);
         if config.telemetry.enable_host_metrics {
             let data_path = config.role.data_dir.as_deref().unwrap_or(Path::new("/"));
-            of_host(&mut put, data_path, &cpu);
+            add_host_gauges(&mut writer, data_path, &cpu);
         }
     });
 }
 
-struct Put<'a> {
+/// Appends gauges to the response to a request for metrics.
+struct GaugeWriter<'a> {
     gauges: &'a mut Vec<ComputedGauge>,
     datacenter: &'a str,
 }
 
-impl Put<'_> {
+impl GaugeWriter<'_> {
     fn plain(&mut self, name: &'static str, value: f64) {
         self.labelled(name, Labels::new(), value);
     }
@@ -83,21 +85,23 @@ impl Put<'_> {
         });
     }
 
-    /// A gauge of the datacenter, or of one kind in it.
+    /// Adds a gauge with a `datacenter` label, and with a `kind` label if one is given.
     fn local(&mut self, name: &'static str, kind: Option<&str>, value: f64) {
         let mut labels = vec![("datacenter", self.datacenter.to_owned())];
-        labels.extend(kind.map(|kind| ("kind", kind.to_owned())));
+        if let Some(kind) = kind {
+            labels.push(("kind", kind.to_owned()));
+        }
         self.labelled(name, labels, value);
     }
 }
 
-fn of_pool(put: &mut Put<'_>, cluster: &dyn Cluster, pool: &LanPool) {
+fn add_pool_gauges(writer: &mut GaugeWriter<'_>, cluster: &dyn Cluster, pool: &LanPool) {
     let mut members = pool.members();
     members.retain(|member| member.status != MemberStatus::Left);
     let servers = members.iter().filter(|member| is_server(member)).count();
-    put.local("members.servers", None, count(servers));
-    put.local("members.clients", None, count(members.len() - servers));
-    put.local(
+    writer.local("members.servers", None, count(servers));
+    writer.local("members.clients", None, count(members.len() - servers));
+    writer.local(
         "raft.leader_known",
         None,
         cluster.contact().known_leader.into(),
@@ -109,11 +113,12 @@ fn of_pool(put: &mut Put<'_>, cluster: &dyn Cluster, pool: &LanPool) {
         ("version", version.to_owned()),
         ("pre_release", pre.to_owned()),
     ];
-    put.labelled("version", labels, 1.0);
+    writer.labelled("version", labels, 1.0);
 }
 
-/// Servers ask the leader. Client agents are too many for that, so they go by gossip.
-fn estimate_autopilot(put: &mut Put<'_>, cluster: &dyn Cluster, pool: &LanPool) {
+/// Estimates the autopilot gauges of a client agent from gossip. Servers ask the leader for the
+/// exact values, but there are too many client agents for that.
+fn estimate_autopilot(writer: &mut GaugeWriter<'_>, cluster: &dyn Cluster, pool: &LanPool) {
     let status = cluster.status();
     let mut servers = pool.members();
     servers.retain(|member| member.status == MemberStatus::Alive && is_server(member));
@@ -123,61 +128,68 @@ fn estimate_autopilot(put: &mut Put<'_>, cluster: &dyn Cluster, pool: &LanPool) 
     } else {
         0
     };
-    put.plain("autopilot.healthy", (alive > 0 && alive == voters).into());
-    put.plain(
+    writer.plain("autopilot.healthy", (alive > 0 && alive == voters).into());
+    writer.plain(
         "autopilot.failure_tolerance",
         count(alive.saturating_sub(voters / 2 + 1)),
     );
 }
 
-fn of_certificates(put: &mut Put<'_>, tls: &AgentTls) {
-    let all = tls.certificates();
-    let own = all
+fn add_certificate_gauges(writer: &mut GaugeWriter<'_>, tls: &AgentTls) {
+    let certificates = tls.certificates();
+    let agent_certificates = certificates
         .iter()
         .filter(|used| !used.is_ca && used.usage != "load_balancer");
-    if let Some(ends) = own.map(|used| used.info.not_after_s).min() {
-        put.plain("agent.tls.cert.expiry", seconds_until(ends));
+    if let Some(expiry_s) = agent_certificates.map(|used| used.info.not_after_s).min() {
+        writer.plain("agent.tls.cert.expiry", seconds_until(expiry_s));
     }
-    // A file may have several certificates with one name. The one that ends first counts.
-    let mut ends = SortedMap::new();
-    for used in all {
-        let warns = used.warning_days(tribune_base::clock::now_s()).is_some();
+
+    // A file may contain several certificates with the same subject, and so with the same labels.
+    // The gauges report the one that expires first.
+    let mut expiries = SortedMap::new();
+    for used in certificates {
+        let expires_soon = used.warning_days(tribune_base::clock::now_s()).is_some();
         let UsedCertificate {
             usage, file, info, ..
         } = used;
-        let end = ends
+        let expiry = (info.not_after_s, expires_soon);
+        let earliest = expiries
             .entry((usage, file, info.subject))
-            .or_insert((info.not_after_s, warns));
-        *end = (info.not_after_s, warns).min(*end);
+            .or_insert(expiry);
+        *earliest = expiry.min(*earliest);
     }
-    for ((usage, file, subject), (end, warns)) in ends {
+    for ((usage, file, subject), (expiry_s, expires_soon)) in expiries {
         let labels = vec![
             ("usage", usage.to_owned()),
             ("file", file),
             ("subject", subject),
         ];
-        put.labelled("certificate.expires_soon", labels.clone(), warns.into());
-        put.labelled("certificate.expiry", labels, seconds_until(end));
+        writer.labelled(
+            "certificate.expires_soon",
+            labels.clone(),
+            expires_soon.into(),
+        );
+        writer.labelled("certificate.expiry", labels, seconds_until(expiry_s));
     }
 }
 
-/// The closest equivalents of the gauges of Go's runtime. There is no garbage collector and no
-/// count of heap objects, so these are 0.
-fn of_runtime(put: &mut Put<'_>) {
+/// Adds the closest equivalents of the Go runtime's gauges. Tribune has no garbage collector and
+/// does not count heap objects, so those gauges are 0.
+fn add_runtime_gauges(writer: &mut GaugeWriter<'_>) {
     let process = tribune_os::machine::process();
     if let Some((resident, reserved)) = process.resident_bytes.zip(process.virtual_bytes) {
-        put.plain("runtime.alloc_bytes", resident);
-        put.plain("runtime.sys_bytes", reserved);
+        writer.plain("runtime.alloc_bytes", resident);
+        writer.plain("runtime.sys_bytes", reserved);
     }
     let tasks = tokio::runtime::Handle::try_current()
         .map_or(0, |handle| handle.metrics().num_alive_tasks());
-    put.plain("runtime.num_goroutines", count(tasks));
-    put.plain("runtime.heap_objects", 0.0);
-    put.plain("runtime.total_gc_pause_ns", 0.0);
-    put.plain("runtime.total_gc_runs", 0.0);
+    writer.plain("runtime.num_goroutines", count(tasks));
+    writer.plain("runtime.heap_objects", 0.0);
+    writer.plain("runtime.total_gc_pause_ns", 0.0);
+    writer.plain("runtime.total_gc_runs", 0.0);
 }
 
-/// Keeps the gauges of the state: a large catalog takes milliseconds to count.
+/// Caches the gauges of the replicated state, because counting a large catalog takes milliseconds.
 #[derive(Default)]
 struct StateGauges {
     last: Option<(Instant, Vec<ComputedGauge>)>,
@@ -187,28 +199,21 @@ struct StateGauges {
 }
 
 impl StateGauges {
-    /// The last gauges if they are recent, or else new ones.
+    /// Returns the cached gauges if they are recent, and recomputes them otherwise.
     fn recent(&mut self, view: &View, datacenter: &str) -> Vec<ComputedGauge> {
-        if self
-            .last
-            .as_ref()
-            .is_none_or(|(computed, _)| computed.elapsed() >= INTERVAL / 2)
+        if let Some((computed_at, gauges)) = &self.last
+            && computed_at.elapsed() < INTERVAL / 2
         {
-            let mut gauges = Vec::new();
-            of_state(
-                &mut Put {
-                    gauges: &mut gauges,
-                    datacenter,
-                },
-                view,
-                self.usage(view),
-            );
-            self.last = Some((Instant::now(), gauges));
+            return gauges.clone();
         }
-        self.last
-            .iter()
-            .flat_map(|(_, gauges)| gauges.clone())
-            .collect()
+        let mut gauges = Vec::new();
+        let mut writer = GaugeWriter {
+            gauges: &mut gauges,
+            datacenter,
+        };
+        add_state_gauges(&mut writer, view, self.usage(view));
+        self.last = Some((Instant::now(), gauges.clone()));
+        gauges
     }
 
     /// Counts the catalog only if it has changed.
@@ -224,91 +229,89 @@ impl StateGauges {
     }
 }
 
-fn of_state(put: &mut Put<'_>, view: &View, usage: &CatalogUsage) {
-    put.local("state.nodes", None, count(usage.nodes));
-    put.local("state.services", None, count(usage.services));
-    put.local(
+fn add_state_gauges(writer: &mut GaugeWriter<'_>, view: &View, usage: &CatalogUsage) {
+    writer.local("state.nodes", None, count(usage.nodes));
+    writer.local("state.services", None, count(usage.services));
+    writer.local(
         "state.service_instances",
         None,
         count(usage.service_instances),
     );
-    put.local("state.kv_entries", None, count(view.kv().len()));
+    writer.local("state.kv_entries", None, count(view.kv().len()));
     for (kind, number) in &usage.connect_service_instances {
-        put.local("state.connect_instances", Some(kind), count(*number));
+        writer.local("state.connect_instances", Some(kind), count(*number));
     }
     for kind in ENTRY_KINDS {
-        put.local(
+        writer.local(
             "state.config_entries",
             Some(kind),
             count(view.entries().list(kind).len()),
         );
     }
     // The agent does not support peering.
-    put.local("state.peerings", None, 0.0);
+    writer.local("state.peerings", None, 0.0);
     let with_ttl = view.sessions().iter().filter(|row| row.ttl_ms > 0).count();
-    put.plain("session_ttl.active", count(with_ttl));
+    writer.plain("session_ttl.active", count(with_ttl));
     if let Some(root) = view.connect().active() {
-        let ends = root.not_after_s;
-        put.local("mesh.active-root-ca.expiry", None, seconds_until(ends));
+        let seconds_left = seconds_until(root.not_after_s);
+        writer.local("mesh.active-root-ca.expiry", None, seconds_left);
         // The root signs certificates itself: there is no intermediate.
-        put.local("mesh.active-signing-ca.expiry", None, seconds_until(ends));
+        writer.local("mesh.active-signing-ca.expiry", None, seconds_left);
     }
 }
 
-fn of_host(put: &mut Put<'_>, data_path: &Path, cpu: &Mutex<tribune_os::machine::CpuTimes>) {
+fn add_host_gauges(
+    writer: &mut GaugeWriter<'_>,
+    data_path: &Path,
+    cpu: &Mutex<tribune_os::machine::CpuTimes>,
+) {
     let memory = tribune_os::machine::memory();
     let disk = tribune_os::machine::disk(data_path);
     if let Ok(memory) = memory {
-        put.plain("host.memory.total", count(memory.total));
-        put.plain("host.memory.available", count(memory.available));
-        put.plain("host.memory.used", count(memory.used));
-        put.plain("host.memory.used_percent", memory.used_percent);
-        put.plain("host.memory.free", count(memory.free));
+        writer.plain("host.memory.total", count(memory.total));
+        writer.plain("host.memory.available", count(memory.available));
+        writer.plain("host.memory.used", count(memory.used));
+        writer.plain("host.memory.used_percent", memory.used_percent);
+        writer.plain("host.memory.free", count(memory.free));
     }
     if let Ok(disk) = disk {
         let labels = || vec![("path", disk.path.clone())];
-        put.labelled("host.disk.size", labels(), count(disk.total));
-        put.labelled("host.disk.used", labels(), count(disk.used));
-        put.labelled("host.disk.available", labels(), count(disk.free));
-        put.labelled("host.disk.used_percent", labels(), disk.used_percent);
-        put.labelled(
+        writer.labelled("host.disk.size", labels(), count(disk.total));
+        writer.labelled("host.disk.used", labels(), count(disk.used));
+        writer.labelled("host.disk.available", labels(), count(disk.free));
+        writer.labelled("host.disk.used_percent", labels(), disk.used_percent);
+        writer.labelled(
             "host.disk.inodes_percent",
             labels(),
             disk.inodes_used_percent,
         );
     }
-    put.plain("host.uptime", count(tribune_os::machine::uptime_s()));
+    writer.plain("host.uptime", count(tribune_os::machine::uptime_s()));
     let mut times = cpu.lock().unwrap_or_else(PoisonError::into_inner);
-    for (
-        processor,
-        CpuShares {
+    for (processor, shares) in times.shares_since_last() {
+        let CpuShares {
             user,
             system,
             idle,
             iowait,
-        },
-    ) in times.shares_since_last()
-    {
+        } = shares;
         let labels = || vec![("cpu", processor.clone())];
-        put.labelled("host.cpu.user", labels(), user);
-        put.labelled("host.cpu.system", labels(), system);
-        put.labelled("host.cpu.idle", labels(), idle);
+        writer.labelled("host.cpu.user", labels(), user);
+        writer.labelled("host.cpu.system", labels(), system);
+        writer.labelled("host.cpu.idle", labels(), idle);
         if let Some(iowait) = iowait {
-            put.labelled("host.cpu.iowait", labels(), iowait);
+            writer.labelled("host.cpu.iowait", labels(), iowait);
         }
-        put.labelled("host.cpu.total", labels(), 100.0 - idle);
+        writer.labelled("host.cpu.total", labels(), 100.0 - idle);
     }
 }
 
 fn seconds_until(unix_s: i64) -> f64 {
-    count(
-        u64::try_from(unix_s)
-            .unwrap_or(0)
-            .saturating_sub(unix_time().as_secs()),
-    )
+    let unix_s = u64::try_from(unix_s).unwrap_or(0);
+    count(unix_s.saturating_sub(unix_time().as_secs()))
 }
 
-/// A number as the value of a gauge; beyond 2^53 it is rounded.
+/// Converts an integer to the value of a gauge. Integers beyond 2^53 are rounded.
 fn count<T: TryInto<u64>>(number: T) -> f64 {
     count_as_f64(number.try_into().unwrap_or(u64::MAX))
 }
@@ -350,7 +353,7 @@ mod tests {
             Command::Catalog(CatalogCommand::Register(register.into()))
         };
         assert_eq!(gauges.usage(&apply(10, register("a"))).nodes, 1);
-        // A new count would replace this.
+        // Plant a value that a recount would overwrite, to detect whether one happens.
         gauges.usage.nodes = 7;
         assert_eq!(
             gauges
@@ -387,7 +390,7 @@ mod tests {
                 "{line} not in {text}"
             );
         }
-        // Without a root there is no end of one.
+        // Without a root certificate, there is no gauge for its expiry.
         assert!(!text.contains("_ca_expiry"), "{text}");
     }
 }

@@ -16,7 +16,6 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tribune_base::Failure;
 use tribune_base::listeners::{ENDING_TIME_MAX, cannot_listen, open_at_start};
-use tribune_base::task::boxed;
 use tribune_certificates::https;
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::{ListenAddress, UnixSockets};
@@ -27,24 +26,25 @@ use tribune_pki::OwnCertificate;
 
 use crate::grpc::GrpcServer;
 use crate::rlimit;
+use crate::run::spawn_until;
 
 const GRPC: &str = "gRPC";
 
-/// The listeners that are open; dropping it removes the socket files.
+/// The agent's open HTTP and gRPC listeners. Dropping this value removes their socket files.
 pub struct Listeners {
     https: Option<watch::Sender<Arc<ServerConfig>>>,
     grpc_tls: Option<watch::Sender<Arc<ServerConfig>>>,
-    /// The certificate of `auto_encrypt`.
+    /// The certificate that the agent obtains from the servers with `auto_encrypt`.
     automatic: Arc<OwnCertificate>,
     limits: ServerLimits,
     sockets: Vec<SocketFile>,
 }
 
 impl Listeners {
-    /// Opens all of them. They answer until `shutdown`.
+    /// Opens all HTTP and HTTPS listeners, which serve requests until `shutdown` is cancelled.
     ///
     /// # Errors
-    /// At the first that cannot be opened.
+    /// If the HTTPS certificate is unusable, or a listener cannot be opened.
     pub async fn open(
         config: &RuntimeConfig,
         handle: &Arc<ApiHandle>,
@@ -58,9 +58,11 @@ impl Listeners {
         let network = &config.network;
         let has_https = !network.https.is_empty();
         let automatic = handle.api().security.tls.automatic.clone();
-        let tls = has_https
-            .then(|| https::server(&config.https, "https", &automatic))
-            .transpose()?;
+        let mut https = None;
+        if has_https {
+            let tls = https::server(&config.https, "https", &automatic)?;
+            https = Some(watch::Sender::new(tls));
+        }
         if has_https
             && config.https.cert_file.is_none()
             && !tribune_auth::agent_tokens::has_auto_encrypt(config)
@@ -69,7 +71,6 @@ impl Listeners {
                 "HTTPS refuses every client: set tls.https.cert_file and key_file, then reload"
             );
         }
-        let https = tls.map(watch::Sender::new);
         let mut listeners = Listeners {
             https,
             grpc_tls: None,
@@ -77,83 +78,54 @@ impl Listeners {
             limits: limits.clone(),
             sockets: Vec::new(),
         };
-        let addresses = network.http.iter().map(|address| (address, false));
-        for (address, is_https) in
-            addresses.chain(network.https.iter().map(|address| (address, true)))
-        {
+        let http_addresses = network.http.iter().map(|address| (address, false));
+        let https_addresses = network.https.iter().map(|address| (address, true));
+        for (address, is_https) in http_addresses.chain(https_addresses) {
             let (purpose, tls) = if is_https {
                 ("HTTPS", listeners.https.clone())
             } else {
                 ("HTTP", None)
             };
-            let listener = listeners.bind(address, (purpose, tls), config).await?;
-            tasks.spawn(
-                handle
-                    .clone()
-                    .serve(listener, limits.clone(), shutdown.clone()),
-            );
+            let listener = listeners.bind(address, purpose, tls, config).await?;
+            let serving = handle
+                .clone()
+                .serve(listener, limits.clone(), shutdown.clone());
+            tasks.spawn(serving);
         }
         Ok(listeners)
     }
 
-    /// Opens the gRPC ports that can be opened. They come last, so that a default takes no port
-    /// which the configuration gives to something else.
+    /// Opens the gRPC ports, and logs a warning for each that cannot be opened. Call this after all
+    /// other ports are open, so that a default gRPC port never takes one that is configured for
+    /// something else.
     pub async fn open_grpc(&mut self, handle: &Arc<ApiHandle>, tasks: &mut JoinSet<()>) {
         let api = handle.api();
         let config = &api.config;
         let server = GrpcServer::new(handle.clone(), self.limits.clone());
-        let has_certificate = config.grpc.tls.cert_file.is_some() || config.grpc.uses_auto_cert;
-        match self.prepare_grpc(config) {
-            _ if config.network.grpc_tls.is_empty() => {}
-            Ok(tls) if has_certificate => self.grpc_tls = Some(watch::Sender::new(tls)),
-            _ if !config.grpc.is_tls_requested => {}
-            Ok(_) => tracing::warn!(
-                "ports.grpc_tls stays closed: set tls.grpc.cert_file and key_file, or \
-                 tls.grpc.use_auto_cert, then restart"
-            ),
-            Err(error) => {
-                tracing::error!(
-                    %error,
-                    "ports.grpc_tls stays closed: correct tls.grpc, then restart"
-                )
+        self.grpc_tls = self.initial_grpc_tls(config).map(watch::Sender::new);
+
+        let mut ports = Vec::new();
+        for address in &config.network.grpc {
+            ports.push((address, None));
+        }
+        if let Some(tls) = &self.grpc_tls {
+            for address in &config.network.grpc_tls {
+                // A TLS port that is only on by default must not be reachable at more IP
+                // addresses than the HTTP API is.
+                if config.grpc.is_tls_requested || has_api_on_same_ip(address, config) {
+                    ports.push((address, Some(tls.clone())));
+                }
             }
         }
+
         let mut open = Vec::new();
-        // A port that nobody has asked for reaches no further than the API does.
-        let is_wanted = |it: &&ListenAddress| {
-            config.grpc.is_tls_requested
-                || config
-                    .network
-                    .http
-                    .iter()
-                    .chain(&config.network.https)
-                    .any(|api| ip(api) == ip(it))
-        };
-        let with_tls = config
-            .network
-            .grpc_tls
-            .iter()
-            .filter(is_wanted)
-            .filter_map(|it| Some((it, Some(self.grpc_tls.clone()?))));
-        for (address, tls) in config
-            .network
-            .grpc
-            .iter()
-            .map(|it| (it, None))
-            .chain(with_tls)
-            .collect::<Vec<_>>()
-        {
-            match self.bind(address, (GRPC, tls), config).await {
+        for (address, tls) in ports {
+            match self.bind(address, GRPC, tls, config).await {
                 Ok(listener) => {
                     open.push(address.clone());
                     tracing::info!(%address, "serving xDS by gRPC");
                     let serving = server.clone().serve(listener);
-                    let serving = api
-                        .lifecycle
-                        .ending
-                        .clone()
-                        .run_until_cancelled_owned(serving);
-                    tasks.spawn(boxed(async { _ = serving.await }));
+                    spawn_until(&api.lifecycle.ending, tasks, serving);
                 }
                 Err(error) => {
                     tracing::warn!(
@@ -167,6 +139,29 @@ impl Listeners {
         api.monitoring.grpc_addresses.get_or_init(|| open);
     }
 
+    /// Returns the TLS settings for `ports.grpc_tls`, or `None` if that port stays closed. The
+    /// reason is logged only if the operator has asked for the port.
+    fn initial_grpc_tls(&self, config: &RuntimeConfig) -> Option<Arc<ServerConfig>> {
+        let has_certificate = config.grpc.tls.cert_file.is_some() || config.grpc.uses_auto_cert;
+        let prepared = self.prepare_grpc(config);
+        if config.network.grpc_tls.is_empty() {
+            return None;
+        }
+        match prepared {
+            Ok(tls) if has_certificate => return Some(tls),
+            _ if !config.grpc.is_tls_requested => {}
+            Ok(_) => tracing::warn!(
+                "ports.grpc_tls stays closed: set tls.grpc.cert_file and key_file, or \
+                 tls.grpc.use_auto_cert, then restart"
+            ),
+            Err(error) => tracing::error!(
+                %error,
+                "ports.grpc_tls stays closed: correct tls.grpc, then restart"
+            ),
+        }
+        None
+    }
+
     fn prepare_grpc(&self, config: &RuntimeConfig) -> Result<Arc<ServerConfig>, Failure> {
         let mut tls = https::server(&config.grpc.tls, "grpc", &self.automatic)?;
         Arc::make_mut(&mut tls)
@@ -178,10 +173,12 @@ impl Listeners {
     async fn bind(
         &mut self,
         address: &ListenAddress,
-        (purpose, tls): (&'static str, Option<watch::Sender<Arc<ServerConfig>>>),
+        purpose: &'static str,
+        tls: Option<watch::Sender<Arc<ServerConfig>>>,
         config: &RuntimeConfig,
     ) -> Result<Listener, Failure> {
-        // An earlier process has ended by the time that the gRPC ports open.
+        // The gRPC ports open last, when a previous agent process has already exited, so there
+        // is no point in waiting for them to become free.
         let wait_max = if purpose == GRPC {
             Duration::ZERO
         } else {
@@ -202,7 +199,7 @@ impl Listeners {
                 let listener = open_at_start(address, purpose, wait_max, bind).await;
                 Ok(Listener::Tcp(listener.map_err(failed)?, tls))
             }
-            // The rules of the configuration refuse unix sockets with TLS.
+            // `tls` is ignored here, because validation rejects unix sockets with TLS.
             ListenAddress::Unix(path) => {
                 let bind = async || bind_unix(path);
                 let listener = open_at_start(address, purpose, wait_max, bind).await;
@@ -214,18 +211,18 @@ impl Listeners {
         }
     }
 
-    /// Reads the certificate's files again.
+    /// Reads the HTTPS certificate again for a reload. Returns `None` if HTTPS is off.
     ///
     /// # Errors
-    /// If they are of no use; the listeners keep the old certificate.
+    /// If the files are unusable. The listeners then keep the old certificate.
     pub fn prepare(&self, config: &RuntimeConfig) -> Result<Option<Arc<ServerConfig>>, Failure> {
-        self.https
-            .as_ref()
-            .map(|_| https::server(&config.https, "https", &self.automatic))
-            .transpose()
+        if self.https.is_none() {
+            return Ok(None);
+        }
+        https::server(&config.https, "https", &self.automatic).map(Some)
     }
 
-    /// Serves later connections with this certificate.
+    /// Uses the prepared HTTPS certificate for new connections, and reloads the gRPC certificate.
     pub fn replace(&self, prepared: Option<Arc<ServerConfig>>, config: &RuntimeConfig) {
         if let Some(grpc) = &self.grpc_tls {
             match self.prepare_grpc(config) {
@@ -244,6 +241,12 @@ impl Listeners {
     }
 }
 
+/// Whether the HTTP or HTTPS API listens on the IP address of `address`.
+fn has_api_on_same_ip(address: &ListenAddress, config: &RuntimeConfig) -> bool {
+    let mut api_addresses = config.network.http.iter().chain(&config.network.https);
+    api_addresses.any(|api_address| ip(api_address) == ip(address))
+}
+
 pub(crate) fn ip(address: &ListenAddress) -> Option<std::net::IpAddr> {
     address.tcp().map(|address| address.ip())
 }
@@ -257,11 +260,11 @@ impl Drop for SocketFile {
     }
 }
 
-/// Listens on a path. It replaces a socket that a killed process left behind.
+/// Listens on a unix socket, replacing a socket file that a killed process left behind.
 fn bind_unix(path: &Path) -> io::Result<UnixListener> {
     tribune_os::net::sockets::check_unix_path(path)?;
-    if let Ok(there) = std::fs::symlink_metadata(path) {
-        if !there.file_type().is_socket() {
+    if let Ok(existing) = std::fs::symlink_metadata(path) {
+        if !existing.file_type().is_socket() {
             return Err(io::Error::new(
                 io::ErrorKind::AlreadyExists,
                 "it is not a socket",
@@ -287,14 +290,15 @@ fn set_owner(path: &Path, settings: &UnixSockets) -> io::Result<()> {
     Ok(())
 }
 
-/// The user and the group of sockets, where they are set.
+/// Returns the user id and the group id that `unix_sockets` configures, if any.
 pub(crate) fn owner(settings: &UnixSockets) -> io::Result<(Option<u32>, Option<u32>)> {
     let user = id_of("user", settings.user.as_deref(), Account::User)?;
     let group = id_of("group", settings.group.as_deref(), Account::Group)?;
     Ok((user, group))
 }
 
-/// The number of a user or group, which the name is itself or which the system's list has.
+/// Resolves a user or group to its id. `name` is either the numeric id itself, or a name that the
+/// system knows.
 fn id_of(key: &str, name: Option<&str>, account: Account) -> io::Result<Option<u32>> {
     let Some(name) = name else { return Ok(None) };
     let unknown = || io::Error::other(format!("unix_sockets.{key}: unknown {key} {name:?}"));

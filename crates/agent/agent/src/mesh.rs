@@ -27,11 +27,12 @@ use tribune_sidecar::Options;
 use tribune_state::Caller;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The changes of registrations are taken together for this time.
+/// The minimum time between two scans for sidecars, so that a burst of registrations causes one.
 const SCAN_PAUSE: Duration = Duration::from_millis(100);
-/// An Envoy that reconnects in between changes no tag.
+/// How often the `envoy` gossip tag is updated. An Envoy that reconnects between two updates does
+/// not change the tag.
 const ENVOY_INTERVAL: Duration = Duration::from_secs(5);
-/// An agent that stops gives the requests of its sidecars this long.
+/// How long a stopping agent waits for its sidecars to finish their requests.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
 
 pub fn server_state(config: &RuntimeConfig) -> MeshState {
@@ -53,14 +54,15 @@ pub fn server_state(config: &RuntimeConfig) -> MeshState {
     })
 }
 
-/// Reads the list of proxies of the last run, and returns the task that keeps it current.
+/// Restores the list of proxies from the agent's last run, and returns the task that keeps the list
+/// up to date.
 pub async fn restore_roster(api: Arc<Api>, local: Local) -> Task {
     let data_dir = api.config.role.data_dir.as_deref();
     boxed(roster::restore(api.caches.mesh.clone(), local, data_dir).await)
 }
 
-/// Tells the gossip pool while this agent serves an Envoy. Nobody counts its calls, so the servers
-/// must not call them well.
+/// Sets a gossip tag while this agent serves an Envoy. Tribune does not count the requests that
+/// pass through Envoy, so the servers need the tag to avoid reporting that traffic as healthy.
 pub async fn announce_envoy(api: Arc<Api>) {
     let network = &api.config.network;
     if network.grpc.is_empty() && network.grpc_tls.is_empty() {
@@ -68,13 +70,8 @@ pub async fn announce_envoy(api: Arc<Api>) {
     }
     loop {
         let has_envoy = api.monitoring.xds.has_proxy();
-        if api
-            .membership
-            .lan
-            .set_tags([(ENVOY, has_envoy.then_some("1"))])
-            .await
-            .is_err()
-        {
+        let tags = [(ENVOY, has_envoy.then_some("1"))];
+        if api.membership.lan.set_tags(tags).await.is_err() {
             return;
         }
         sleep(ENVOY_INTERVAL).await;
@@ -98,18 +95,15 @@ pub async fn run_sidecars(api: Arc<Api>, local: Local) {
             };
             let id = row.id.to_string();
             let start = || Sidecar::start(&api, id.clone(), &registration.caller, &mut proxies);
-            running
-                .entry(id.clone())
-                .or_insert_with(start)
-                .token
-                .send_replace(registration.caller);
+            let sidecar = running.entry(id.clone()).or_insert_with(start);
+            sidecar.token.send_replace(registration.caller);
         }
         sleep(SCAN_PAUSE).await;
         tokio::select! {
             Ok(()) = changes.changed() => {}
             Ok(()) = tokens.changed() => {}
             Some(_) = proxies.join_next() => {}
-            // A registration with another token changes no row.
+            // Registering a service again with only a different token signals no change, so poll.
             () = sleep(RETRY_PAUSE * 10) => {}
             () = api.lifecycle.ending.cancelled() => {}
         }
@@ -118,7 +112,8 @@ pub async fn run_sidecars(api: Arc<Api>, local: Local) {
     let _ = timeout(DRAIN_TIME_MAX, proxies.join_all()).await;
 }
 
-/// The proxy ends when this is dropped. Without its service, it ends by itself.
+/// A sidecar proxy that runs inside the agent. The proxy stops when this value is dropped, or when
+/// its service is deregistered.
 struct Sidecar {
     token: tokio::sync::watch::Sender<Caller>,
     updates: AbortOnDropHandle<()>,
@@ -137,18 +132,15 @@ impl Sidecar {
                 boxed(async { drop(sent.await) })
             }
         };
-        let traces = tribune_sidecar::traces::of_agent();
-        proxies.spawn(tribune_sidecar::run(
-            Options {
-                id: id.clone(),
-                threads: 1,
-                is_in_agent: true,
-                public_tls: None,
-                traces,
-            },
-            updates,
-            Box::new(report),
-        ));
+        let options = Options {
+            id: id.clone(),
+            threads: 1,
+            is_in_agent: true,
+            public_tls: None,
+            traces: tribune_sidecar::traces::of_agent(),
+        };
+        proxies.spawn(tribune_sidecar::run(options, updates, Box::new(report)));
+
         let follow = boxed(async move {
             tokio::select! {
                 () = pass_updates(api, id, Arc::new(move || tokens.borrow().clone()), &sender) => {}
@@ -162,6 +154,8 @@ impl Sidecar {
     }
 }
 
+/// Forwards the updates for the proxy `id` to `sender`, and reopens the feed when it fails. Returns
+/// when the proxy is no longer registered.
 async fn pass_updates(
     api: Arc<Api>,
     id: String,
@@ -188,16 +182,17 @@ async fn pass_updates(
         match feed::of_registered(api.mesh(), id.clone(), request).await {
             Ok(mut updates) => {
                 is_running = true;
-                // A new feed sends all that the proxy has had to ignore.
+                // Once the whole plan fits in memory again, the feed is reopened, because a new
+                // feed resends everything that the proxy had to ignore.
                 while !memory.recover() {
                     let next = timeout(RETRY_PAUSE * 10, updates.recv());
                     let Ok(update) = next.await else { continue };
                     let Some(mut update) = update else { break };
                     if let Update::Plan(plan) = &mut update {
                         plan.close_routes_to(&api_ports(&api.config));
-                        if let Err(why) = memory.fit(plan) {
-                            let why = format!("it gets only intentions, because {why}");
-                            let _ = sender.send(Update::Problem(why)).await;
+                        if let Err(error) = memory.fit(plan) {
+                            let problem = format!("it gets only intentions, because {error}");
+                            let _ = sender.send(Update::Problem(problem)).await;
                         }
                     }
                     let _ = sender.send(update).await;
@@ -205,27 +200,31 @@ async fn pass_updates(
             }
             Err(ControlError::UnknownProxy(_)) => return,
             Err(error) if last_error.as_ref() == Some(&error) => {}
-            Err(error) => drop(
-                sender
-                    .send(Update::Problem(last_error.insert(error).to_string()))
-                    .await,
-            ),
+            Err(error) => {
+                let problem = Update::Problem(error.to_string());
+                last_error = Some(error);
+                let _ = sender.send(problem).await;
+            }
         }
         sleep(RETRY_PAUSE).await;
     }
 }
 
-/// A proxy compiles the regular expressions of its plan, and has a thread for each listener.
+/// A sidecar's share of the mesh's memory budget, which covers the compiled regular expressions of
+/// its plan and one thread for each listener.
 struct SidecarMemory {
     reservation: Reservation,
-    /// For the routes and listeners that it has, which a partial plan leaves in place.
+    /// The memory for the proxy's current routes and listeners, which a partial plan leaves in
+    /// place.
     route_bytes: usize,
-    /// For the newest whole plan, from the time when one did not fit.
+    /// The memory that the newest complete plan needs. This is set from the moment that a plan did
+    /// not fit until `recover` succeeds.
     wanted_bytes: Option<usize>,
 }
 
 impl SidecarMemory {
-    /// Reserves the memory for a plan. After an error, only the intentions of the plan are left.
+    /// Reserves the memory for a plan. If the plan does not fit, this reduces it to its intentions
+    /// and returns an error.
     fn fit(&mut self, plan: &mut Plan) -> Result<(), OverBudget> {
         let intention_bytes = intention_regex_bytes(plan);
         let mut result = Ok(());
@@ -242,25 +241,31 @@ impl SidecarMemory {
                 return result;
             }
             plan.make_partial();
-            // The proxy must not confirm it.
+            // Clear the version, so that the proxy does not confirm a plan that it only partly
+            // runs.
             plan.version = 0;
         }
-        if !self
+        let intentions_fit = self
             .reservation
-            .overdraw(self.route_bytes + intention_bytes)
-            && intention_bytes > 0
-        {
+            .overdraw(self.route_bytes + intention_bytes);
+        if !intentions_fit && intention_bytes > 0 {
             plan.deny_for_lack_of_memory();
             _ = self.reservation.overdraw(self.route_bytes);
         }
         result
     }
 
-    /// True once, when there is room again for the whole plan.
+    /// Tries again to reserve the memory for a plan that did not fit. Returns true once, when that
+    /// succeeds.
     fn recover(&mut self) -> bool {
-        self.wanted_bytes
-            .take_if(|bytes| self.reservation.resize(*bytes).is_ok())
-            .is_some()
+        let Some(bytes) = self.wanted_bytes else {
+            return false;
+        };
+        if self.reservation.resize(bytes).is_err() {
+            return false;
+        }
+        self.wanted_bytes = None;
+        true
     }
 }
 

@@ -1,7 +1,8 @@
 //! Finds what would stop an agent's start, for `validate`. It changes nothing on the machine.
 //!
-//! The files may be for another machine or user. So what is only missing here gives a warning at
-//! most, and what no start could get past is an error.
+//! The configuration may be meant for another machine or user. Something that is only missing on
+//! this machine is therefore at most a warning, while a problem that would stop the agent on any
+//! machine is an error.
 
 use std::net::{IpAddr, UdpSocket};
 use std::os::unix::fs::FileTypeExt as _;
@@ -19,41 +20,54 @@ use tribune_takeover::{Takeover, TakeoverError};
 use crate::local_services::ReloadableProber;
 use crate::{bootstrap_entries, load_balancers};
 
-/// Returns warnings.
+/// Checks whether an agent could start with this configuration, and returns the warnings.
 ///
 /// # Errors
 /// If the agent would refuse to start.
 pub fn preflight(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     tribune_auth::initial_file::try_initial_file(config)?;
-    let mut warnings = Vec::from_iter(tribune_certificates::try_certificates(config)?);
+    let mut warnings: Vec<String> = tribune_certificates::try_certificates(config)?
+        .into_iter()
+        .collect();
     warnings.extend(tribune_certificates::auto_encrypt::refused_names(config));
-    warnings.extend(other_certificates(config)?);
+    warnings.extend(check_other_certificates(config)?);
     warnings.extend(bootstrap_entries::warnings(config));
     tribune_log::check_syslog_facility(&config.log)?;
-    gossip_names(config)?;
+    check_gossip_names(config)?;
     if !tribune_takeover::has_taken_over(config) {
         pool_marks::check_label(config)?;
     }
-    balancer_ports(config)?;
-    written_paths(config)?;
-    warnings.extend(consul_files(config)?);
-    let missing = missing_addresses(config)
-        .into_iter()
-        .chain(missing_for_sockets(config));
-    let missing = missing.chain(tribune_log::syslog_failure(&config.log));
-    warnings.extend(missing.map(|why| format!("the agent would not start on this machine: {why}")));
+    check_balancer_ports(config)?;
+    check_written_paths(config)?;
+    warnings.extend(check_consul_files(config)?);
+
+    let mut missing = missing_addresses(config);
+    missing.extend(missing_for_sockets(config));
+    if let Some(problem) = tribune_log::syslog_failure(&config.log) {
+        missing.push(problem);
+    }
+    for problem in missing {
+        warnings.push(format!(
+            "the agent would not start on this machine: {problem}"
+        ));
+    }
     Ok(warnings)
 }
 
-/// Tries the data directory of a Consul agent, so that its faults are known before it is stopped.
-fn consul_files(config: &RuntimeConfig) -> Result<Vec<String>, TakeoverError> {
-    match Takeover::find(config).map_or(Ok(Vec::new()), |takeover| takeover.rehearse(config)) {
-        Err(TakeoverError::Io(why)) => Ok(vec![format!("data_dir was not checked: {why}")]),
+/// Rehearses the import of a Consul agent's data directory, so that the operator learns of problems
+/// before stopping that agent.
+fn check_consul_files(config: &RuntimeConfig) -> Result<Vec<String>, TakeoverError> {
+    let Some(takeover) = Takeover::find(config) else {
+        return Ok(Vec::new());
+    };
+    match takeover.rehearse(config) {
+        Err(TakeoverError::Io(error)) => Ok(vec![format!("data_dir was not checked: {error}")]),
         result => result,
     }
 }
 
-fn gossip_names(config: &RuntimeConfig) -> Result<(), Failure> {
+/// Checks that the agent's name, label and tags fit within the limits of the gossip protocol.
+fn check_gossip_names(config: &RuntimeConfig) -> Result<(), Failure> {
     let network = &config.network;
     let node = &config.node;
     let identity = Identity::fresh(None);
@@ -66,24 +80,26 @@ fn gossip_names(config: &RuntimeConfig) -> Result<(), Failure> {
         return Ok(());
     }
     check_names(&name, &config.join.label)?;
-    let too_long = |why| format!("the name of the datacenter is too long for gossip: {why}").into();
-    Tags::new(&tags).map(drop).map_err(too_long)
+    Tags::new(&tags)
+        .map_err(|error| format!("the name of the datacenter is too long for gossip: {error}"))?;
+    Ok(())
 }
 
 /// Refuses a load balancer whose port the agent needs for something else.
-fn balancer_ports(config: &RuntimeConfig) -> Result<(), Failure> {
+fn check_balancer_ports(config: &RuntimeConfig) -> Result<(), Failure> {
     let network = &config.network;
     let http = network
         .http
         .iter()
         .chain(&network.https)
         .filter_map(ListenAddress::tcp);
-    let server = Some(network.server).filter(|_| config.role.server);
-    let own = http
+    let server = config.role.server.then_some(network.server);
+    let agent_addresses = http
         .chain(network.dns.iter().copied())
         .chain(network.serf_lan)
         .chain(server);
-    let mut taken: Vec<_> = own.map(PortClaim::of_agent).collect();
+    let mut taken: Vec<_> = agent_addresses.map(PortClaim::of_agent).collect();
+
     let mut balancers = config.balancers();
     balancers.retain(|config| !config.balancer().is_optional);
     for address in balancers.iter().flat_map(BalancerConfig::addresses) {
@@ -103,20 +119,14 @@ fn balancer_ports(config: &RuntimeConfig) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Tries the certificates of checks and load balancers.
-fn other_certificates(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
+/// Loads the certificates of checks and load balancers. A file that cannot be read on this machine
+/// only causes a warning.
+fn check_other_certificates(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
     let mut warnings = Vec::new();
-    let mut can_read = |files: Vec<&Path>| {
-        let unreadable = files
-            .into_iter()
-            .find(|file| !tribune_os::files::can_read(file));
-        let warning = |file| format!("cannot read {file:?} here, so it was not checked");
-        warnings.extend(unreadable.map(warning));
-        unreadable.is_none()
-    };
     if let Some(tls) = &config.check_tls {
         let files = [&tls.ca_file, &tls.ca_path, &tls.cert_file, &tls.key_file];
-        if can_read(files.into_iter().filter_map(Option::as_deref).collect()) {
+        let files = files.into_iter().filter_map(Option::as_deref).collect();
+        if check_readable(files, &mut warnings) {
             ReloadableProber::prepare(config)?;
         }
     }
@@ -126,22 +136,32 @@ fn other_certificates(config: &RuntimeConfig) -> Result<Vec<String>, Failure> {
             &balancer.key_file,
             &balancer.instance_ca_file,
         ];
-        if can_read(
-            files
-                .into_iter()
-                .filter(|file| !file.is_empty())
-                .map(Path::new)
-                .collect(),
-        ) {
+        let files = files
+            .into_iter()
+            .filter(|file| !file.is_empty())
+            .map(Path::new)
+            .collect();
+        if check_readable(files, &mut warnings) {
             load_balancers::plain::tls_configs(balancer)?;
         }
     }
     for front_door in &config.front_doors {
-        if can_read(tribune_front_door::files(front_door)) {
+        if check_readable(tribune_front_door::files(front_door), &mut warnings) {
             tribune_front_door::check(front_door)?;
         }
     }
     Ok(warnings)
+}
+
+/// Returns whether all `files` can be read. If not, adds a warning about the first unreadable one.
+fn check_readable(files: Vec<&Path>, warnings: &mut Vec<String>) -> bool {
+    for file in files {
+        if !tribune_os::files::can_read(file) {
+            warnings.push(format!("cannot read {file:?} here, so it was not checked"));
+            return false;
+        }
+    }
+    true
 }
 
 /// What the agent creates at a path.
@@ -152,45 +172,47 @@ enum Created {
     Socket,
 }
 
-fn written_paths(config: &RuntimeConfig) -> Result<(), Failure> {
+/// Checks that the agent can create each directory, file and socket that the configuration names.
+fn check_written_paths(config: &RuntimeConfig) -> Result<(), Failure> {
     let log_file = config.log.file.as_deref().map(tribune_log::file_of_agent);
-    let single = [
-        (
-            "data_dir",
-            config.role.data_dir.as_deref(),
-            Created::Directory,
-        ),
-        ("pid_file", config.role.pid_file.as_deref(), Created::File),
-        ("log_file", log_file.as_deref(), Created::File),
-    ];
-    let single = single
-        .into_iter()
-        .filter_map(|(key, path, kind)| Some((key, path?, kind)));
-    let sinks = config
-        .audit
-        .sinks
-        .iter()
-        .map(|sink| ("audit.sink", &*sink.path, Created::File));
-    let sockets = socket_paths(config).map(|path| ("addresses", path, Created::Socket));
-    for (key, path, kind) in single.chain(sinks).chain(sockets) {
-        if let Some(why) = obstacle(path, kind) {
-            return Err(format!("{key}: cannot create {path:?}: {why}").into());
-        }
+    if let Some(path) = &config.role.data_dir {
+        check_creatable("data_dir", path, Created::Directory)?;
+    }
+    if let Some(path) = &config.role.pid_file {
+        check_creatable("pid_file", path, Created::File)?;
+    }
+    if let Some(path) = &log_file {
+        check_creatable("log_file", path, Created::File)?;
+    }
+    for sink in &config.audit.sinks {
+        check_creatable("audit.sink", &sink.path, Created::File)?;
+    }
+    for path in socket_paths(config) {
+        check_creatable("addresses", path, Created::Socket)?;
     }
     Ok(())
 }
 
+fn check_creatable(key: &str, path: &Path, kind: Created) -> Result<(), Failure> {
+    match obstacle(path, kind) {
+        Some(reason) => Err(format!("{key}: cannot create {path:?}: {reason}").into()),
+        None => Ok(()),
+    }
+}
+
+/// Returns the reason why the agent could not create `path`, if there is one.
 fn obstacle(path: &Path, kind: Created) -> Option<String> {
     if kind == Created::Socket && std::os::unix::net::SocketAddr::from_pathname(path).is_err() {
         return Some("the path is too long for a unix socket".to_owned());
     }
     let existing = |ancestor| Some((ancestor, Path::metadata(ancestor).ok()?.file_type()));
     let (nearest, found) = path.ancestors().find_map(existing)?;
-    match if nearest == path {
+    let expected = if nearest == path {
         kind
     } else {
         Created::Directory
-    } {
+    };
+    match expected {
         Created::Directory if !found.is_dir() => Some(format!("{nearest:?} is not a directory")),
         Created::File if found.is_dir() => Some("it is a directory".to_owned()),
         Created::Socket if !found.is_socket() => Some("it exists, and is not a socket".to_owned()),
@@ -198,7 +220,8 @@ fn obstacle(path: &Path, kind: Created) -> Option<String> {
     }
 }
 
-/// The sockets of the HTTP API. The agent starts without one for gRPC.
+/// Returns the unix sockets of the HTTP API. Sockets for gRPC are left out, because the agent
+/// starts even if it cannot open them.
 fn socket_paths(config: &RuntimeConfig) -> impl Iterator<Item = &Path> {
     config
         .network
@@ -210,20 +233,22 @@ fn socket_paths(config: &RuntimeConfig) -> impl Iterator<Item = &Path> {
         })
 }
 
-/// Only for a machine on which the agent has run: files for others name other addresses.
+/// Reports the configured IP addresses that this machine does not have. The check is skipped unless
+/// the agent has run here before, because the configuration may be meant for another machine.
 fn missing_addresses(config: &RuntimeConfig) -> Vec<String> {
-    if !config
-        .role
-        .data_dir
-        .as_ref()
-        .is_some_and(|data| data.join(IDENTITY_FILE).exists())
-    {
+    let data_dir = config.role.data_dir.as_ref();
+    let has_run_here = data_dir.is_some_and(|path| path.join(IDENTITY_FILE).exists());
+    if !has_run_here {
         return Vec::new();
     }
     let network = &config.network;
     let mut addresses: Vec<IpAddr> = network.dns.iter().map(|address| address.ip()).collect();
-    addresses.extend(network.serf_lan.map(|address| address.ip()));
-    addresses.extend(config.role.server.then_some(network.bind));
+    if let Some(address) = network.serf_lan {
+        addresses.push(address.ip());
+    }
+    if config.role.server {
+        addresses.push(network.bind);
+    }
     addresses.extend(
         network
             .http
@@ -240,14 +265,18 @@ fn missing_addresses(config: &RuntimeConfig) -> Vec<String> {
         .collect()
 }
 
+/// Reports the directories, the user or the group that the unix sockets need and this machine
+/// lacks.
 fn missing_for_sockets(config: &RuntimeConfig) -> Vec<String> {
-    let network = &config.network;
-    let parents = socket_paths(config).filter_map(Path::parent);
-    let parents = parents.filter(|parent| !parent.as_os_str().is_empty() && !parent.exists());
-    let parents = parents.map(|parent| format!("the directory {parent:?} of a socket is missing"));
-    let owner = socket_paths(config)
-        .next()
-        .map(|_| crate::listeners::owner(&network.unix_sockets));
-    let owner = owner.and_then(Result::err).map(|why| why.to_string());
-    parents.chain(owner).collect()
+    let mut missing = Vec::new();
+    for parent in socket_paths(config).filter_map(Path::parent) {
+        if !parent.as_os_str().is_empty() && !parent.exists() {
+            missing.push(format!("the directory {parent:?} of a socket is missing"));
+        }
+    }
+    let has_sockets = socket_paths(config).next().is_some();
+    if has_sockets && let Err(error) = crate::listeners::owner(&config.network.unix_sockets) {
+        missing.push(error.to_string());
+    }
+    missing
 }

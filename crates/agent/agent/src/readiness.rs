@@ -18,18 +18,18 @@ use tribune_server::Server;
 
 use crate::sd_notify;
 
-/// A client agent without `retry_join` waits this long for the agents that it knew before. They may
-/// be gone, and a script may join others once it is ready.
+/// How long a client agent without `retry_join` waits for the agents that it knew before. The wait
+/// is short because they may be gone, and a script may join other agents once this one is ready.
 const REJOIN_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The part of the agent that has to be ready.
+/// The server or client agent that must become ready before startup is complete.
 pub enum Starting {
     Server(Server),
     Client(ClientAgent),
 }
 
 impl Starting {
-    /// Waits until the agent does its work. The declared services are in the catalog then, unless
+    /// Waits until the agent is ready. By then the configured services are in the catalog, unless
     /// there is no leader.
     pub async fn complete(&self, config: &RuntimeConfig, pool: &LanPool, local: &Local) {
         let joins = !config.join.agents.is_empty();
@@ -39,7 +39,7 @@ impl Starting {
                 if has_leader {
                     sync(local).await;
                 }
-                running();
+                log_running();
                 if joins && !has_leader {
                     sd_notify::waits_for("waiting for an agent in retry_join, or for a leader");
                     tokio::select! {
@@ -49,7 +49,7 @@ impl Starting {
                 }
             }
             Starting::Client(agent) => {
-                running();
+                log_running();
                 if joins {
                     sd_notify::waits_for("waiting for a server");
                     agent.server_found().await;
@@ -61,8 +61,8 @@ impl Starting {
         }
     }
 
-    /// Writes the services to the catalog once there is a leader, if the start was complete
-    /// without one.
+    /// If a server completed its startup without a leader, waits for one and then writes the
+    /// agent's services to the catalog.
     pub async fn follow_up(&self, local: &Local) {
         if let Starting::Server(server) = self
             && server.await_writable().await.is_err()
@@ -73,12 +73,13 @@ impl Starting {
     }
 }
 
-/// Container test libraries of many languages wait for this line, with `agent:` before it.
-fn running() {
+/// Logs the line that container test libraries of many languages wait for. They expect the prefix
+/// `agent:`, which comes from the log target.
+fn log_running() {
     tracing::info!(target: "tribune_agent", "Consul agent running!");
 }
 
-/// Waits for a leader, but not for long.
+/// Waits a limited time for a leader, and returns whether there is one.
 async fn await_leader(server: &Server) -> bool {
     let result = server.await_writable().await;
     if let Err(error) = &result {

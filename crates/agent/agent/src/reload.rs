@@ -41,7 +41,7 @@ pub struct Reloader {
     pub syncs: Syncs,
     pub load_balancers: LoadBalancers,
     pub files: FileWatch,
-    /// 1 from a reload that fails until one succeeds.
+    /// A gauge that is 1 after a failed reload, until a reload succeeds.
     pub has_failed: Gauge,
 }
 
@@ -49,7 +49,7 @@ impl Reloader {
     /// Reloads, and reports the result to the log, the service manager and the caller.
     ///
     /// # Errors
-    /// Why the old configuration is still in force.
+    /// If the new configuration cannot be applied. The old one then stays in force.
     pub async fn reload(&mut self) -> Result<(), ReloadError> {
         sd_notify::reloading();
         tracing::info!("reloading the configuration");
@@ -63,8 +63,7 @@ impl Reloader {
         done
     }
 
-    /// Waits until a configuration file has changed; forever without
-    /// `auto_reload_config`.
+    /// Waits until a configuration file has changed. Never returns if `auto_reload_config` is off.
     pub async fn file_changed(&mut self) {
         if !self.loaded.config.role.auto_reload {
             return std::future::pending().await;
@@ -82,38 +81,37 @@ impl Reloader {
             mut loaded,
             need_restart,
         } = spawn_blocking(read).await??;
-        // After a takeover from Consul, these differ from what the files say.
+        // After a takeover from Consul, the data directory and the gossip label differ from what
+        // the files say, so the running values are kept.
+        let current = &self.loaded.config;
         loaded
             .config
             .role
             .data_dir
-            .clone_from(&self.loaded.config.role.data_dir);
-        loaded
-            .config
-            .join
-            .label
-            .clone_from(&self.loaded.config.join.label);
+            .clone_from(&current.role.data_dir);
+        loaded.config.join.label.clone_from(&current.join.label);
+
         let config = &loaded.config;
         let watchings = watches::of(config)?;
         let api = self.handle.api();
         let tls = self.listeners.prepare(config)?;
         let between_agents = api.security.tls.prepare(config)?;
         let prober = ReloadableProber::prepare(config)?;
-        // A load balancer of an earlier reload may be ending.
+        // A load balancer that an earlier reload removed may still hold its port, so wait briefly.
         let load_balancers = self
             .load_balancers
             .prepare(Owner::Agent(config), ENDING_TIME_OPTIONAL)
             .await?;
         local_services::reload(config, &self.local).await?;
+
+        // From here on the reload cannot fail, and errors are only logged.
         if let Err(error) = api.security.access.reload(config) {
             tracing::error!(%error, "keeping the old tokens: make data_dir writable, then reload");
         }
-        for warning in loaded
-            .warnings
-            .iter()
-            .filter(|text| !tribune_config::is_remark(text))
-        {
-            tracing::warn!("{warning}");
+        for warning in &loaded.warnings {
+            if !tribune_config::is_remark(warning) {
+                tracing::warn!("{warning}");
+            }
         }
         if !need_restart.is_empty() {
             let keys = need_restart.join(", ");
@@ -122,14 +120,10 @@ impl Reloader {
                 "these settings changed and take effect after a restart"
             );
         }
+
         api.security.tls.replace(between_agents);
-        for keys in api
-            .membership
-            .lan
-            .keys()
-            .into_iter()
-            .chain(api.membership.wan.keys())
-        {
+        let pool_keys = [api.membership.lan.keys(), api.membership.wan.keys()];
+        for keys in pool_keys.into_iter().flatten() {
             keys.keyring.send_modify(|keyring| {
                 keyring.verifies_incoming = config.join.verifies_incoming;
                 keyring.verifies_outgoing = config.join.verifies_outgoing;

@@ -4,10 +4,11 @@ use tribune_agent_core::ProbesMax;
 use tribune_http_server::server::CONNECTIONS_MAX;
 use tribune_os::process::limits::open_files_max;
 
-/// Reserved for the log, snapshots, DNS, probes and the listeners.
+/// The file descriptors that are reserved for the log, snapshots, DNS, probes and the listeners.
 const DESCRIPTORS_KEPT: u64 = 256;
 
-/// The number of connections that leaves enough files for the log.
+/// Returns how many connections the agent can accept and still have file descriptors for the rest
+/// of its work, such as the log.
 pub fn connections_max() -> usize {
     connections_within(open_files_max())
 }
@@ -16,7 +17,7 @@ fn connections_within(descriptors: Option<u64>) -> usize {
     let Some(descriptors) = descriptors else {
         return CONNECTIONS_MAX;
     };
-    // With a low limit, connections still get half.
+    // If the limit is too low for the full reserve, connections still get half of the descriptors.
     let left = descriptors
         .saturating_sub(DESCRIPTORS_KEPT)
         .max(descriptors / 2);
@@ -25,27 +26,28 @@ fn connections_within(descriptors: Option<u64>) -> usize {
         .min(CONNECTIONS_MAX)
 }
 
-/// The number of concurrent probes. With a low limit of files, they fit into the reserve.
+/// Returns how many health check probes may run at once. A low limit on open files reduces the
+/// number, so that the probes fit into the reserved descriptors.
 pub fn probes_max() -> ProbesMax {
     probes_within(open_files_max())
 }
 
 fn probes_within(descriptors: Option<u64>) -> ProbesMax {
-    let most = ProbesMax::DEFAULT;
+    let default = ProbesMax::DEFAULT;
     let Some(descriptors) = descriptors else {
-        return most;
+        return default;
     };
     let share = usize::try_from(descriptors / 16)
         .unwrap_or(usize::MAX)
         .max(PROBES_MIN);
     ProbesMax {
-        quick: most.quick.min(share),
-        slow: most.slow.min(share),
-        programs: most.programs.min(share),
+        quick: default.quick.min(share),
+        slow: default.slow.min(share),
+        programs: default.programs.min(share),
     }
 }
 
-/// With fewer at a time, checks would delay each other.
+/// The lower bound for concurrent probes. With fewer, health checks would delay each other.
 const PROBES_MIN: usize = 16;
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
-//! Runs an agent from its arguments to its end. It connects the parts and decides nothing.
+//! Runs an agent, from parsing its arguments to its shutdown. This module only connects the parts.
 
 use std::future::pending;
+use std::path::Path;
 use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -56,18 +57,18 @@ use crate::{
     sync, watches,
 };
 
-/// Runs `agent` with the arguments after that word, until a signal or a request ends it.
+/// Runs the `agent` command with its arguments, until a signal or an API request stops the agent.
 pub fn run(args: &[String]) -> ExitCode {
     exit_code(start(args, Greeting::Banner))
 }
 
-/// The same without the banner, for a command that prints its own. It sends on `ready` once all
-/// ports are open and the start is complete, and drops it if the agent fails before that.
+/// Runs an agent without the banner, for a command that prints its own. `ready` receives a message
+/// once all ports are open and startup is complete, and is dropped if the agent fails before that.
 pub fn run_embedded(args: &[String], ready: oneshot::Sender<()>) -> ExitCode {
     exit_code(start(args, Greeting::ByCaller(ready)))
 }
 
-/// Who tells the user that the agent starts.
+/// Whether the agent announces its start with a banner, or leaves that to the calling command.
 enum Greeting {
     Banner,
     ByCaller(oneshot::Sender<()>),
@@ -79,8 +80,8 @@ fn exit_code(ended: Result<(), Failure>) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("==> {error}");
-            let mistakes = error.downcast_ref::<ConfigErrors>();
-            if mistakes.is_some_and(|all| all.0.contains(&ConfigError::NoDataDir)) {
+            let config_errors = error.downcast_ref::<ConfigErrors>();
+            if config_errors.is_some_and(|errors| errors.0.contains(&ConfigError::NoDataDir)) {
                 eprintln!("{HOW_TO_START}");
             }
             ExitCode::FAILURE
@@ -88,7 +89,7 @@ fn exit_code(ended: Result<(), Failure>) -> ExitCode {
     }
 }
 
-/// For somebody who starts an agent for the first time.
+/// The hint that is printed when no data directory is configured, as is typical for a first try.
 const HOW_TO_START: &str = "
 Start an agent with one of these:
     -dev                                            to try it out, with all data in memory
@@ -109,16 +110,20 @@ fn start(args: &[String], greeting: Greeting) -> Result<(), Failure> {
         banner(&loaded.config, &data.identity);
     }
     let log = Log::install(&loaded.config.log)?;
-    data.import.iter().for_each(tribune_takeover::Report::log);
+    if let Some(import) = &data.import {
+        import.log();
+    }
+
     let ended = runtime.block_on(serve(args, loaded, data, log.clone(), &threads, greeting));
     log.flush();
-    // Everything is saved. The lookup of a name may still wait for a silent DNS server.
+    // All data is saved, so do not wait for remaining tasks: a name lookup may still be blocked on
+    // a DNS server that does not answer.
     runtime.shutdown_background();
     threads.shutdown();
     match ended {
-        Err(why) => match why.downcast_ref() {
+        Err(error) => match error.downcast_ref() {
             Some(successor) => Err(own_cluster::start_again(&data_dir, successor)),
-            None => Err(why),
+            None => Err(error),
         },
         Ok(()) => Ok(()),
     }
@@ -149,7 +154,9 @@ async fn serve(
     let (reload, mut reloads) = mpsc::channel(RELOADS_MAX);
     let node_id = data.identity.node_id.to_string();
     let long_work = LongWork(threads.long_work.handle().clone());
-    // An agent that has replaced one of Consul's never has a label by default.
+
+    // The gossip label is not checked or recorded for an agent that has replaced a Consul agent,
+    // because such an agent never has a label by default.
     if !tribune_takeover::has_taken_over(&config) {
         tribune_membership::pool_marks::keep_label(&config)?;
     }
@@ -158,11 +165,12 @@ async fn serve(
     let datacenter = &config.node.datacenter;
     let mut joining = pin!(async {
         tokio::select! {
-            why = pool.keep_joining(&config.join, datacenter) => why,
-            why = data_dir::refuse_consul_servers(&config, &data.identity, &pool) => why,
+            error = pool.keep_joining(&config.join, datacenter) => error,
+            error = data_dir::refuse_consul_servers(&config, &data.identity, &pool) => error,
             () = wan_pool.keep_joining(&config.join, datacenter, &pool) => pending().await,
         }
     });
+
     let membership = Membership::new(node_id, pool.clone(), wan_pool.clone());
     let security = secure(&config, &pool)?;
     let monitoring = Monitoring::new(log, telemetry);
@@ -181,54 +189,63 @@ async fn serve(
         shutdown,
         tasks: JoinSet::new(),
     };
+
     let starts = async {
         let dir = data.dir.as_ref();
         let mut participant =
             Participant::start(&config, &data.identity, dir, registry, &parts).await?;
-        // No port opens before the log is replayed. Without a leader, reads wait for a moment.
+        // The API and DNS ports open only now, after the Raft log has been replayed. Reads that
+        // arrive before there is a leader wait for a moment.
         let dns = threads.dns.as_ref().unwrap_or(&threads.long_work).handle();
         if let Some(dir) = dir {
-            let ending = agent.shutdown.clone();
-            agent.tasks.spawn(boxed(data_dir::watch(
-                dir.monitor(),
-                config.role.server,
-                ending,
-            )));
+            let watch = data_dir::watch(dir.monitor(), config.role.server, agent.shutdown.clone());
+            agent.tasks.spawn(boxed(watch));
         }
-        let read = (args, loaded, files);
+        let source = ConfigSource {
+            args,
+            loaded,
+            files,
+        };
         let reloader = agent
-            .open(read, parts, &data.identity, &mut participant, dns)
+            .open(source, parts, &data.identity, &mut participant, dns)
             .await?;
         Ok::<_, Failure>((participant, reloader))
     };
     let (mut participant, mut reloader) = tokio::select! {
         started = starts => started?,
-        why = &mut joining => return Err(why),
-        // The disk is as after a crash, from which the next start recovers.
+        error = &mut joining => return Err(error),
+        // Exiting here leaves the disk as a crash would, and the next start recovers from that.
         () = signals.end() => {
             tracing::info!("stopped by a signal before startup was complete");
             return Ok(());
         }
     };
-    let started = (participant.starting(), reloader.local.clone());
-    let completes = complete_start(&started, &config, &pool, &mut data.dir, greeting);
+
+    let starting = participant.starting();
+    let local = reloader.local.clone();
+    let completes = complete_start(&starting, &local, &config, &pool, &mut data.dir, greeting);
     let (leaves, ended) = tokio::select! {
-        why = completes => (false, Err(why)),
-        why = participant.failed() => (false, Err(why)),
-        why = &mut joining => (false, Err(why)),
+        error = completes => (false, Err(error)),
+        error = participant.failed() => (false, Err(error)),
+        error = &mut joining => (false, Err(error)),
         leaves = signals.handle(&mut reloads, &mut reloader) => (leaves, Ok(())),
-        // It has left already.
+        // After a request to leave, the agent has already left its cluster.
         () = leave.cancelled() => (false, Ok(())),
     };
+
     report_end(&ended, &pool).await;
     tokio::select! {
         done = agent.end(reloader, participant, ended, leaves) => done?,
         () = signals.end() => return Err("a second signal stopped the agent immediately".into()),
     }
-    Ok(data.dir.map_or(Ok(()), DataDir::record_stop)?)
+    if let Some(dir) = data.dir {
+        dir.record_stop()?;
+    }
+    Ok(())
 }
 
-/// Reads the tokens and certificates, opens the audit log, and says what is left open.
+/// Reads the tokens and certificates, opens the audit log, and logs which parts of the agent are
+/// unprotected.
 fn secure(config: &RuntimeConfig, pool: &LanPool) -> Result<Security, Failure> {
     let access = AgentAccess::open(config)?.into();
     let tls = Arc::new(AgentTls::default());
@@ -248,9 +265,10 @@ fn secure(config: &RuntimeConfig, pool: &LanPool) -> Result<Security, Failure> {
 
 async fn report_end(ended: &Result<(), Failure>, pool: &LanPool) {
     match ended {
-        // The agent starts again at once, and joins the others.
-        Err(why) if why.is::<Successor>() => {
-            tracing::warn!("{why}. It does so now");
+        // Another cluster replaces this server's. The agent restarts immediately, so it saves the
+        // addresses of the other agents in order to rejoin them.
+        Err(error) if error.is::<Successor>() => {
+            tracing::warn!("{error}. It does so now");
             pool.record_agents_now().await;
         }
         _ => {
@@ -276,25 +294,35 @@ fn warn_of_settings(loaded: &Loaded) {
     }
 }
 
-/// Reports that the agent does its work, as soon as that is so. Returns only if it cannot go on.
+/// Waits until the agent is ready, and reports that. Returns only if the agent cannot continue.
 async fn complete_start(
-    (starting, local): &(Starting, Local),
+    starting: &Starting,
+    local: &Local,
     config: &RuntimeConfig,
     pool: &LanPool,
     dir: &mut Option<DataDir>,
     greeting: Greeting,
 ) -> Failure {
     starting.complete(config, pool, local).await;
-    if let Err(error) = dir.as_mut().map_or(Ok(()), DataDir::record_complete) {
+    if let Some(dir) = dir
+        && let Err(error) = dir.record_complete()
+    {
         return error.into();
     }
     sd_notify::ready();
     if let Greeting::ByCaller(ready) = greeting {
-        // The caller may have stopped waiting.
+        // Sending fails if the caller has stopped waiting, which is harmless.
         let _ = ready.send(());
     }
     starting.follow_up(local).await;
     pending().await
+}
+
+/// The loaded configuration, with what a reload needs to read it again.
+struct ConfigSource {
+    args: AgentArgs,
+    loaded: Loaded,
+    files: FileWatch,
 }
 
 /// The tasks of a running agent.
@@ -307,12 +335,17 @@ impl Agent {
     /// Opens the listeners, registers the declared services, and starts the watches.
     async fn open(
         &mut self,
-        (args, loaded, files): (AgentArgs, Loaded, FileWatch),
+        source: ConfigSource,
         mut parts: AgentParts,
         identity: &Identity,
         participant: &mut Participant,
         dns_threads: &Handle,
     ) -> Result<Reloader, Failure> {
+        let ConfigSource {
+            args,
+            loaded,
+            files,
+        } = source;
         let config = Arc::new(loaded.config.clone());
         let telemetry = parts.monitoring.telemetry.clone();
         let registry = telemetry.registry().clone();
@@ -324,19 +357,23 @@ impl Agent {
         cluster.set_limits(&cluster_limits(&config.limits));
         let federation = participant.federation(&config, &parts);
         parts.membership.federation = Some(federation.clone());
+
         let prober = Arc::new(ReloadableProber::new(&config)?);
-        let tokens = access.tokens.subscribe();
-        let name_holder = pool.name_holder();
-        let of_catalog = (
+        let catalog_access = CatalogAccess {
+            tokens: access.tokens.subscribe(),
+            name_holder: pool.name_holder(),
+        };
+        let local = local_services::start(
+            &config,
+            identity,
             cluster.clone(),
-            CatalogAccess {
-                tokens,
-                name_holder,
-            },
-        );
-        let checks = prober.clone();
-        let local = local_services::start(&config, identity, of_catalog, checks, shutdown, tasks)?;
-        let own_tls = parts.security.tls.clone();
+            catalog_access,
+            prober.clone(),
+            shutdown,
+            tasks,
+        )?;
+
+        let agent_tls = parts.security.tls.clone();
         let api = Api::new(
             ROUTES,
             config.clone(),
@@ -350,35 +387,26 @@ impl Agent {
         if !config.role.disable_coordinates {
             spawn_until(shutdown, tasks, coordinate::report(handle.api()));
         }
+
         let mut syncs = Syncs::new(handle.clone());
         syncs.replace(&config.syncs).await;
         let reports = handle.api().reports.clone();
         let node = config.node.name.clone();
         let reporting = sync::send::run(reports, node, access.clone(), cluster.clone());
         spawn_until(shutdown, tasks, reporting);
-        spawn_until(
-            shutdown,
-            tasks,
-            mesh::restore_roster(handle.api(), local.clone()).await,
-        );
+
+        let roster = mesh::restore_roster(handle.api(), local.clone()).await;
+        spawn_until(shutdown, tasks, roster);
         spawn_until(shutdown, tasks, mesh::announce_envoy(handle.api()));
-        spawn_until(
-            shutdown,
-            tasks,
-            local_services::cut_off::announce(handle.api()),
-        );
-        spawn_until(
-            shutdown,
-            tasks,
-            announce_silent_proxies(handle.api(), local.clone()),
-        );
+        let cut_off = local_services::cut_off::announce(handle.api());
+        spawn_until(shutdown, tasks, cut_off);
+        let silent_proxies = announce_silent_proxies(handle.api(), local.clone());
+        spawn_until(shutdown, tasks, silent_proxies);
+
         let mut listeners = Listeners::open(&config, &handle, shutdown, tasks).await?;
-        spawn_until(
-            shutdown,
-            tasks,
-            expiry::warn(own_tls.clone(), announce_expiry(pool.clone())),
-        );
-        gauges::register(&registry, config.clone(), cluster.clone(), pool, own_tls);
+        let expiry_warnings = expiry::warn(agent_tls.clone(), announce_expiry(pool.clone()));
+        spawn_until(shutdown, tasks, expiry_warnings);
+        gauges::register(&registry, config.clone(), cluster.clone(), pool, agent_tls);
         if config.security.runs_sidecars {
             tasks.spawn(boxed(mesh::run_sidecars(handle.api(), local.clone())));
         }
@@ -390,10 +418,20 @@ impl Agent {
         }
         tasks.extend(participant.serve_consul_agents(&handle));
         tasks.spawn(telemetry.run(Collector::all(&config.telemetry), shutdown.clone()));
-        let all = (cluster, federation);
-        let dns = (dns_threads, tasks);
-        let dns = tribune_dns::open(config.clone(), all, access, &registry, shutdown, dns).await?;
+
+        let clusters = (cluster, federation);
+        let executor = (dns_threads, tasks);
+        let dns = tribune_dns::open(
+            config.clone(),
+            clusters,
+            access,
+            &registry,
+            shutdown,
+            executor,
+        )
+        .await?;
         participant.sync_after_loss(local.clone());
+
         let mut watches = Watches::new(handle.clone(), Arc::new(ReloadableProber::for_webhooks()));
         watches.replace(watches::of(&config)?).await;
         let mut load_balancers = LoadBalancers::of_agent(handle.clone());
@@ -418,8 +456,8 @@ impl Agent {
         })
     }
 
-    /// Ends everything in order: watches, listeners, the server. Waiting requests get an answer.
-    /// First, the agent leaves its cluster if it `leaves`.
+    /// Stops the watches, the listeners and the server, in that order. Waiting requests get an
+    /// answer. If `leaves` is true, the agent first leaves its cluster.
     async fn end(
         mut self,
         reloader: Reloader,
@@ -452,7 +490,7 @@ impl Agent {
     }
 }
 
-/// Starts what an agent does only with access control.
+/// Starts the tasks that an agent needs only when ACLs are enabled.
 fn run_with_acl(
     handle: &ApiHandle,
     local: &Local,
@@ -472,7 +510,7 @@ fn run_with_acl(
     spawn_until(shutdown, tasks, announce);
 }
 
-/// Starts what only a server does.
+/// Starts the tasks that only a server runs.
 fn run_on_server(
     server: Server,
     handle: &Arc<ApiHandle>,
@@ -511,7 +549,7 @@ fn run_on_server(
     if api.security.audit.is_on() {
         spawn_until(shutdown, tasks, audit_session_ends(api.clone()));
     }
-    let data_dir = api.config.role.data_dir.clone().filter(|_| !api.config.dev);
+    let data_dir = data_dir::persistent_path(&api.config).map(Path::to_owned);
     spawn_until(
         shutdown,
         tasks,
@@ -533,7 +571,7 @@ fn view_of(server: &Server) -> impl Fn() -> View + use<> {
     move || server.view()
 }
 
-/// Names the day on which a certificate ends in a tag of this agent.
+/// Returns a callback that publishes the expiry date of a certificate as a gossip tag.
 fn announce_expiry(pool: Arc<LanPool>) -> impl Fn(Option<String>) -> Task {
     move |day| {
         let pool = pool.clone();
@@ -544,10 +582,6 @@ fn announce_expiry(pool: Arc<LanPool>) -> impl Fn(Option<String>) -> Task {
 
 #[expect(clippy::print_stdout, reason = "the banner comes before the log")]
 fn banner(config: &RuntimeConfig, identity: &Identity) {
-    let addresses = |all: &[ListenAddress]| {
-        let texts: Vec<String> = all.iter().map(ToString::to_string).collect();
-        texts.join(", ")
-    };
     let dns: Vec<String> = config.network.dns.iter().map(ToString::to_string).collect();
     println!("==> Starting Tribune agent...");
     println!("            Version: '{TRIBUNE_VERSION}' (compatible with Consul {CONSUL_VERSION})");
@@ -562,15 +596,27 @@ fn banner(config: &RuntimeConfig, identity: &Identity) {
         "             Server: {} (dev: {})",
         config.role.server, config.dev
     );
-    println!("               HTTP: {}", addresses(&config.network.http));
+    println!(
+        "               HTTP: {}",
+        address_list(&config.network.http)
+    );
     if !config.network.https.is_empty() {
-        println!("              HTTPS: {}", addresses(&config.network.https));
+        println!(
+            "              HTTPS: {}",
+            address_list(&config.network.https)
+        );
     }
     println!("                DNS: {}", dns.join(", "));
     println!("\n==> Log data will now stream in as it occurs:\n");
 }
 
-fn spawn_until(
+fn address_list(addresses: &[ListenAddress]) -> String {
+    let strings: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+    strings.join(", ")
+}
+
+/// Spawns `work` into `tasks`, and drops it when `shutdown` is cancelled.
+pub(crate) fn spawn_until(
     shutdown: &CancellationToken,
     tasks: &mut JoinSet<()>,
     work: impl Future<Output = ()> + Send + 'static,

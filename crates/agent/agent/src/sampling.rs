@@ -1,5 +1,6 @@
-//! What a server measures once in each interval of the metrics: the plots of the last hour, and
-//! the gauges that need the disk or the leader. A request for metrics waits for neither.
+//! Takes a server's measurements once per metrics interval: the points for the plots of the last
+//! hour, and the gauges that need the disk or the leader. A request for metrics therefore never
+//! waits for the disk or the leader.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -14,10 +15,11 @@ use tribune_os::clock::unix_time;
 use tribune_server::{Server, keep_diagnosing, trends_of};
 use tribune_state::Caller;
 
-/// The time between two questions to the leader while a server is unhealthy, as at every start.
+/// How often the leader is asked about the servers' health while one of them is unhealthy, which is
+/// the case after every start.
 const UNHEALTHY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Runs until it is dropped. `data_dir` is none if the server stores nothing.
+/// Samples until the future is dropped. `data_dir` is `None` if the server stores nothing on disk.
 pub async fn run(server: Server, registry: Registry, data_dir: Option<PathBuf>) {
     tokio::join!(
         sample_cluster(&server, &registry, data_dir),
@@ -79,8 +81,10 @@ async fn sample_services(server: &Server, registry: &Registry) {
         let view = server.view();
         let trends = trends_of(server).clone();
         let index = view.catalog_index();
-        // A server that has not joined yet would record that all services are gone.
-        if server.contact().known_leader && counted.replace(index) != Some(index) {
+        // Skip the sample without a leader: a server that has not joined yet would record that
+        // all services are gone.
+        if server.contact().known_leader && counted != Some(index) {
+            counted = Some(index);
             let count =
                 move || trends.record_services(unix_time().as_secs(), &view.health_counts());
             let _ = spawn_blocking(count).await;
@@ -88,7 +92,8 @@ async fn sample_services(server: &Server, registry: &Registry) {
     }
 }
 
-/// The gauges agree with `operator/autopilot/health`, and are 0 without a leader.
+/// Updates the autopilot gauges. They agree with `operator/autopilot/health`, and are 0 while there
+/// is no leader.
 async fn sample_autopilot(server: &Server, registry: &Registry) {
     let healthy = registry.gauge("autopilot.healthy", Vec::new());
     let tolerance = registry.gauge("autopilot.failure_tolerance", Vec::new());
@@ -101,15 +106,16 @@ async fn sample_autopilot(server: &Server, registry: &Registry) {
         {
             members = all;
         }
-        let is_healthy = !members.is_empty() && members.iter().all(|it| it.stable_ms.is_some());
+        let is_healthy =
+            !members.is_empty() && members.iter().all(|member| member.stable_ms.is_some());
         healthy.set(is_healthy.into());
         tolerance.set(count_as_f64(failure_tolerance(&members)));
-        sleep(if is_healthy {
+        let pause = if is_healthy {
             INTERVAL
         } else {
             UNHEALTHY_INTERVAL
-        })
-        .await;
+        };
+        sleep(pause).await;
     }
 }
 

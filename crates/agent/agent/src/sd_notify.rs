@@ -1,7 +1,7 @@
 //! systemd's notify protocol: reports the state of the agent to the service manager.
 //! Invariant: `READY=1` comes only after [`ready`], also if the agent reloads before.
 //!
-//! Source: the manual page sd_notify(3). Without `NOTIFY_SOCKET` it does nothing.
+//! Source: the manual page sd_notify(3). Nothing is sent unless `NOTIFY_SOCKET` is set.
 
 use std::os::unix::net::UnixDatagram;
 use std::sync::atomic::AtomicBool;
@@ -11,25 +11,27 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tribune_os::process::service_manager::{monotonic_micros, notify_address};
 
-/// A service manager that reads nothing must not stop the agent.
+/// The timeout for one notification, so that a service manager that stops reading cannot block the
+/// agent.
 const SEND_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// True once the service manager knows that the agent is ready.
 static IS_READY: AtomicBool = AtomicBool::new(false);
 
-/// Reports that the agent does its work.
+/// Tells the service manager that the agent is ready.
 pub fn ready() {
     IS_READY.store(true, Relaxed);
     notify("READY=1");
     waits_for("");
 }
 
-/// How often the service manager learns that the start goes on, and the time that it then grants.
+/// How often a starting agent asks the service manager to extend its startup timeout.
 const EXTEND_INTERVAL: Duration = Duration::from_secs(20);
+/// The additional startup time that the agent asks the service manager for.
 const EXTEND_TIME: Duration = Duration::from_secs(60);
 
-/// Keeps the service manager from ending an agent that is not ready for long: it may read a large
-/// log, or serve its machine without a server of the cluster.
+/// Keeps the service manager from killing an agent that takes long to become ready. The agent may
+/// be replaying a large Raft log, or serving its machine while no server is reachable.
 pub async fn extend_start() {
     extend(notify).await;
 }
@@ -44,12 +46,12 @@ async fn extend(notify: impl Fn(&str)) {
     }
 }
 
-/// Reports what the agent waits for. `systemctl status` shows it.
+/// Reports what the agent is waiting for, which `systemctl status` then shows.
 pub fn waits_for(what: &str) {
     notify(&format!("STATUS={what}"));
 }
 
-/// Reports that the agent is about to end.
+/// Tells the service manager that the agent is shutting down.
 pub fn stopping() {
     notify("STOPPING=1");
 }
@@ -73,7 +75,7 @@ pub fn reloading() {
     }
 }
 
-/// Reports the end of a reload, which changed the configuration or failed.
+/// Tells the service manager that a reload has finished, whether it succeeded or failed.
 pub fn reloaded() {
     if IS_READY.load(Relaxed) {
         notify("READY=1");
@@ -105,7 +107,7 @@ mod tests {
             "it is not ready"
         );
         let states = states.into_inner();
-        // Each notice comes long before the time of the one before is over.
+        // Each extension is sent long before the previous one runs out.
         assert!(states.len() > 120, "{}", states.len());
         assert!(
             states

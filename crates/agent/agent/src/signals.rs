@@ -21,10 +21,10 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Starts to receive them. From now on they do not end the process by themselves.
+    /// Installs the signal handlers. From now on, these signals no longer terminate the process.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// If the operating system refuses to install a handler.
     pub fn listen() -> io::Result<Signals> {
         Ok(Signals {
             interrupt: signal(SignalKind::interrupt())?,
@@ -34,8 +34,8 @@ impl Signals {
         })
     }
 
-    /// Handles signals and reload requests until a signal ends the agent. True if the server leaves
-    /// its cluster then.
+    /// Handles signals and reload requests until a signal stops the agent. Returns true if the
+    /// agent should leave its cluster before it exits.
     pub async fn handle(
         &mut self,
         reloads: &mut mpsc::Receiver<ReloadRequest>,
@@ -49,7 +49,7 @@ impl Signals {
                 _ = self.terminate.recv() => break reloader.loaded.config.role.leave_on_terminate,
                 _ = self.user_defined1.recv() => dump(reloader),
                 _ = self.hang_up.recv() => {
-                    // The log has the error.
+                    // `reload` logs its own error.
                     let _ = reloader.reload().await;
                 }
                 () = reloader.file_changed() => {
@@ -62,7 +62,7 @@ impl Signals {
         }
     }
 
-    /// Resolves at the next signal that ends the agent. Others stay pending.
+    /// Waits for the next SIGINT or SIGTERM. Other signals stay pending.
     pub async fn end(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
@@ -82,13 +82,13 @@ fn dump(reloader: &Reloader) {
 pub struct PidFile(PathBuf);
 
 impl PidFile {
-    /// Writes the file. It replaces one that another process left.
+    /// Writes the PID file, replacing one that another process left behind.
     ///
     /// # Errors
-    /// If the folder cannot be made or the file not written.
+    /// If the directory cannot be created, or the file cannot be written.
     pub fn write(path: &Path) -> io::Result<PidFile> {
-        if let Some(folder) = path.parent() {
-            std::fs::create_dir_all(folder)?;
+        if let Some(directory) = path.parent() {
+            std::fs::create_dir_all(directory)?;
         }
         std::fs::write(path, std::process::id().to_string())?;
         Ok(PidFile(path.to_owned()))

@@ -1,5 +1,5 @@
-//! Separate threads for long work, so that requests and checks do not wait for it, and for DNS,
-//! which waits for nothing else.
+//! Separate runtimes for long work and for DNS. Requests and health checks do not wait for long
+//! work, and DNS does not wait for anything else that the agent does.
 
 use std::io;
 
@@ -9,13 +9,15 @@ use tribune_os::process::{Priority, lower_thread_priority};
 /// Runtimes that live as long as the agent.
 #[derive(Debug)]
 pub struct Threads {
-    /// DNS and nothing else; none if it is off.
+    /// The runtime that serves only DNS, or `None` if DNS is disabled.
     pub dns: Option<Runtime>,
-    /// Filters, long lists, compression. A task may occupy a thread for a second.
+    /// The runtime for filters, long lists and compression, where a task may occupy a thread for a
+    /// second.
     pub long_work: Runtime,
 }
 
-/// Threads for long work on machines with fewer cores: one costly request must not stop all others.
+/// The minimum number of threads for long work, so that one expensive request cannot block all
+/// others on a machine with few cores.
 const LONG_WORK_THREADS_MIN: usize = 4;
 
 impl Threads {
@@ -25,29 +27,29 @@ impl Threads {
     /// If the system cannot start them.
     pub fn start(has_dns: bool) -> io::Result<Threads> {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let mut dns = Builder::new_multi_thread();
-        let mut long_work = Builder::new_multi_thread();
-        Ok(Threads {
-            dns: has_dns
-                .then(|| {
-                    dns.worker_threads(1)
-                        .thread_name("dns")
-                        .enable_all()
-                        .build()
-                })
-                .transpose()?,
-            long_work: long_work
-                .worker_threads(cores.max(LONG_WORK_THREADS_MIN))
-                .thread_name("long-work")
-                .on_thread_start(|| lower_thread_priority(Priority::Low))
+        let mut dns = None;
+        if has_dns {
+            let runtime = Builder::new_multi_thread()
+                .worker_threads(1)
+                .thread_name("dns")
                 .enable_all()
-                .build()?,
-        })
+                .build()?;
+            dns = Some(runtime);
+        }
+        let long_work = Builder::new_multi_thread()
+            .worker_threads(cores.max(LONG_WORK_THREADS_MIN))
+            .thread_name("long-work")
+            .on_thread_start(|| lower_thread_priority(Priority::Low))
+            .enable_all()
+            .build()?;
+        Ok(Threads { dns, long_work })
     }
 
-    /// Ends them without waiting for blocked ones.
+    /// Shuts the runtimes down without waiting for threads that are blocked.
     pub fn shutdown(self) {
-        self.dns.into_iter().for_each(Runtime::shutdown_background);
+        if let Some(dns) = self.dns {
+            dns.shutdown_background();
+        }
         self.long_work.shutdown_background();
     }
 }

@@ -1,4 +1,4 @@
-//! The addresses of nodes and instances, as records have them.
+//! Converts the addresses of nodes and service instances to the data of DNS records.
 
 use std::net::IpAddr;
 
@@ -6,7 +6,7 @@ use tribune_state::catalog::{InstanceStatus, NodeRow, ServiceRow};
 
 use crate::wire::{Data, Name, TYPE_A, TYPE_AAAA, TYPE_ANY, TYPE_TXT};
 
-/// A registered address: an IP address, or an alias for the name of a host.
+/// Converts a registered address to record data: an IP address, or a CNAME for a host name.
 pub(crate) fn address_data(address: &str) -> Option<Data> {
     match address.parse() {
         Ok(ip) => Some(Data::Ip(ip)),
@@ -15,7 +15,7 @@ pub(crate) fn address_data(address: &str) -> Option<Data> {
     }
 }
 
-/// The address of an instance, else that of its node.
+/// Returns the address of an instance, or the address of its node if the instance has none.
 pub(crate) fn address_of(instance: &InstanceStatus) -> &str {
     let InstanceStatus { node, service, .. } = instance;
     if service.address.is_empty() {
@@ -28,7 +28,7 @@ pub(crate) fn address_of(instance: &InstanceStatus) -> &str {
 /// A node, or an instance on it.
 #[derive(Clone, Copy)]
 pub(crate) struct Host<'a> {
-    /// Its datacenter says what a name in the address means.
+    /// The node of the host. If the address is a name, it is resolved in this node's datacenter.
     pub node: &'a NodeRow,
     service: Option<&'a ServiceRow>,
 }
@@ -48,15 +48,15 @@ impl<'a> Host<'a> {
         }
     }
 
-    /// Its address, or its tagged one for the family of the question. `is_wan` prefers the tags for
-    /// other datacenters.
+    /// Returns the host's address, or a tagged address of the family that the question asks for.
+    /// If `is_wan` returns true, the `wan_` tags, which are for other datacenters, are preferred.
     pub fn data(self, qtype: u16, is_wan: impl FnOnce() -> bool) -> Option<Data> {
-        let own = self
+        let service_address = self
             .service
             .map(|service| &*service.address)
-            .filter(|own| !own.is_empty());
-        let data = address_data(own.unwrap_or(&self.node.address))?;
-        let of_service = self
+            .filter(|address| !address.is_empty());
+        let data = address_data(service_address.unwrap_or(&self.node.address))?;
+        let service_tags = self
             .service
             .and_then(|service| service.tagged_addresses.as_ref());
         let (ip, tags) = match (&data, qtype) {
@@ -64,33 +64,42 @@ impl<'a> Host<'a> {
             (Data::Ip(ip), TYPE_AAAA) => (*ip, ["wan_ipv6", "lan_ipv6"]),
             _ => return Some(data),
         };
-        let fits = has_address(qtype, ip);
-        if fits && (own.is_some() || of_service.is_none()) {
+        let has_right_family = has_address(qtype, ip);
+        // A service's tagged address can also override an address that it inherits from its node.
+        let may_override = service_address.is_none() && service_tags.is_some();
+        if has_right_family && !may_override {
             return Some(data);
         }
+
         let tags: &[&str] = match (is_wan(), &tags) {
-            // A translated address is better than a local one.
-            (true, [wan, _]) if fits => std::slice::from_ref(wan),
+            // The address may already be translated for the WAN, so a LAN tag must not replace it.
+            (true, [wan, _]) if has_right_family => std::slice::from_ref(wan),
             (true, both) => both,
             (false, [_, lan]) => std::slice::from_ref(lan),
         };
-        let parsed = |address: &str| address.parse().ok().filter(|ip| has_address(qtype, *ip));
+        let parse = |address: &str| address.parse().ok().filter(|ip| has_address(qtype, *ip));
         let tagged = tags
             .iter()
-            .find_map(|tag| parsed(&of_service?.get(tag)?.address));
-        // The addresses of a node need not lead to an instance that has its own.
-        let of_node = self
-            .node
-            .tagged_addresses
-            .as_ref()
-            .filter(|_| own.is_none());
-        let of_node = || tags.iter().find_map(|tag| parsed(of_node?.get(tag)?));
-        tagged.or(fits.then_some(ip)).or_else(of_node).map(Data::Ip)
+            .find_map(|tag| parse(&service_tags?.get(tag)?.address));
+        if let Some(tagged) = tagged {
+            return Some(Data::Ip(tagged));
+        }
+        if has_right_family {
+            return Some(Data::Ip(ip));
+        }
+        // An instance that has its own address may not be reachable at its node's addresses.
+        if service_address.is_some() {
+            return None;
+        }
+        let node_tags = self.node.tagged_addresses.as_ref()?;
+        tags.iter()
+            .find_map(|tag| parse(node_tags.get(tag)?))
+            .map(Data::Ip)
     }
 }
 
-/// Whether an address of this family answers a question of this type. Addresses answer questions
-/// for text too: Source: transcript dns/service.
+/// Whether an address of this family answers a question of this type. As in Consul, addresses also
+/// answer TXT questions. Source: transcript dns/service.
 pub(crate) fn has_address(qtype: u16, ip: IpAddr) -> bool {
     match qtype {
         TYPE_A => ip.is_ipv4(),

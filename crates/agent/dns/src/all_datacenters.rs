@@ -1,4 +1,4 @@
-//! `web.service.all.consul`: the rows of all datacenters as one answer.
+//! Merges the rows of all datacenters into one answer, for names like `web.service.all.consul`.
 
 use std::sync::Arc;
 
@@ -11,33 +11,40 @@ use tribune_state::{Body, Caller, Query};
 use super::Source;
 use super::wire::{Data, Name, Record};
 
-/// The label that stands for all datacenters, unless one has this name.
+/// The label that stands for all datacenters, unless a real datacenter is named `all`.
 pub const LABEL: &str = "all";
 
-/// The merged rows, if any datacenter has answered, and the names of those that have not.
+/// Sends a query to all datacenters. Returns the merged rows, if any datacenter has answered, and
+/// the names of the datacenters that have not.
 pub async fn ask(
     federation: &Arc<Federation>,
     home: &Source,
     query: &Query,
 ) -> (Option<Body>, Vec<String>) {
     let ask = |cluster: Arc<dyn Cluster>, name: &str| {
-        // Like any other lookup here, this works while the agent's own servers are down.
-        let known = (name == federation.home())
-            .then(|| home.memory.answer(query))
-            .flatten();
+        // Prefer the agent's memory for its own datacenter, so that this lookup, like all others,
+        // works while the agent's own servers are down.
+        let from_memory = if name == federation.home() {
+            home.memory.answer(query)
+        } else {
+            None
+        };
         async move {
-            let ask = |caller| cluster.ask(query.clone(), Read::stale(&caller));
-            if let Some(body) = known {
+            if let Some(body) = from_memory {
                 return Ok(body);
             }
+            let ask = |caller| cluster.ask(query.clone(), Read::stale(&caller));
             let body = |shared: Arc<SharedAnswer>| shared.answer().body.clone();
             match ask(home.caller.clone()).await {
-                // The token may be a local one. Without it, no rows may only mean no permission.
-                Err(ClusterError::Denied(why)) if why.is_unknown_token() => {
+                // The token may be local to this datacenter, so retry without it. An empty result
+                // then counts as a failure, because it may only mean a lack of permission.
+                Err(ClusterError::Denied(error)) if error.is_unknown_token() => {
                     let found = body(ask(Caller::Anonymous).await?);
-                    Some(found)
-                        .filter(has_rows)
-                        .ok_or(ClusterError::Denied(why))
+                    if has_rows(&found) {
+                        Ok(found)
+                    } else {
+                        Err(ClusterError::Denied(error))
+                    }
                 }
                 answer => answer.map(body),
             }
@@ -66,7 +73,7 @@ fn has_rows(body: &Body) -> bool {
     }
 }
 
-/// The record that names the datacenters that have not answered.
+/// Builds the TXT record that lists the datacenters that have not answered.
 pub fn unanswered(owner: &Name, source: &Source) -> Record {
     let names = source
         .fetched
@@ -78,18 +85,21 @@ pub fn unanswered(owner: &Name, source: &Source) -> Record {
     Record::new(owner, 0, Data::Txt(format!("unanswered={names}")))
 }
 
-/// Of a node or an address, the nearest datacenter that has one wins.
+/// Merges the rows of one datacenter into `merged`. Instances are appended. For a node or an
+/// address, the first datacenter that has one wins, which is the nearest.
 fn add(merged: &mut Option<CatalogBody>, mut rows: CatalogBody, datacenter: &str) {
-    // SRV records and aliases name the datacenter of each node.
-    let place = |node: &mut Arc<NodeRow>| {
-        if node.datacenter != datacenter {
-            datacenter.clone_into(&mut Arc::make_mut(node).datacenter);
-        }
-    };
     match &mut rows {
-        CatalogBody::InstanceStatuses(all) => all.iter_mut().for_each(|it| place(&mut it.node)),
-        CatalogBody::Instances(all) => all.iter_mut().for_each(|it| place(&mut it.node)),
-        CatalogBody::Node(Some((node, _))) => place(node),
+        CatalogBody::InstanceStatuses(instances) => {
+            for instance in instances.iter_mut() {
+                set_datacenter(&mut instance.node, datacenter);
+            }
+        }
+        CatalogBody::Instances(instances) => {
+            for instance in instances.iter_mut() {
+                set_datacenter(&mut instance.node, datacenter);
+            }
+        }
+        CatalogBody::Node(Some((node, _))) => set_datacenter(node, datacenter),
         _ => {}
     }
     match (merged.as_mut(), rows) {
@@ -101,5 +111,12 @@ fn add(merged: &mut Option<CatalogBody>, mut rows: CatalogBody, datacenter: &str
             *merged = Some(rows);
         }
         _ => {}
+    }
+}
+
+/// Records which datacenter a node came from, because SRV targets and aliases contain that name.
+fn set_datacenter(node: &mut Arc<NodeRow>, datacenter: &str) {
+    if node.datacenter != datacenter {
+        datacenter.clone_into(&mut Arc::make_mut(node).datacenter);
     }
 }

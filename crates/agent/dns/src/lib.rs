@@ -38,61 +38,66 @@ use self::wire::{CLASS_IN, Code, Limits, Reply, TYPE_SRV, UDP_BYTES};
 pub use self::zones::{distance as zone_distance, locality};
 use crate::server_answers::Need;
 
-/// The longest answer by UDP, whatever payload the requester offers: its address may be forged, and
-/// the owner of that address would receive a hundred bytes for each byte that was sent here.
+/// The longest answer over UDP, whatever payload size the client offers. The limit restricts
+/// amplification attacks: if the client's address is forged, the real owner of that address would
+/// receive a hundred bytes for each byte that the attacker sent.
 const UDP_BYTES_MAX: usize = 4_096;
-/// The same for SRV records, which need additional records: what HAProxy is usually configured to
-/// accept, and enough for a hundred instances.
+/// The longest answer to an SRV question over UDP. SRV records need additional records, so this is
+/// what HAProxy is usually configured to accept, which is enough for a hundred instances.
 const UDP_SRV_BYTES_MAX: usize = 8_192;
-/// A longer answer by UDP leaves out node metadata that the question did not ask for.
+/// An answer over UDP that is longer than this leaves out the TXT records with node metadata,
+/// unless the question asked for them.
 const UDP_BYTES_WITH_TEXTS_MAX: usize = 1_232;
-/// A message by TCP carries its length in two bytes.
+/// The longest message over TCP, whose length prefix has only two bytes.
 const TCP_BYTES_MAX: usize = 65_535;
-/// Answers in one message by TCP; more would not fit.
+/// The most answer records in one message over TCP. More would not fit.
 const TCP_ANSWERS_MAX: usize = 4_096;
-/// The same for SRV records, which need additional records.
+/// The most SRV records in one message over TCP. Fewer fit, because each needs additional records.
 const TCP_SRV_ANSWERS_MAX: usize = 1_024;
 
 /// The transport of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
-    /// One packet each way.
+    /// The request and the answer are one datagram each.
     Udp,
-    /// Messages of up to 64 KiB.
+    /// A connection carries messages of up to 64 KiB.
     Tcp,
 }
 
-/// What to do about a request.
+/// What the caller of `respond` must do next about a request.
 #[derive(Debug)]
 pub enum Response {
     /// Send nothing.
     Silence,
     /// Send this answer.
     Answer(Vec<u8>),
-    /// Ask recursors.
+    /// Forward the question to the recursors.
     Forward(Box<Forward>),
-    /// Fetch these from servers, then respond again.
+    /// Fetch the missing data from the servers, then call `respond` again.
     Missing(Missing),
 }
 
-/// What a response waits for.
+/// The data that must be fetched from the servers before a request can be answered.
 #[derive(Debug)]
 pub struct Missing {
     needs: SortedSet<Need>,
-    /// True if they only add to an answer that is of use without them.
+    /// True if the data would only add to an answer that is already useful without it.
     is_optional: bool,
-    /// The address in the request's client subnet.
+    /// The address from the request's EDNS client subnet option, if it has one.
     subnet: Option<IpAddr>,
 }
 
-/// The type of the question, if it has a response now, and the response. `sets` are only for UDP:
-/// a longer answer cannot point to all its names.
+/// Computes the response to a request. Also returns the question's type if the request should be
+/// counted in the metrics now.
+///
+/// Pass the cache `sets` only for UDP. Its answers use compression pointers, which cannot reach
+/// every name in a longer message.
 fn respond(
     request: &[u8],
     transport: Transport,
     source: &Source,
     shuffler: &mut Shuffler,
-    sets: Option<&mut RecordSets>,
+    mut sets: Option<&mut RecordSets>,
 ) -> (Option<u16>, Response) {
     let request = match request::parse(request) {
         Ok(request) => request,
@@ -105,23 +110,19 @@ fn respond(
             code: Code::BadVers,
             ..Reply::default()
         };
-        return (
-            None,
-            Response::Answer(wire::encode(&request, &reply, limits)),
-        );
+        let bytes = wire::encode(&request, &reply, limits);
+        return (None, Response::Answer(bytes));
     }
-    // Some resolvers ask each time with other capitals.
-    let is_usual =
-        request.class == CLASS_IN && !request.name.as_bytes().iter().any(u8::is_ascii_uppercase);
-    // The records of a name are those for the agent's own zone.
-    let is_usual = is_usual && zones::remote_caller(&request, source).is_none();
-    let mut sets = sets.filter(|_| is_usual && limits.compresses && source.outdated.is_none());
-    if let Some(bytes) = sets
-        .as_mut()
-        .and_then(|sets| sets.answer(&request, limits, source, shuffler))
+
+    if !is_cacheable(&request, limits, source) {
+        sets = None;
+    }
+    if let Some(sets) = &mut sets
+        && let Some(bytes) = sets.answer(&request, limits, source, shuffler)
     {
         return (Some(qtype), Response::Answer(bytes));
     }
+
     let response = match lookup::find(&request, source, shuffler) {
         Found::Instances(reply, basis) => {
             if let Some(sets) = sets {
@@ -137,17 +138,28 @@ fn respond(
         })),
         Found::Missing { needs, is_optional } => {
             let subnet = request.edns.as_ref().and_then(request::Edns::client);
-            return (
-                None,
-                Response::Missing(Missing {
-                    needs,
-                    is_optional,
-                    subnet,
-                }),
-            );
+            let missing = Missing {
+                needs,
+                is_optional,
+                subnet,
+            };
+            return (None, Response::Missing(missing));
         }
     };
     (Some(qtype), response)
+}
+
+/// Whether the answer to a request may be taken from the cache of record sets, or stored there.
+fn is_cacheable(request: &request::Request, limits: Limits, source: &Source) -> bool {
+    // Some resolvers randomise the case of each question, so their entries would never be reused.
+    if request.class != CLASS_IN || request.name.as_bytes().iter().any(u8::is_ascii_uppercase) {
+        return false;
+    }
+    // The cached records are those for the agent's own zone, and a remote caller may be in another.
+    if zones::remote_caller(request, source).is_some() {
+        return false;
+    }
+    limits.compresses && source.outdated.is_none()
 }
 
 fn limits(request: &request::Request, transport: Transport, config: &RuntimeConfig) -> Limits {
@@ -173,6 +185,8 @@ fn limits(request: &request::Request, transport: Transport, config: &RuntimeConf
         ),
     };
     let is_udp = transport == Transport::Udp;
+    // A client that offers more bytes than we send must learn that it can get the rest over TCP.
+    let wants_truncation_flag = config.dns.enable_truncate || payload > bytes_max;
     Limits {
         bytes_max,
         bytes_with_texts_max: if is_udp {
@@ -181,8 +195,7 @@ fn limits(request: &request::Request, transport: Transport, config: &RuntimeConf
             bytes_max
         },
         answers_max,
-        // A requester that accepts more must learn that TCP has the rest.
-        tells_truncation: is_udp && (config.dns.enable_truncate || payload > bytes_max),
+        tells_truncation: is_udp && wants_truncation_flag,
         offers_recursion: !config.network.recursors.is_empty(),
         compresses: !config.dns.disable_compression,
     }

@@ -1,4 +1,5 @@
-//! Decides who answers a question: the agent, a recursor, or nobody until servers were asked.
+//! Decides whether the agent answers a question itself, forwards it to a recursor, or must first
+//! fetch data from the servers.
 
 use tracing::debug;
 use tribune_sorted::SortedSet;
@@ -13,23 +14,24 @@ use super::wire::{
 use super::{Shuffler, Source, all_datacenters};
 use crate::server_answers::Need;
 
-/// Who answers a request.
+/// The result of looking up a request.
 pub enum Found {
-    /// The agent.
+    /// The agent answers with this reply.
     Reply(Reply),
-    /// The agent, with one answer for each instance of a service and nothing else.
+    /// The agent answers with one record for each instance of a service and nothing else, so the
+    /// reply can be cached.
     Instances(Reply, Basis),
-    /// A recursor; for the agent's own answer, if that ends in an alias for this name outside the
-    /// domain.
+    /// A recursor must be asked. If the agent's own reply ends in a CNAME that points outside its
+    /// domain, this holds that reply and the target to resolve.
     Forward(Option<(Reply, Name)>),
-    /// Nobody yet: the agent must first ask servers.
+    /// The agent must fetch `needs` from the servers, and then look the request up again.
     Missing {
         needs: SortedSet<Need>,
         is_optional: bool,
     },
 }
 
-/// Looks a request up.
+/// Looks up the question of a request in the data that `source` has now.
 pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Found {
     let local = local_name(&request.name, &source.config);
     let is_transfer = [TYPE_AXFR, TYPE_IXFR].contains(&request.qtype);
@@ -50,18 +52,11 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Foun
     }
     let is_remote = matches!(local.lookup, Lookup::Elsewhere(..))
         && ![TYPE_SOA, TYPE_NS].contains(&request.qtype);
-    if let Some(outdated) = source.outdated.filter(|_| !is_remote) {
-        let name = || {
-            request
-                .name
-                .labels()
-                .map(String::from_utf8_lossy)
-                .collect::<Vec<_>>()
-                .join(".")
-        };
-        debug!(name = ?name(), reason = outdated.reason(), "a DNS query failed");
+    if !is_remote && let Some(outdated) = source.outdated {
+        debug!(name = ?dotted(&request.name), reason = outdated.reason(), "a DNS query failed");
         return Found::Reply(failure());
     }
+
     let (mut reply, findings) = Finder::find(request, &local, source, shuffler);
     let Findings {
         needs,
@@ -89,15 +84,29 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Foun
             .additional
             .push(all_datacenters::unanswered(&request.name, source));
     }
-    match (basis, outside.filter(|_| has_recursors)) {
-        _ if has_failed => Found::Reply(reply),
-        (Some(basis), _) => Found::Instances(reply, basis),
-        (_, Some(name)) => Found::Forward(Some((reply, name))),
-        _ if local.is_reverse && has_recursors && reply.code == Code::NxDomain => {
-            Found::Forward(None)
-        }
-        _ => Found::Reply(reply),
+
+    if has_failed {
+        return Found::Reply(reply);
     }
+    if let Some(basis) = basis {
+        return Found::Instances(reply, basis);
+    }
+    if has_recursors {
+        if let Some(target) = outside {
+            return Found::Forward(Some((reply, target)));
+        }
+        // A recursor may know an address that is not in the catalog.
+        if local.is_reverse && reply.code == Code::NxDomain {
+            return Found::Forward(None);
+        }
+    }
+    Found::Reply(reply)
+}
+
+/// Formats a name for the log.
+fn dotted(name: &Name) -> String {
+    let labels: Vec<_> = name.labels().map(String::from_utf8_lossy).collect();
+    labels.join(".")
 }
 
 fn failure() -> Reply {

@@ -1,4 +1,4 @@
-//! The metadata of nodes as text records.
+//! Converts the metadata of nodes to TXT records.
 
 use tribune_config::RuntimeConfig;
 use tribune_state::TextMap;
@@ -6,21 +6,20 @@ use tribune_state::catalog::NodeRow;
 
 use super::wire::{Data, Name, Record};
 
-/// Text records have only the value of node metadata with this prefix.
+/// If a metadata key starts with this prefix, its TXT record contains only the value.
 const META_BARE_PREFIX: &str = "rfc1035-";
 
-/// One record for each pair; none if the configuration turns them off.
+/// Returns one TXT record for each metadata pair of a node, unless the configuration disables them.
 pub fn records(config: &RuntimeConfig, owner: &Name, node: &NodeRow, ttl_s: u32) -> Vec<Record> {
-    let pairs = node
-        .meta
-        .iter()
-        .filter(|_| config.dns.node_meta_txt)
-        .flat_map(TextMap::iter);
+    if !config.dns.node_meta_txt {
+        return Vec::new();
+    }
+    let pairs = node.meta.iter().flat_map(TextMap::iter);
     let texts = pairs.map(|(key, value)| Data::Txt(meta_text(key, value)));
     texts.map(|text| Record::new(owner, ttl_s, text)).collect()
 }
 
-/// A pair in the format of RFC 1464: a grave accent escapes characters that would end the key.
+/// Formats a pair as in RFC 1464, where a grave accent escapes characters that would end the key.
 fn meta_text(key: &str, value: &str) -> String {
     if key.to_lowercase().starts_with(META_BARE_PREFIX) {
         return value.to_owned();

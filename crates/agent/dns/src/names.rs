@@ -7,16 +7,16 @@ use tracing::warn;
 
 use super::wire::{LABEL_BYTES_MAX, Name};
 
-/// The problem with a name, as the predicate of a sentence.
+/// A problem with a name. The string completes a sentence such as "its name ...".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameProblem {
-    /// No question finds it.
+    /// No DNS question can find this name.
     NotFound(&'static str),
     /// DNS finds it, but some programs refuse such a name.
     Unusual(&'static str),
 }
 
-/// The problem with the name of a service, which is one label.
+/// Checks the name of a service, which must be a single DNS label.
 pub fn service_problem(name: &str) -> Option<NameProblem> {
     if name.contains('.') {
         return Some(NameProblem::NotFound("has a dot, which ends a tag in DNS"));
@@ -24,7 +24,7 @@ pub fn service_problem(name: &str) -> Option<NameProblem> {
     labels_problem(name)
 }
 
-/// The problem with the name of a node or with a tag, which may have several labels.
+/// Checks the name of a node or a tag, which may consist of several DNS labels.
 pub fn labels_problem(name: &str) -> Option<NameProblem> {
     let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
     if name.split('.').any(str::is_empty) {
@@ -38,14 +38,14 @@ pub fn labels_problem(name: &str) -> Option<NameProblem> {
         ));
     }
     if !name.split('.').all(|label| label.bytes().all(is_usual)) {
-        let why = "contains characters other than letters, digits and dashes, which many programs \
-                   refuse in host names";
-        return Some(NameProblem::Unusual(why));
+        let reason = "contains characters other than letters, digits and dashes, which many \
+                      programs refuse in host names";
+        return Some(NameProblem::Unusual(reason));
     }
     None
 }
 
-/// True if DNS can answer with an address: an IP address or the name of a host.
+/// Whether a registered address can appear in a DNS answer: it is an IP address or a host name.
 pub fn is_reachable(address: &str) -> bool {
     address.parse::<IpAddr>().is_ok() || Name::parse(address).is_some()
 }
@@ -53,22 +53,22 @@ pub fn is_reachable(address: &str) -> bool {
 /// Warns about a service whose name or tags are a problem for DNS.
 pub fn warn_of_service(service: &str, tags: &[String]) {
     match service_problem(service) {
-        Some(NameProblem::NotFound(why)) => {
-            warn!(service, "DNS cannot find this service: its name {why}");
+        Some(NameProblem::NotFound(reason)) => {
+            warn!(service, "DNS cannot find this service: its name {reason}");
         }
-        Some(NameProblem::Unusual(why)) => {
+        Some(NameProblem::Unusual(reason)) => {
             warn!(
                 service,
-                "some programs cannot ask DNS for this service: its name {why}"
+                "some programs cannot ask DNS for this service: its name {reason}"
             );
         }
         None => {}
     }
     for tag in tags {
-        if let Some(NameProblem::NotFound(why)) = labels_problem(tag) {
+        if let Some(NameProblem::NotFound(reason)) = labels_problem(tag) {
             warn!(
                 service,
-                tag, "DNS cannot find this service by its tag, which {why}"
+                tag, "DNS cannot find this service by its tag, which {reason}"
             );
         }
     }
@@ -76,8 +76,9 @@ pub fn warn_of_service(service: &str, tags: &[String]) {
 
 /// Warns about a node whose name is a problem for DNS.
 pub fn warn_of_node(node: &str) {
-    if let Some(NameProblem::NotFound(why) | NameProblem::Unusual(why)) = labels_problem(node) {
-        warn!(node, "DNS may not find this node: its name {why}");
+    if let Some(NameProblem::NotFound(reason) | NameProblem::Unusual(reason)) = labels_problem(node)
+    {
+        warn!(node, "DNS may not find this node: its name {reason}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a name asks for: the forms of names in the agent's domain, and the reverse names.
+//! Parses the name in a question: the forms of names in the agent's domain, and reverse names.
 //!
 //! Source: Consul 2.1 documentation, "Query services with Consul DNS"; transcripts dns/basic,
 //! dns/service.
@@ -14,7 +14,7 @@ use super::wire::Name;
 /// What a name stands for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
-    /// The instances of a service; mesh endpoints if so named.
+    /// The instances of a service, or its endpoints in the service mesh if `connect` is true.
     Service {
         service: ServiceName,
         tag: Option<String>,
@@ -23,7 +23,7 @@ pub enum Lookup {
     Node(NodeName),
     /// The result of the prepared query with this name or id.
     Prepared(String),
-    /// The address that the name spells.
+    /// The IP address that an `addr` name encodes in hexadecimal.
     Address(IpAddr),
     /// The virtual address of a service.
     Virtual(ServiceName),
@@ -31,9 +31,9 @@ pub enum Lookup {
     Ingress(ServiceName),
     /// The node or service that has this address.
     Reverse(IpAddr),
-    /// Something in the datacenter with this name, if there is one.
+    /// A lookup in another datacenter. Whether a datacenter with this name exists is not known yet.
     Elsewhere(String, Box<Lookup>),
-    /// A name in the domain that has none of these forms: it does not exist.
+    /// A name in the agent's domain that matches no known form, and so does not exist.
     Unknown,
 }
 
@@ -41,13 +41,13 @@ pub enum Lookup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalName {
     pub lookup: Lookup,
-    /// The agent's domain as the question spells it, without a dot at its end.
+    /// The agent's domain as the question spells it, without a trailing dot.
     pub domain: String,
-    /// True for reverse names, which have no records of a zone.
+    /// True for names under `in-addr.arpa` and `ip6.arpa`, which have no SOA or NS records.
     pub is_reverse: bool,
 }
 
-/// What a name stands for; none if it is outside the agent's domains.
+/// Parses a name that the agent is authoritative for. Returns `None` for any other name.
 pub fn local_name(name: &Name, config: &RuntimeConfig) -> Option<LocalName> {
     let folded: Vec<String> = name
         .labels()
@@ -72,7 +72,7 @@ pub fn local_name(name: &Name, config: &RuntimeConfig) -> Option<LocalName> {
         .collect();
     let domain = spelled.join(".");
     let rest = folded.get(..rest_len).unwrap_or_default();
-    // A label may contain a dot, and would look like two labels.
+    // A label that contains a dot would be mistaken for two labels, so such a name is unknown.
     let is_plain = rest.iter().all(|label| !label.contains('.'));
     let lookup = if is_plain {
         forward(rest, config)
@@ -86,8 +86,9 @@ pub fn local_name(name: &Name, config: &RuntimeConfig) -> Option<LocalName> {
     })
 }
 
-/// The name that means here what `name` means in another datacenter: `db.service.consul` of `west`
-/// is `db.service.west.consul`. None if that is too long.
+/// Translates a name that is registered in another datacenter, so that it means the same here. For
+/// example, `db.service.consul` from `west` becomes `db.service.west.consul`. Returns `None` if the
+/// result would be too long.
 pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Option<Name> {
     let Some(LocalName { lookup, domain, .. }) = local_name(&name, config) else {
         return Some(name);
@@ -99,12 +100,14 @@ pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Op
     }
     let labels: Vec<_> = name.labels().map(String::from_utf8_lossy).collect();
     let rest = labels.get(..labels.len().checked_sub(domain.split('.').count())?)?;
-    let (rest, folded) = (rest.join("."), rest.join(".").to_lowercase());
+    let rest = rest.join(".");
+    let folded = rest.to_lowercase();
     if !has_no_datacenter(&folded.split('.').collect::<Vec<_>>()) {
         return Some(name);
     }
     let wanted = Lookup::Elsewhere(datacenter.to_lowercase(), lookup.into());
-    // The short form may mean something else, for example if the datacenter is named `node`.
+    // Use the first form that parses as intended. The shortest one may mean something else, for
+    // example if the datacenter is named `node`.
     let forms = [
         datacenter.to_owned(),
         format!("{datacenter}.dc"),
@@ -116,12 +119,12 @@ pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Op
     names.find(|name| local_name(name, config).is_some_and(|local| local.lookup == wanted))
 }
 
-/// For the labels of a name that is known to have one of the forms of [`forward`].
+/// Whether a name lacks a datacenter label. `labels` must be in a form that [`forward`] accepts.
 fn has_no_datacenter(labels: &[&str]) -> bool {
     labels.len() == 2 || labels.last().is_some_and(|last| KINDS.contains(last))
 }
 
-/// The number of labels before a domain, if the name is in it.
+/// Returns how many labels come before `domain`, or `None` if the name is not in that domain.
 fn before(labels: &[&str], domain: &str) -> Option<usize> {
     let mut rest = labels;
     for wanted in domain.rsplit('.').filter(|label| !label.is_empty()) {
@@ -134,7 +137,7 @@ fn before(labels: &[&str], domain: &str) -> Option<usize> {
     Some(rest.len())
 }
 
-/// The labels in lower case, without the domain.
+/// Parses a name that is not a reverse name. `labels` are in lower case, without the domain.
 fn forward(labels: &[&str], config: &RuntimeConfig) -> Option<Lookup> {
     let is_local = |name: &str| is_same_datacenter(name, &config.node.datacenter);
     let is_kind = |label: Option<&&str>| label.is_some_and(|label| KINDS.contains(label));
@@ -163,7 +166,7 @@ const KINDS: [&str; 7] = [
     "service", "ingress", "connect", "virtual", "node", "addr", "query",
 ];
 
-/// The labels with the kind as the last one.
+/// Parses labels that end with the kind of lookup, such as `service` or `node`.
 fn of_kind(labels: &[&str]) -> Option<Lookup> {
     let (kind, rest) = labels.split_last()?;
     match (*kind, rest) {
@@ -192,19 +195,22 @@ fn of_kind(labels: &[&str]) -> Option<Lookup> {
     }
 }
 
-/// `_service._tag`; the tag `tcp` means no tag.
+/// Parses the RFC 2782 form `_service._tag`, in which the tag `tcp` means no tag.
 fn rfc2782(service: &str, tag: &str) -> Option<Lookup> {
     let service = service.strip_prefix('_')?;
     let tag = tag.strip_prefix('_')?;
+    if service.is_empty() {
+        return None;
+    }
     let tag = (tag != "tcp").then(|| tag.to_owned());
-    (!service.is_empty()).then(|| Lookup::Service {
+    Some(Lookup::Service {
         service: service.into(),
         tag,
         connect: false,
     })
 }
 
-/// An address as 8 or 32 hexadecimal digits.
+/// Parses an IPv4 address from 8 hexadecimal digits, or an IPv6 address from 32.
 fn address(hex: &str) -> Option<IpAddr> {
     if !hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;
@@ -216,7 +222,7 @@ fn address(hex: &str) -> Option<IpAddr> {
     }
 }
 
-/// The label that spells an address.
+/// Formats an address as the hexadecimal label of an `addr` name.
 pub fn address_label(address: IpAddr) -> String {
     match address {
         IpAddr::V4(address) => format!("{:08x}", u32::from(address)),

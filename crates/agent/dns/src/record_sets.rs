@@ -1,8 +1,8 @@
-//! The encoded records of services that are asked for by UDP.
+//! A cache of the encoded records of services that clients ask for over UDP.
 //!
 //! A service changes far less often than clients ask for it. So its records are found and encoded
 //! once, and each answer only draws some of them, in a new random order.
-//! Invariant: an answer from here is one that `lookup` and `wire` could give now.
+//! Invariant: a cached answer is one that `lookup` and `wire` could produce now.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::request::Request;
 use super::wire::{Code, Data, HEADER_BYTES, Limits, POINTER_TAG, Record, Reply, Writer};
 use super::{Shuffler, Source};
 
-/// The record sets by name and type.
+/// The cached record sets, keyed by the name and type of the question.
 #[derive(Default)]
 pub struct RecordSets {
     sets: Cache<Vec<u8>, RecordSet, RECORD_SETS_BYTES_MAX>,
@@ -24,11 +24,12 @@ pub struct RecordSets {
     key: Vec<u8>,
 }
 
-/// What the answer for a service was made of.
+/// The query and index from which a service's answer was computed, to tell when it is out of date.
 pub struct Basis {
     pub query: Query,
     pub index: Index,
-    /// The number of each instance's answer. Instances with the same address have the same one.
+    /// For each instance, the position of its record among the answers. Instances with the same
+    /// address share a record.
     pub instances: Vec<usize>,
 }
 
@@ -37,14 +38,15 @@ struct RecordSet {
     config: Arc<RuntimeConfig>,
     caller: Caller,
     made_s: u32,
-    /// Each answer without its owner, and the number of the host that it names.
+    /// Each answer record, encoded without its owner name, and the position of its host in `hosts`.
     answers: Vec<(Vec<u8>, usize)>,
-    /// The additional records of each host, without their owner: its address, then its texts.
+    /// The additional records of each host, encoded without their owner name: first the address,
+    /// then the TXT records.
     hosts: Vec<Vec<Vec<u8>>>,
 }
 
 impl RecordSets {
-    /// The answer to a request, if its records are here and current.
+    /// Answers a request from the cache, if its records are there and still current.
     pub fn answer(
         &mut self,
         request: &Request,
@@ -58,47 +60,44 @@ impl RecordSets {
                 && set.caller == source.caller
                 && source.unix_s.abs_diff(set.made_s) < AGE_S_MAX
                 && source.memory.index(&set.basis.query) == Some(set.basis.index);
-            let drawn = is_current.then(|| set.draw(limits.answers_max, shuffler))?;
+            if !is_current {
+                return None;
+            }
+            let drawn = set.draw(limits.answers_max, shuffler);
             set.encode(request, limits, &drawn)
         })
     }
 
-    /// Keeps the records of a reply.
+    /// Encodes the records of a reply, and stores them in the cache.
     pub fn insert(&mut self, request: &Request, reply: &Reply, basis: Basis, source: &Source) {
-        let mut hosts = Vec::new();
-        let mut numbers = BTreeMap::new();
-        let mut bytes = SET_FIXED_BYTES + size_of_val(basis.instances.as_slice());
-        // The name in the key is about as long as the query.
-        bytes += 2 * tribune_state::codec::encoded_bytes(&basis.query);
-        let mut encode = |record: &Record| {
-            let mut writer = Writer::new(false);
-            writer.record_after_owner(record);
-            bytes += writer.out.len() + RECORD_FIXED_BYTES;
-            writer.out.to_vec()
-        };
-        let answers = reply.answers.iter().map(|(record, additional)| {
-            let name = if let Data::Srv { target, .. } = &record.data {
-                Some(target)
-            } else {
-                None
+        let mut answers = Vec::with_capacity(reply.answers.len());
+        let mut hosts: Vec<Vec<Vec<u8>>> = Vec::new();
+        let mut host_positions = BTreeMap::new();
+        for (record, additional) in &reply.answers {
+            let target = match &record.data {
+                Data::Srv { target, .. } => Some(target),
+                _ => None,
             };
-            let host = *numbers.entry(name).or_insert_with(|| {
-                let mut seen = BTreeSet::new();
-                let distinct = additional.iter().filter(|record| seen.insert(*record));
-                hosts.push(distinct.map(&mut encode).collect());
+            let host = *host_positions.entry(target).or_insert_with(|| {
+                hosts.push(encode_distinct(additional));
                 hosts.len() - 1
             });
-            (encode(record), host)
-        });
-        let answers = answers.collect();
-        let config = source.config.clone();
-        let caller = source.caller.clone();
-        let made_s = source.unix_s;
+            answers.push((encode_without_owner(record), host));
+        }
+
+        let mut bytes = SET_FIXED_BYTES + size_of_val(basis.instances.as_slice());
+        // The query counts twice, because the name in the cache key is about as long.
+        bytes += 2 * tribune_state::codec::encoded_bytes(&basis.query);
+        let answer_records = answers.iter().map(|(record, _)| record);
+        for record in answer_records.chain(hosts.iter().flatten()) {
+            bytes += record.len() + RECORD_FIXED_BYTES;
+        }
+
         let set = RecordSet {
             basis,
-            config,
-            caller,
-            made_s,
+            config: source.config.clone(),
+            caller: source.caller.clone(),
+            made_s: source.unix_s,
             answers,
             hosts,
         };
@@ -114,33 +113,39 @@ impl RecordSets {
 }
 
 impl RecordSet {
-    /// Different answers of random instances. Each has a flag if it is the first of its host.
-    fn draw(&mut self, most: usize, shuffler: &mut Shuffler) -> Vec<(usize, bool)> {
-        let most = most.min(self.answers.len());
+    /// Draws up to `answers_max` distinct answers of random instances. Returns the position of each
+    /// answer, and whether it is the first one drawn for its host.
+    fn draw(&mut self, answers_max: usize, shuffler: &mut Shuffler) -> Vec<(usize, bool)> {
+        let answers_max = answers_max.min(self.answers.len());
+        // One allocation holds a flag for each answer, followed by a flag for each host.
         let mut seen = vec![false; self.answers.len() + self.hosts.len()];
-        let mut is_new = |at: usize| {
-            seen.get_mut(at)
-                .is_some_and(|seen| !std::mem::replace(seen, true))
-        };
-        let mut drawn = Vec::with_capacity(most);
+        let mut drawn = Vec::with_capacity(answers_max);
         let mut rest = self.basis.instances.as_mut_slice();
-        while drawn.len() < most
-            && let Some(&mut number) = shuffler.draw(&mut rest)
-        {
-            if let Some((_, host)) = self.answers.get(number).filter(|_| is_new(number)) {
-                drawn.push((number, is_new(self.answers.len() + host)));
+        while drawn.len() < answers_max {
+            let Some(&mut position) = shuffler.draw(&mut rest) else {
+                break;
+            };
+            let Some((_, host)) = self.answers.get(position) else {
+                continue;
+            };
+            let is_new_answer = mark_seen(&mut seen, position);
+            if is_new_answer {
+                let is_new_host = mark_seen(&mut seen, self.answers.len() + host);
+                drawn.push((position, is_new_host));
             }
         }
         drawn
     }
 
-    /// Encodes as many answers as the limits allow; none if not even one fits.
+    /// Encodes as many of the drawn answers as the limits allow. Returns `None` if none fits.
     fn encode(
         &self,
         request: &Request,
         limits: Limits,
         drawn: &[(usize, bool)],
     ) -> Option<Vec<u8>> {
+        // Yields each answer with its additional records and their total size. Each record takes
+        // two more bytes for the pointer to its owner name.
         let parts = |additional_max: usize| {
             drawn.iter().filter_map(move |(number, is_first)| {
                 let (record, host) = self.answers.get(*number)?;
@@ -156,11 +161,14 @@ impl RecordSet {
         };
         let mut length = Writer::frame_bytes(request);
         let whole = length + parts(usize::MAX).map(|(.., bytes)| bytes).sum::<usize>();
-        let parts = parts(if whole > limits.bytes_with_texts_max {
+        // If the message is too long for TXT records, keep only the address of each host.
+        let additional_max = if whole > limits.bytes_with_texts_max {
             1
         } else {
             usize::MAX
-        });
+        };
+        let parts = parts(additional_max);
+
         let mut count = 0;
         let mut additional_count = 0;
         for (_, additional, bytes) in parts.clone() {
@@ -171,6 +179,10 @@ impl RecordSet {
             count += 1;
             additional_count += additional.len();
         }
+        if count == 0 {
+            return None;
+        }
+
         let mut writer = Writer::new(false);
         let is_cut = count < self.answers.len();
         writer.out.reserve(length);
@@ -182,31 +194,62 @@ impl RecordSet {
             counts,
             is_cut,
         );
-        let mut at = writer.out.len();
-        let mut put = |owner_at: usize, record: &[u8]| {
-            writer
-                .out
-                .put_u16(POINTER_TAG | u16::try_from(owner_at).unwrap_or_default());
-            writer.out.extend_from_slice(record);
-        };
-        parts
-            .clone()
-            .take(count)
-            .for_each(|(record, ..)| put(HEADER_BYTES, record));
-        for (record, additional, _) in parts.take(count) {
-            additional.for_each(|one| put(at + SRV_TARGET_OFFSET, one));
-            at += 2 + record.len();
+        let mut answer_offset = writer.out.len();
+        // The owner of every answer is the name in the question, which follows the header.
+        for (record, ..) in parts.clone().take(count) {
+            write_record(&mut writer.out, HEADER_BYTES, record);
         }
-        (count > 0).then(|| writer.finish(request, &Reply::empty(Code::NoError)))
+        // The owner of an additional record is the target of its SRV record.
+        for (record, additional, _) in parts.take(count) {
+            for extra in additional {
+                write_record(&mut writer.out, answer_offset + SRV_TARGET_OFFSET, extra);
+            }
+            answer_offset += 2 + record.len();
+        }
+        Some(writer.finish(request, &Reply::empty(Code::NoError)))
     }
 }
 
-/// Enough for the addresses of 50,000 instances.
+/// Sets the flag at `position`, and returns true if it was not set before.
+#[inline]
+fn mark_seen(seen: &mut [bool], position: usize) -> bool {
+    seen.get_mut(position)
+        .is_some_and(|flag| !std::mem::replace(flag, true))
+}
+
+/// Appends an encoded record, with a compression pointer to `owner_offset` as its owner name.
+#[inline]
+fn write_record(out: &mut Vec<u8>, owner_offset: usize, record: &[u8]) {
+    out.put_u16(POINTER_TAG | u16::try_from(owner_offset).unwrap_or_default());
+    out.extend_from_slice(record);
+}
+
+/// Encodes records without their owner names, and skips duplicates.
+fn encode_distinct(records: &[Record]) -> Vec<Vec<u8>> {
+    let mut seen = BTreeSet::new();
+    let mut encoded = Vec::new();
+    for record in records {
+        if seen.insert(record) {
+            encoded.push(encode_without_owner(record));
+        }
+    }
+    encoded
+}
+
+fn encode_without_owner(record: &Record) -> Vec<u8> {
+    let mut writer = Writer::new(false);
+    writer.record_after_owner(record);
+    writer.out.to_vec()
+}
+
+/// The size of the cache, which is enough for the addresses of 50,000 instances.
 const RECORD_SETS_BYTES_MAX: usize = 8 << 20;
-/// The memory of a set and of a record, besides the encoded bytes.
+/// The memory that a cached set takes in addition to its records.
 const SET_FIXED_BYTES: usize = 1 << 10;
+/// The memory that a cached record takes in addition to its encoded bytes.
 const RECORD_FIXED_BYTES: usize = 48;
-/// A client agent may follow another cluster, in which the same index has other records.
+/// A cached set expires after this time even if its index is unchanged. A client agent may switch
+/// to another cluster, in which the same index stands for different records.
 const AGE_S_MAX: u32 = 10;
-/// Where the name of the host begins in an SRV record whose owner is a pointer.
+/// The offset of the target name in an SRV record whose owner name is a compression pointer.
 const SRV_TARGET_OFFSET: usize = 18;

@@ -9,9 +9,10 @@ use bytes::Buf as _;
 use super::wire::{Code, FLAG_RECURSION_DESIRED, FLAG_RESPONSE, HEADER_BYTES, Name, TYPE_OPT};
 
 const OPCODE_MASK: u16 = 0x7800;
-/// In the lower half of the field that is the TTL of other records.
+/// The DO flag, in the lower 16 bits of the TTL field of an OPT record.
 pub const EDNS_FLAG_DNSSEC_OK: u16 = 0x8000;
-/// In its upper half, below the upper bits of the response code.
+/// Selects the EDNS version from the upper 16 bits of the TTL field of an OPT record. The other
+/// byte holds the extended response code.
 const EDNS_VERSION_MASK: u16 = 0x00ff;
 pub const OPTION_SUBNET: u16 = 8;
 /// The family, the source length and the scope length come before a subnet's address.
@@ -32,13 +33,14 @@ pub struct Request {
 /// The extensions (EDNS) of a request.
 #[derive(Clone, Debug)]
 pub struct Edns {
-    /// True for version 0, the only one that is defined. The meaning of another one is not known.
+    /// True if the EDNS version is 0, the only one that is defined. The options of any other
+    /// version are not parsed.
     pub is_known: bool,
-    /// The longest answer by UDP that the requester takes.
+    /// The longest answer over UDP that the client accepts.
     pub payload_bytes: u16,
-    /// True if the requester wants the signatures of records too.
+    /// True if the client also wants the DNSSEC signatures of records.
     pub dnssec_ok: bool,
-    /// The client's subnet, as it was sent.
+    /// The raw value of the EDNS client subnet option.
     pub subnet: Option<Vec<u8>>,
 }
 
@@ -58,8 +60,8 @@ impl Edns {
 /// Reads a request.
 ///
 /// # Errors
-/// What to send instead of an answer: a refusal, or nothing to bytes that have no id or are an
-/// answer themselves.
+/// If the bytes are not a valid query. The error holds the refusal to send, or `None` if nothing
+/// should be sent, because the bytes lack a complete header or are themselves a response.
 pub fn parse(bytes: &[u8]) -> Result<Request, Option<Vec<u8>>> {
     let mut rest = bytes;
     let (Some(id), Some(flags)) = (read_u16(&mut rest), read_u16(&mut rest)) else {
@@ -83,21 +85,24 @@ fn refusal(id: u16, flags: u16, code: Code) -> Option<Vec<u8>> {
 fn read_request(id: u16, flags: u16, message: &[u8]) -> Option<Request> {
     let mut rest = message.get(4..)?;
     let questions = read_u16(&mut rest)?;
-    let records = [
-        read_u16(&mut rest)?,
-        read_u16(&mut rest)?,
-        read_u16(&mut rest)?,
-    ];
+    let answers = read_u16(&mut rest)?;
+    let authority = read_u16(&mut rest)?;
+    let additional = read_u16(&mut rest)?;
     if questions != 1 {
         return None;
     }
     let (name, qtype, class) = read_question(&mut rest)?;
     let mut edns = None;
-    for _ in 0..records.into_iter().map(usize::from).sum::<usize>() {
-        match read_edns(&mut rest, message)? {
-            Some(_) if edns.is_some() => return None,
-            found => edns = edns.or(found),
+    let records = usize::from(answers) + usize::from(authority) + usize::from(additional);
+    for _ in 0..records {
+        let Some(found) = read_edns(&mut rest, message)? else {
+            continue;
+        };
+        // A message may contain only one OPT record.
+        if edns.is_some() {
+            return None;
         }
+        edns = Some(found);
     }
     Some(Request {
         id,
@@ -109,12 +114,13 @@ fn read_request(id: u16, flags: u16, message: &[u8]) -> Option<Request> {
     })
 }
 
-/// Takes a question off the front of some bytes: its name, type and class.
+/// Reads a question from the start of `rest`, and returns its name, type and class.
 pub fn read_question(rest: &mut &[u8]) -> Option<(Name, u16, u16)> {
     Some((Name::read(rest, &[])?, read_u16(rest)?, read_u16(rest)?))
 }
 
-/// Reads a record; within, nothing if it is not the one that carries the extensions.
+/// Reads one record. Returns `None` if it is malformed, and `Some(None)` if it is valid but is not
+/// the OPT record, which carries the EDNS data.
 fn read_edns<'a>(rest: &mut &'a [u8], message: &'a [u8]) -> Option<Option<Edns>> {
     Name::read(rest, message)?;
     let record_type = read_u16(rest)?;
@@ -146,7 +152,7 @@ fn read_edns<'a>(rest: &mut &'a [u8], message: &'a [u8]) -> Option<Option<Edns>>
     }))
 }
 
-/// Takes a number off the front of some bytes.
+/// Reads a big-endian `u16` from the start of `rest`, and advances past it.
 pub fn read_u16(rest: &mut &[u8]) -> Option<u16> {
     rest.try_get_u16().ok()
 }

@@ -31,29 +31,30 @@ use super::{
 };
 use crate::server_answers::{Fetched, Need, Scope};
 
-/// Connections at once. A further one closes the oldest of the client that has most.
+/// Limits the open TCP connections. At the limit, a new connection closes the oldest connection of
+/// the client that has the most.
 const CONNECTIONS_MAX: usize = 512;
-/// Requests at once that wait for the cluster. At the limit, the client with most of them gets no
-/// answer to the oldest.
+/// Limits the requests that wait for the cluster at the same time. At the limit, the oldest request
+/// of the client that has the most is dropped without an answer.
 const ASKS_MAX: usize = 512;
 /// How long a request may wait for the cluster. Resolvers ask again after this time.
 const ASK_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// What all listeners share.
+/// Answers DNS requests. All DNS listeners of an agent share its state and its limits.
 #[derive(Clone)]
 pub struct Responder {
     cluster: Arc<dyn Cluster>,
     pub federation: Option<Arc<Federation>>,
     access: Arc<AgentAccess>,
-    /// The configuration in force.
+    /// The current configuration, which a reload replaces.
     config: watch::Receiver<Arc<RuntimeConfig>>,
     forwarder: Arc<Forwarder>,
     zones: Arc<CallerZones>,
-    /// The connections of all listeners.
+    /// Limits the open TCP connections across all listeners.
     pub connections: Arc<ClientSlots>,
-    /// The requests of all listeners that wait for the cluster.
+    /// Limits the requests that wait for the cluster, across all listeners.
     asks: Arc<ClientSlots>,
-    /// Those that may wait for other datacenters.
+    /// The requests that may wait for other datacenters, which have a separate limit.
     remote_asks: Arc<ClientSlots>,
     name_times: Sample,
     pointer_times: Sample,
@@ -61,7 +62,7 @@ pub struct Responder {
 }
 
 impl Responder {
-    /// Answers from the agent's memory if possible, and counts answers in the registry.
+    /// Creates a responder, and registers its metrics in `registry`.
     ///
     /// Source: Consul 2.1 documentation, "Agent telemetry reference".
     pub fn new(
@@ -87,13 +88,14 @@ impl Responder {
         }
     }
 
+    /// Captures the current data, token and configuration for answering requests.
     pub fn source(&self) -> Source {
         let contact = self.cluster.contact();
         let config = self.config.borrow().clone();
         let is_stale = !contact.known_leader;
-        let is_too_old = is_stale
-            && (!config.dns.allow_stale
-                || Duration::from_millis(contact.last_contact_ms) > config.dns.stale_max);
+        let age = Duration::from_millis(contact.last_contact_ms);
+        let allows_age = config.dns.allow_stale && age <= config.dns.stale_max;
+        let is_too_old = is_stale && !allows_age;
         let outdated = if self.cluster.is_superseded() {
             Some(Outdated::Superseded)
         } else {
@@ -138,8 +140,8 @@ impl Responder {
         response
     }
 
-    /// The answer to a request whose first response was not an answer; none if nothing is to be
-    /// sent.
+    /// Completes a request that could not be answered immediately, by asking servers or recursors.
+    /// Returns `None` if nothing should be sent.
     pub async fn answer_later(&self, request: UnansweredRequest) -> Option<Vec<u8>> {
         let client = request.client;
         let response = match request.response {
@@ -170,7 +172,8 @@ impl Responder {
             subnet,
         }) = response
         {
-            // A silent datacenter must not take the places of this one.
+            // Remote requests have their own slots, so that an unresponsive datacenter cannot use
+            // up the slots for local requests.
             let is_remote = needs.iter().any(Need::is_remote);
             let slots = if is_remote {
                 &self.remote_asks
@@ -178,33 +181,32 @@ impl Responder {
                 &self.asks
             };
             let slot = slots.take(client, CancellationToken::new());
-            let until = began
-                + if is_optional {
-                    ALL_WAIT_MAX
-                } else {
-                    ASK_TIME_MAX
-                };
+            let wait_max = if is_optional {
+                ALL_WAIT_MAX
+            } else {
+                ASK_TIME_MAX
+            };
+            let until = began + wait_max;
             let fetch = |need| self.fetch(need, subnet.unwrap_or(client), until);
-            let results = slot
-                .ended
-                .run_until_cancelled(join_all(needs.into_iter().map(fetch)));
-            results
-                .await?
-                .into_iter()
-                .for_each(|result| fetched.add(result));
+            let fetches = join_all(needs.into_iter().map(fetch));
+            for result in slot.ended.run_until_cancelled(fetches).await? {
+                fetched.add(result);
+            }
+
             let source = Source {
                 fetched,
                 client: Some(client),
                 ..self.source()
             };
-            // Each round has the same order of instances, and so follows the same aliases.
+            // Each round uses a copy of the same shuffler, so it orders the instances in the same
+            // way and follows the same aliases.
             response = self.answer(&bytes, transport, &source, &mut shuffler.clone(), None);
             fetched = source.fetched;
         }
         Some(response)
     }
 
-    /// The result of one need, which is a failure if it comes too late.
+    /// Fetches one piece of missing data. A result that does not arrive by `until` is a failure.
     async fn fetch(&self, need: Need, client: IpAddr, until: tokio::time::Instant) -> Fetched {
         let mut fetched = Fetched::default();
         match need {
@@ -229,7 +231,7 @@ impl Responder {
         fetched
     }
 
-    /// What the label of another datacenter stands for; none if there is no such datacenter.
+    /// Resolves the datacenter label of a name. Returns `None` if there is no such datacenter.
     async fn scope(&self, label: &str) -> Option<Scope> {
         match self.federation.as_ref()?.cluster(label).await {
             Err(_) if label == all_datacenters::LABEL => Some(Scope::All),
@@ -238,7 +240,7 @@ impl Responder {
         }
     }
 
-    /// The servers of one datacenter, if there is a way to them.
+    /// Returns the cluster that answers for `scope`, or `None` if there is no path to it.
     async fn cluster(&self, scope: &Scope) -> Option<Arc<dyn Cluster>> {
         match scope {
             Scope::Remote(name) => self.federation.as_ref()?.cluster(name).await.ok(),
@@ -246,13 +248,13 @@ impl Responder {
         }
     }
 
-    /// The rows of a query, and the datacenters that are missing from them.
+    /// Runs a query in `scope`. Returns its rows, and the datacenters that are missing from them.
     async fn ask(&self, scope: &Scope, query: &Query) -> (Option<Body>, Vec<String>) {
         if let (Scope::All, Some(federation)) = (scope, &self.federation) {
             return all_datacenters::ask(federation, &self.source(), query).await;
         }
         let Some(cluster) = self.cluster(scope).await else {
-            return Default::default();
+            return (None, Vec::new());
         };
         let ask = |caller| cluster.ask(query.clone(), Read::stale(&caller));
         let caller = self.access.dns_token();
@@ -264,15 +266,14 @@ impl Responder {
                 .map(SharedAnswer::with_wan_addresses),
             _ => or_anonymous(&caller, ask).await,
         };
-        (
-            answer.ok().map(|shared| shared.answer().body.clone()),
-            Vec::new(),
-        )
+        let body = answer.ok().map(|shared| shared.answer().body.clone());
+        (body, Vec::new())
     }
 
-    /// Lets a server run a prepared query. None if nobody knows whether it has instances.
+    /// Runs a prepared query on a server. Returns `None` if the call failed, or if no instance was
+    /// found and a datacenter that might have some did not answer.
     async fn execute(&self, scope: &Scope, name: &str, client: IpAddr) -> Option<Execution> {
-        // A query belongs to one datacenter.
+        // A prepared query belongs to one datacenter, so it has no instances under `all`.
         if *scope == Scope::All {
             return Some(Execution::default());
         }
@@ -296,7 +297,8 @@ impl Responder {
         let ask = |caller: Caller| async move {
             let call = ServerCall::ExecuteForDns(request.clone(), mode);
             match cluster.call(call, caller.clone()).await {
-                // A server of an earlier version does not say which datacenters are silent.
+                // A server of an earlier version knows only `Execute`, which does not report the
+                // datacenters that failed to answer.
                 Err(ClusterError::UnknownRequest) => {
                     cluster
                         .call(ServerCall::Execute(request.clone(), mode), caller)
@@ -316,10 +318,15 @@ impl Responder {
                     .targets
                     .iter()
                     .any(|(_, index)| index.is_none());
-                Some(found).filter(|found| !found.instances.is_empty() || !has_silent)
+                if has_silent && found.instances.is_empty() {
+                    None
+                } else {
+                    Some(found)
+                }
             }
             Ok(CallOutcome::Executed(Ok(found))) => Some(found),
-            // A server of a still earlier version has no prepared queries.
+            // An unknown query has no instances. `UnknownRequest` comes from a server that is too
+            // old to support prepared queries at all.
             Ok(_) | Err(ClusterError::UnknownRequest) => Some(Execution::default()),
             Err(_) => None,
         }
@@ -336,7 +343,7 @@ pub struct UnansweredRequest {
     pub bytes: Vec<u8>,
     pub transport: Transport,
     pub client: IpAddr,
-    /// The first response.
+    /// The result of the first attempt, which says what to fetch or forward.
     pub response: Response,
     pub shuffler: Shuffler,
 }

@@ -1,8 +1,8 @@
 //! The sockets of the DNS responder. It does not interpret packets.
 //!
-//! A bad packet or connection does not disturb others. Packets that wait together are answered from
-//! the same data. A client agent may lack the data of an answer. Then it asks the cluster, and
-//! other packets do not wait.
+//! A bad packet or connection does not disturb others. Packets that are received in one batch are
+//! answered from the same data. A client agent may lack the data for an answer. It then asks the
+//! cluster in a separate task, so that other packets do not wait.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -34,25 +34,26 @@ use super::record_sets::RecordSets;
 use super::responder::{Responder, UnansweredRequest};
 use super::{Response, Shuffler, Source, Transport, names};
 
-/// Requests are short: longer ones are malformed.
+/// The longest request that is accepted. DNS requests are short, so a longer one is malformed.
 const REQUEST_BYTES_MAX: usize = 4_096;
-/// How many waiting packets one system call takes. The first answer waits for the last one.
+/// How many waiting packets one system call receives. A batch is kept small, because its answers
+/// are sent only when the last one is ready.
 const BATCH_MAX: usize = 16;
-/// After so many batches, other tasks get their turn.
+/// After this many batches of packets, the UDP task yields to other tasks.
 const BATCHES_PER_TURN: usize = 8;
 /// How long a connection may stay silent, or take to accept an answer.
 const CONNECTION_IDLE_MAX: Duration = Duration::from_secs(8);
-/// Requests of one connection that wait for the cluster or recursors at a time, and answers that
-/// wait to be sent; at this limit the agent stops reading from the connection.
+/// Limits, for each TCP connection, both the requests that wait for the cluster or recursors and
+/// the answers that wait to be sent. At the limit, the agent stops reading from the connection.
 const PIPELINED_MAX: usize = 16;
-/// A pause after a socket's error, so that a lasting one does not keep a core busy.
+/// The pause after a socket error, so that a persistent error does not cause a busy loop.
 const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
-/// Listens on every address of the configuration. The tasks answer until the shutdown, with the
-/// configuration that was sent last, on threads that do nothing else.
+/// Listens on every configured DNS address, and answers on the runtime `threads` until shutdown.
+/// Returns a sender through which a reload replaces the configuration.
 ///
 /// # Errors
-/// At the first address that cannot be listened on.
+/// If one of the addresses cannot be opened.
 pub async fn open(
     config: Arc<RuntimeConfig>,
     (cluster, federation): (Arc<dyn Cluster>, Arc<Federation>),
@@ -77,7 +78,8 @@ pub async fn open(
     Ok(sender)
 }
 
-/// The threads that open a socket also wait for it.
+/// Opens the sockets on the runtime `threads`, because tokio polls a socket on the runtime that
+/// created it.
 async fn bind_on(
     threads: &Handle,
     address: SocketAddr,
@@ -87,7 +89,7 @@ async fn bind_on(
     sockets.await.map_err(io::Error::other)?
 }
 
-/// Binds an address for UDP and TCP. Port 0 takes one that is free for both.
+/// Binds an address for UDP and TCP. Port 0 selects a port that is free for both.
 pub async fn bind(address: SocketAddr) -> io::Result<(Arc<AnsweringSocket>, TcpListener)> {
     let (tcp, udp) = tribune_os::net::sockets::listen_with_udp(address)?;
     tcp.set_nonblocking(true)?;
@@ -97,7 +99,8 @@ pub async fn bind(address: SocketAddr) -> io::Result<(Arc<AnsweringSocket>, TcpL
     ))
 }
 
-/// Answers until the shutdown; the seed decides the order of instances.
+/// Returns the task that serves both sockets until shutdown. `seed` determines the random order of
+/// instances in answers.
 pub fn serve(
     responder: Responder,
     (udp, tcp): (Arc<AnsweringSocket>, TcpListener),
@@ -140,15 +143,12 @@ async fn serve_udp(socket: &Arc<AnsweringSocket>, responder: &Responder, seed: u
                 response => {
                     let socket = socket.clone();
                     let responder = responder.clone();
-                    let bytes = request.to_vec();
-                    let client = path.client.ip();
-                    let shuffler = Shuffler::new(shuffler.next());
                     let request = UnansweredRequest {
-                        bytes,
+                        bytes: request.to_vec(),
                         transport,
-                        client,
+                        client: path.client.ip(),
                         response,
-                        shuffler,
+                        shuffler: Shuffler::new(shuffler.next()),
                     };
                     unanswered.spawn(boxed(async move {
                         if let Some(bytes) = responder.answer_later(request).await {
@@ -174,7 +174,8 @@ async fn serve_tcp(listener: &TcpListener, responder: &Responder, seed: u64) {
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, client)) => {
-                    let (client, shuffler) = (client.ip(), Shuffler::new(seeds.next()));
+                    let client = client.ip();
+                    let shuffler = Shuffler::new(seeds.next());
                     let slot = responder.connections.take(client, CancellationToken::new());
                     let serving = serve_connection(stream, client, responder.clone(), shuffler);
                     connections.spawn(boxed(async move {
@@ -192,8 +193,8 @@ async fn serve_tcp(listener: &TcpListener, responder: &Responder, seed: u64) {
     }
 }
 
-/// Answers requests until the requester disconnects, is silent or breaks the rules. Requests that
-/// wait for the cluster or recursors do not delay others: answers may change their order.
+/// Answers requests until the client disconnects, stays idle or violates the protocol. A request
+/// that waits for the cluster or recursors does not delay others, so answers may be out of order.
 /// Source: RFC 7766, 7.
 async fn serve_connection(
     stream: TcpStream,
@@ -206,12 +207,11 @@ async fn serve_connection(
     let reading = async {
         let mut unanswered = JoinSet::new();
         let mut buffer = Vec::new();
-        while let Ok(Ok(())) = timeout(
-            CONNECTION_IDLE_MAX,
-            read_request(&mut requests, &mut buffer),
-        )
-        .await
-        {
+        loop {
+            let read = read_request(&mut requests, &mut buffer);
+            let Ok(Ok(())) = timeout(CONNECTION_IDLE_MAX, read).await else {
+                break;
+            };
             let source = Source {
                 client: Some(client),
                 ..responder.source()
@@ -229,15 +229,12 @@ async fn serve_connection(
                     }
                     let responder = responder.clone();
                     let answers = answers.clone();
-                    let bytes = buffer.clone();
-                    let transport = Transport::Tcp;
-                    let shuffler = Shuffler::new(shuffler.next());
                     let request = UnansweredRequest {
-                        bytes,
-                        transport,
+                        bytes: buffer.clone(),
+                        transport: Transport::Tcp,
                         client,
                         response,
-                        shuffler,
+                        shuffler: Shuffler::new(shuffler.next()),
                     };
                     unanswered.spawn(boxed(async move {
                         if let Some(bytes) = responder.answer_later(request).await {
@@ -249,7 +246,7 @@ async fn serve_connection(
         }
         while unanswered.join_next().await.is_some() {}
         drop(answers);
-        // The last answers are still to be written.
+        // Do not finish here: the connection must stay open until the last answers are written.
         std::future::pending::<()>().await;
     };
     tokio::select! {
@@ -258,7 +255,7 @@ async fn serve_connection(
     }
 }
 
-/// Ends with the last answer, or when the requester stops reading.
+/// Writes answers to a connection. Returns after the last one, or when the client stops reading.
 async fn write_answers(mut stream: OwnedWriteHalf, mut ready: mpsc::Receiver<Vec<u8>>) {
     while let Some(bytes) = ready.recv().await {
         let Ok(length) = u16::try_from(bytes.len()) else {

@@ -1,5 +1,5 @@
-//! What an answer needs from servers, and what they have said so far. A lookup names its needs, and
-//! starts again once they are fetched.
+//! The data that a DNS answer needs from the servers, and what has been fetched so far. A lookup
+//! reports what it is missing, and is repeated once that has been fetched.
 //!
 //! Invariant: rows are kept with their datacenter, so they never answer for another datacenter.
 
@@ -13,17 +13,17 @@ use tribune_state::{Body, Query};
 /// The datacenter whose rows a name stands for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
-    /// The agent's own.
+    /// The agent's own datacenter.
     Home,
     Remote(String),
-    /// All together. Each node names its own.
+    /// All datacenters together. Each node's row says which datacenter it came from.
     All,
 }
 
-/// Something that the agent's memory does not have.
+/// Data that is not in the agent's memory, and must be fetched from the servers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Need {
-    /// The scope that this label stands for.
+    /// Which datacenter, if any, this label of the question refers to.
     Datacenter(String),
     Rows(Scope, Box<Query>),
     /// The result of the prepared query with this name.
@@ -31,30 +31,31 @@ pub enum Need {
 }
 
 impl Need {
-    /// True if it may wait for another datacenter.
+    /// Whether fetching this data may have to wait for another datacenter.
     pub fn is_remote(&self) -> bool {
         !matches!(self, Need::Rows(Scope::Home, _))
     }
 }
 
-/// The results of the needs of one request.
+/// The data that has been fetched from the servers for one request.
 #[derive(Clone, Default)]
 pub struct Fetched {
-    /// None if there is no such datacenter.
+    /// The scope of each datacenter label, or `None` if there is no such datacenter.
     pub datacenters: SortedMap<String, Option<Scope>>,
-    /// None after a failure.
+    /// Each query with its result, which is `None` if the query failed.
     pub rows: Vec<(Scope, Query, Option<Body>)>,
-    /// None after a failure. An unknown query has no instances.
+    /// The result of each prepared query, or `None` if running it failed. An unknown query is not
+    /// a failure: it has no instances.
     pub executions: SortedMap<(Scope, String), Option<Arc<Execution>>>,
     /// The datacenters that are missing from the rows of [`Scope::All`].
     pub unanswered: BTreeSet<String>,
 }
 
 impl Fetched {
-    /// The result of a query, if it was asked.
+    /// Returns the result of a query, or `None` if the query has not been sent yet.
     pub fn rows(&self, scope: &Scope, query: &Query) -> Option<&Option<Body>> {
         let mut rows = self.rows.iter();
-        rows.find(|(place, asked, _)| place == scope && asked == query)
+        rows.find(|(row_scope, row_query, _)| row_scope == scope && row_query == query)
             .map(|(.., body)| body)
     }
 

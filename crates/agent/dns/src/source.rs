@@ -1,4 +1,4 @@
-//! What a lookup draws on: the rows that it may read, and a random order.
+//! The inputs of a lookup: the data that it may read, and a generator for the order of instances.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,20 +10,20 @@ use tribune_config::RuntimeConfig;
 use super::zones::CallerZones;
 use crate::server_answers::Fetched;
 
-/// The data of an answer.
+/// The data and settings from which a request is answered.
 #[derive(Clone)]
 pub struct Source {
     pub memory: Arc<dyn Memory>,
-    /// The token with which it is read.
+    /// The token with which `memory` is read.
     pub caller: tribune_state::Caller,
-    /// What servers have said for this request.
+    /// The data that has been fetched from the servers for this request.
     pub fetched: Fetched,
     /// The address that the request comes from.
     pub client: Option<IpAddr>,
     pub zones: Arc<CallerZones>,
-    /// True if there is no leader: the state may be old, and the agent answers all the same.
+    /// True if there is no known leader, so the data may be out of date.
     pub is_stale: bool,
-    /// Why queries about this datacenter fail; none if they are answered.
+    /// Why queries about this datacenter must fail, or `None` if they can be answered.
     pub outdated: Option<Outdated>,
     pub config: Arc<RuntimeConfig>,
     /// The serial number of the SOA record: the time in seconds since 1970.
@@ -36,23 +36,22 @@ impl Source {
         seconds(self.config.dns.node_ttl)
     }
 
-    /// How long resolvers may cache answers about a service: its own setting, else that of the
-    /// longest prefix, such as `web*`; `*` stands for all.
+    /// How long resolvers may cache answers about a service. A `service_ttl` entry with the exact
+    /// name wins, and otherwise the longest matching prefix, such as `web*` or just `*`.
     pub fn service_ttl_s(&self, service: &str) -> u32 {
-        let fitting = self
-            .config
-            .dns
-            .service_ttl
-            .iter()
-            .filter_map(|(name, ttl)| {
-                let name = name.to_lowercase();
-                let is_fitting = match name.strip_suffix('*') {
-                    Some(beginning) => service.starts_with(beginning),
-                    None => name == service,
-                };
-                is_fitting.then_some((!name.ends_with('*'), name.len(), *ttl))
-            });
-        fitting.max().map_or(0, |(_, _, ttl)| seconds(ttl))
+        let mut best = None;
+        for (pattern, ttl) in self.config.dns.service_ttl.iter() {
+            let pattern = pattern.to_lowercase();
+            let is_match = match pattern.strip_suffix('*') {
+                Some(prefix) => service.starts_with(prefix),
+                None => pattern == service,
+            };
+            if is_match {
+                let is_exact = !pattern.ends_with('*');
+                best = best.max(Some((is_exact, pattern.len(), *ttl)));
+            }
+        }
+        best.map_or(0, |(_, _, ttl)| seconds(ttl))
     }
 }
 
@@ -64,7 +63,7 @@ pub enum Outdated {
 }
 
 impl Outdated {
-    /// For the log.
+    /// Explains the failure of a query in a log message.
     pub fn reason(self) -> &'static str {
         match self {
             Outdated::TooOld => "there is no leader, and the data is older than dns_config allows",
@@ -73,13 +72,13 @@ impl Outdated {
     }
 }
 
-/// Puts instances in random order, so that the load spreads. SplitMix64, since nothing depends on
-/// its secrecy.
+/// Puts instances in random order, to spread the load. The generator is SplitMix64, because the
+/// order does not need to be unpredictable.
 #[derive(Clone, Debug)]
 pub struct Shuffler(u64);
 
 impl Shuffler {
-    /// A shuffler whose orders follow from the seed.
+    /// Creates a shuffler. The same seed always produces the same orders.
     pub fn new(seed: u64) -> Shuffler {
         Shuffler(seed)
     }
@@ -91,13 +90,11 @@ impl Shuffler {
         mixed ^ (mixed >> 31)
     }
 
-    /// Moves a random item to the end, and takes it off.
+    /// Swaps a random item to the end of `items`, shortens the slice by one, and returns that item.
     pub fn draw<'a, T>(&mut self, items: &mut &'a mut [T]) -> Option<&'a mut T> {
         let last = items.len().checked_sub(1)?;
-        items.swap(
-            last,
-            usize::try_from(self.next() % items.len() as u64).unwrap_or(last),
-        );
+        let chosen = usize::try_from(self.next() % items.len() as u64).unwrap_or(last);
+        items.swap(last, chosen);
         items.split_off_last_mut()
     }
 
@@ -108,12 +105,13 @@ impl Shuffler {
     }
 }
 
-/// A limit of the configuration.
-pub fn limit(most: u32) -> usize {
-    usize::try_from(most).unwrap_or(usize::MAX)
+/// Converts a configured limit to `usize`.
+pub fn limit(configured: u32) -> usize {
+    usize::try_from(configured).unwrap_or(usize::MAX)
 }
 
-/// Resolvers read a TTL with the highest bit as zero. Source: RFC 2181, section 8.
+/// Converts a TTL to seconds, capped at `i32::MAX`, because resolvers treat a TTL whose highest bit
+/// is set as zero. Source: RFC 2181, section 8.
 pub fn seconds(ttl: Duration) -> u32 {
     i32::try_from(ttl.as_secs())
         .unwrap_or(i32::MAX)

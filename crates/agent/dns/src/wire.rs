@@ -31,7 +31,7 @@ pub const LABEL_BYTES_MAX: usize = 63;
 const NAME_BYTES_MAX: usize = 255;
 /// A TXT record is a list of strings of at most this length.
 const STRING_BYTES_MAX: usize = 255;
-/// A pointer has 14 bits for its offset.
+/// The largest offset that a compression pointer can hold in its 14 bits.
 const POINTER_MAX: usize = 0x3fff;
 pub const POINTER_TAG: u16 = 0xc000;
 pub const FLAG_RESPONSE: u16 = 0x8000;
@@ -52,24 +52,29 @@ pub enum Code {
     NxDomain = 3,
     NotImp = 4,
     Refused = 5,
-    /// The version of the request's extensions is not known.
+    /// The request uses an EDNS version that the agent does not support.
     BadVers = 16,
 }
 
-/// The bits of a code above the four of the header stand in the record of extensions.
+/// The header holds the lowest four bits of a response code. The OPT record holds the rest.
 const CODE_BITS_IN_HEADER: u32 = 4;
 const EXTENDED_CODE_SHIFT: u32 = 24;
 
-/// A name in its uncompressed encoding: each label after its length, then a zero.
+/// A name in its uncompressed wire format: each label follows its length, and a zero ends the name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name(Vec<u8>);
 
 impl Name {
-    /// Parses a name; none if a label is empty, or a label or the name is too long.
+    /// Parses a dotted name. Returns `None` if a label is empty, or a label or the name is too
+    /// long.
     pub fn parse(text: &str) -> Option<Name> {
         let text = text.strip_suffix('.').unwrap_or(text);
+        if text.is_empty() {
+            // The root name has no labels.
+            return Some(Name(vec![0]));
+        }
         let mut bytes = Vec::with_capacity(text.len() + 2);
-        for label in text.split('.').filter(|_| !text.is_empty()) {
+        for label in text.split('.') {
             if label.is_empty() || label.len() > LABEL_BYTES_MAX {
                 return None;
             }
@@ -80,8 +85,8 @@ impl Name {
         (bytes.len() <= NAME_BYTES_MAX).then_some(Name(bytes))
     }
 
-    /// Takes a name off the front of `rest`. It may end in a pointer into `message`; an empty
-    /// `message` forbids pointers, as questions have none.
+    /// Reads a name from the start of `rest`. The name may end in a compression pointer into
+    /// `message`. Pass an empty `message` to forbid pointers, as in a question.
     pub fn read<'a>(rest: &mut &'a [u8], message: &'a [u8]) -> Option<Name> {
         let mut bytes = Vec::with_capacity(LABEL_BYTES_MAX);
         let mut before = message.len();
@@ -92,8 +97,11 @@ impl Name {
             if usize::from(length) > LABEL_BYTES_MAX {
                 let low = *from.split_off_first()?;
                 let at = usize::from(u16::from_be_bytes([length, low]) & !POINTER_TAG);
-                // Each pointer leads further back, so that a circle ends.
-                target = Some(message.get(at..).filter(|_| at < before)?);
+                // Each pointer must lead further back than the last, which rules out loops.
+                if at >= before {
+                    return None;
+                }
+                target = Some(message.get(at..)?);
                 before = at;
                 continue;
             }
@@ -113,7 +121,7 @@ impl Name {
         self.0.eq_ignore_ascii_case(&other.0)
     }
 
-    /// The encoding in a message.
+    /// Returns the name in its uncompressed wire format.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -167,14 +175,15 @@ pub enum Data {
     },
 }
 
-/// An answer without a limit of its size.
+/// The complete content of an answer, before `encode` cuts it to the size limits.
 #[derive(Clone, Debug, Default)]
 pub struct Reply {
     pub code: Code,
     pub is_authoritative: bool,
     /// True if clients in other subnets may get another answer.
     pub is_for_subnet: bool,
-    /// Each with its additional records, which are left out together with it.
+    /// The answer records, each with its additional records. If an answer is left out for lack of
+    /// space, so are its additional records.
     pub answers: Vec<(Record, Vec<Record>)>,
     pub authority: Vec<Record>,
     pub additional: Vec<Record>,
@@ -202,28 +211,33 @@ impl Reply {
         }
     }
 
-    /// The same without text records besides the answers.
+    /// Returns a copy of the reply that has no TXT records among its additional records.
     fn without_texts(&self) -> Reply {
-        let is_other = |record: &&Record| !matches!(record.data, Data::Txt(_));
-        let others = |list: &[Record]| list.iter().filter(is_other).cloned().collect();
         let answers = self
             .answers
             .iter()
-            .map(|(record, extras)| (record.clone(), others(extras)));
+            .map(|(record, extras)| (record.clone(), without_txt(extras)));
         Reply {
             answers: answers.collect(),
             authority: self.authority.clone(),
-            additional: others(&self.additional),
+            additional: without_txt(&self.additional),
             ..*self
         }
     }
+}
+
+fn without_txt(records: &[Record]) -> Vec<Record> {
+    let others = records
+        .iter()
+        .filter(|record| !matches!(record.data, Data::Txt(_)));
+    others.cloned().collect()
 }
 
 /// The limits and flags of an answer.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub bytes_max: usize,
-    /// A longer answer leaves out text records besides the answers.
+    /// An answer that is longer than this leaves out the TXT records of its additional section.
     pub bytes_with_texts_max: usize,
     pub answers_max: usize,
     /// True to set the truncation flag if answers are left out.
@@ -235,26 +249,28 @@ pub struct Limits {
 
 /// Encodes an answer with as many records as the limits allow, each with its additional records.
 pub fn encode(request: &Request, reply: &Reply, limits: Limits) -> Vec<u8> {
-    // A chain of aliases is of no use without an address at its end.
+    // A chain of CNAME records is useless without an address at its end, so the whole chain and one
+    // more record are kept even if that exceeds `answers_max`.
     let is_alias = |(record, _): &&(Record, _)| matches!(record.data, Data::Cname(_));
     let aliases = reply.answers.iter().take_while(is_alias).count();
-    let least = if aliases > 0 { aliases + 1 } else { 0 };
-    let most = reply.answers.len().min(limits.answers_max.max(least));
-    let mut whole = build(request, reply, most, limits);
+    let count_min = if aliases > 0 { aliases + 1 } else { 0 };
+    let count_max = reply.answers.len().min(limits.answers_max.max(count_min));
+    let mut whole = build(request, reply, count_max, limits);
     let slim;
     let mut reply = reply;
     if whole.len() > limits.bytes_with_texts_max {
         slim = reply.without_texts();
         reply = &slim;
-        whole = build(request, reply, most, limits);
+        whole = build(request, reply, count_max, limits);
     }
     if whole.len() <= limits.bytes_max {
         return whole;
     }
+
     // The size grows with the number of answers, so a binary search finds the largest number that
     // fits.
     let mut fits = None;
-    let mut too_many = most;
+    let mut too_many = count_max;
     let mut low = 0;
     while low < too_many {
         let middle = low + (too_many - low) / 2;
@@ -266,30 +282,33 @@ pub fn encode(request: &Request, reply: &Reply, limits: Limits) -> Vec<u8> {
             too_many = middle;
         }
     }
-    match fits {
-        Some(bytes) if low > 1 => bytes,
-        // Not even one fits with its additional records, so it has none.
-        _ => {
-            let bare = Reply {
-                answers: reply
-                    .answers
-                    .iter()
-                    .map(|(a, _)| (a.clone(), Vec::new()))
-                    .collect(),
-                is_authoritative: reply.is_authoritative,
-                is_for_subnet: reply.is_for_subnet,
-                ..Reply::empty(reply.code)
-            };
-            let one = build(request, &bare, most.min(1), limits);
-            if one.len() <= limits.bytes_max {
-                one
-            } else {
-                build(request, &bare, 0, limits)
-            }
-        }
+    if low > 1
+        && let Some(bytes) = fits
+    {
+        return bytes;
+    }
+
+    // Not even one answer fits together with its additional records, so try one without them.
+    let bare_answers = reply
+        .answers
+        .iter()
+        .map(|(record, _)| (record.clone(), Vec::new()));
+    let bare = Reply {
+        answers: bare_answers.collect(),
+        is_authoritative: reply.is_authoritative,
+        is_for_subnet: reply.is_for_subnet,
+        ..Reply::empty(reply.code)
+    };
+    let one = build(request, &bare, count_max.min(1), limits);
+    if one.len() <= limits.bytes_max {
+        one
+    } else {
+        build(request, &bare, 0, limits)
     }
 }
 
+/// Encodes a message with the first `count` answers of a reply. An additional record is left out if
+/// the message already contains it.
 fn build(request: &Request, reply: &Reply, count: usize, limits: Limits) -> Vec<u8> {
     let mut writer = Writer::new(limits.compresses);
     let kept = reply.answers.get(..count).unwrap_or_default();
@@ -310,7 +329,8 @@ fn build(request: &Request, reply: &Reply, count: usize, limits: Limits) -> Vec<
     writer.finish(request, reply)
 }
 
-/// The extensions of a request, if its answer has some too.
+/// Returns the EDNS data of a request if the answer needs an OPT record too: either the response
+/// code does not fit in the header, or the client accepts more than 512 bytes.
 fn edns_of(request: &Request, code: Code) -> Option<&Edns> {
     let is_extended = code as u16 > CODE_MASK;
     request
@@ -319,12 +339,13 @@ fn edns_of(request: &Request, code: Code) -> Option<&Edns> {
         .filter(|edns| is_extended || usize::from(edns.payload_bytes) > UDP_BYTES)
 }
 
-/// Without extensions an answer by UDP has at most this many bytes.
+/// The longest answer over UDP for a client that does not use EDNS.
 pub const UDP_BYTES: usize = 512;
 
 pub struct Writer<'a> {
     pub out: Vec<u8>,
-    /// The first offset of each name, and of each suffix of a name.
+    /// The offset at which each name, and each suffix of a name, was first written. Compression
+    /// pointers refer to these offsets.
     names: BTreeMap<&'a [u8], u16>,
     compresses: bool,
 }
@@ -338,7 +359,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// The length of an answer without records.
+    /// Returns the length of an answer without any records: the header, question and OPT record.
     pub fn frame_bytes(request: &Request) -> usize {
         let edns_bytes = |edns: &Edns| 11 + edns.subnet.as_ref().map_or(0, |bytes| 4 + bytes.len());
         let question_bytes = request.name.0.len() + 4;
@@ -366,7 +387,12 @@ impl<'a> Writer<'a> {
         if limits.tells_truncation && is_cut {
             flags |= FLAG_TRUNCATED;
         }
-        let lengths = [1, answers, authority, additional + edns.iter().len()];
+        let lengths = [
+            1,
+            answers,
+            authority,
+            additional + usize::from(edns.is_some()),
+        ];
         self.out.put_u16(request.id);
         self.out.put_u16(flags);
         for length in lengths {
@@ -377,23 +403,27 @@ impl<'a> Writer<'a> {
         self.out.put_u16(request.class);
     }
 
-    /// The whole answer, after its last record.
+    /// Appends the OPT record if one is needed, and returns the finished message.
     pub fn finish(mut self, request: &Request, reply: &Reply) -> Vec<u8> {
         let code = reply.code;
         if let Some(edns) = edns_of(request, code) {
-            // The answers are not signed.
+            // The DNSSEC OK flag stays clear, because the agent does not sign its answers.
             let extended = u32::from(code as u16 >> CODE_BITS_IN_HEADER) << EXTENDED_CODE_SHIFT;
             self.edns(edns.payload_bytes, extended, edns, reply.is_for_subnet);
         }
         self.out
     }
 
+    /// Writes a name. With compression and `may_point`, a suffix that the message already contains
+    /// is replaced by a pointer.
     pub fn name(&mut self, name: &'a Name, may_point: bool) {
         if !self.compresses {
             return self.out.extend_from_slice(&name.0);
         }
         let mut rest = name.0.as_slice();
-        while let Some((&length, _)) = rest.split_first().filter(|(length, _)| **length > 0) {
+        while let Some(&length) = rest.first()
+            && length > 0
+        {
             match self.names.get(rest) {
                 Some(&at) if may_point => {
                     self.out.put_u16(POINTER_TAG | at);
@@ -452,7 +482,7 @@ impl<'a> Writer<'a> {
                 for number in [PRIORITY, *weight, *port] {
                     self.out.put_u16(number);
                 }
-                // A target is never a pointer: RFC 2782.
+                // RFC 2782 forbids compressing the target of an SRV record.
                 self.name(target, false);
             }
             Data::Txt(text) => {
@@ -478,8 +508,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes the record of extensions. It repeats the client's subnet, with the scope 0 unless
-    /// the answer is only for that subnet.
+    /// Writes the OPT record. It echoes the client's subnet option, with a scope prefix length of 0
+    /// unless the answer is valid only for that subnet.
     pub fn edns(&mut self, payload_bytes: u16, flags: u32, edns: &Edns, is_for_subnet: bool) {
         self.out.push(0);
         self.out.put_u16(TYPE_OPT);
@@ -494,12 +524,13 @@ impl<'a> Writer<'a> {
         self.out.put_u16(length);
         let start = self.out.len();
         self.out.extend_from_slice(subnet);
+        // The third byte of the option is the source prefix length, and the fourth is the scope's.
         if let Some(scope) = self.out.get_mut(start + 3) {
-            *scope = subnet
-                .get(2)
-                .copied()
-                .filter(|_| is_for_subnet)
-                .unwrap_or(0);
+            *scope = if is_for_subnet {
+                subnet.get(2).copied().unwrap_or(0)
+            } else {
+                0
+            };
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::server_answers::{Need, Scope};
 
 /// A caller's node is looked up again after this time. Each lookup searches the whole catalog.
 const AGE_S_MAX: u32 = 60;
-/// Enough for 16,000 callers.
+/// The size of the cache of callers' zones, which is enough for 16,000 callers.
 const CALLERS_BYTES_MAX: usize = 4 << 20;
 const CALLER_BYTES: usize = 256;
 
@@ -25,16 +25,19 @@ const CALLER_BYTES: usize = 256;
 pub struct CallerZones(Mutex<Cache<IpAddr, (Option<Locality>, u32), CALLERS_BYTES_MAX>>);
 
 impl CallerZones {
+    /// Returns the locality of the node at `address`, or the data that must be fetched first. If
+    /// the catalog cannot be read, the last known locality stays in use.
     fn find(&self, address: IpAddr, source: &Source) -> Result<Option<Locality>, Need> {
         let cache = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = cache().find(&address, |known| Some(known.clone()));
-        let is_current = known
+        let cached = cache().find(&address, |entry| Some(entry.clone()));
+        let is_current = cached
             .as_ref()
-            .is_some_and(|it| source.unix_s.abs_diff(it.1) < AGE_S_MAX);
-        let known = known.and_then(|(zone, _)| zone);
+            .is_some_and(|(_, cached_s)| source.unix_s.abs_diff(*cached_s) < AGE_S_MAX);
+        let cached_zone = cached.and_then(|(zone, _)| zone);
         if is_current {
-            return Ok(known);
+            return Ok(cached_zone);
         }
+
         let typed = query::node_at(address);
         let query = typed.query.into();
         let body = match source.fetched.rows(&Scope::Home, &query) {
@@ -43,16 +46,21 @@ impl CallerZones {
             None if source.is_stale => None,
             None => return Err(Need::Rows(Scope::Home, query.into())),
         };
-        let found = body.as_ref().and_then(typed.rows);
-        let zone = found.map_or(known, |it| it.as_ref()?.0.locality.as_deref().cloned());
+        let zone = match body.as_ref().and_then(typed.rows) {
+            Some(Some((node, _))) => node.locality.as_deref().cloned(),
+            Some(None) => None,
+            None => cached_zone,
+        };
         cache().insert(address, (zone.clone(), source.unix_s), CALLER_BYTES);
         Ok(zone)
     }
 }
 
-/// The caller's address, if zones count and it is on another machine.
+/// Returns the caller's address if `prefer_zone` is on and the caller is on another machine.
 pub fn remote_caller(request: &Request, source: &Source) -> Option<IpAddr> {
-    source.config.dns.prefers_zone.then_some(())?;
+    if !source.config.dns.prefers_zone {
+        return None;
+    }
     let address = request
         .edns
         .as_ref()
@@ -62,8 +70,9 @@ pub fn remote_caller(request: &Request, source: &Source) -> Option<IpAddr> {
     (!address.is_loopback()).then_some(address)
 }
 
-/// Keeps the instances in the caller's zone, else those in its region, else all. A caller that the
-/// catalog does not know is in the agent's zone. It is only for local instances.
+/// Keeps only the instances in the caller's zone, or else those in its region, or else all. A
+/// caller that the catalog does not know counts as being in the agent's zone. Call this only for
+/// instances of the agent's own datacenter.
 pub fn keep_nearest(
     live: &mut Vec<InstanceStatus>,
     request: &Request,
@@ -72,7 +81,8 @@ pub fn keep_nearest(
     if !source.config.dns.prefers_zone {
         return Ok(());
     }
-    // Only a panic threshold keeps failing instances, and the caller's zone may really be down.
+    // Failing instances are in the list only if a panic threshold was reached. The caller's zone
+    // may then really be down, so the answer is not restricted to it.
     let consumer = Consumer::Dns {
         only_passing: source.config.dns.only_passing,
     };
@@ -82,20 +92,20 @@ pub fn keep_nearest(
     {
         return Ok(());
     }
-    let address = remote_caller(request, source);
-    let of_caller = address
-        .map(|it| source.zones.find(it, source))
-        .transpose()?
-        .flatten();
-    let own = &source.config.node;
-    let here = of_caller.unwrap_or(Locality {
-        region: own.region.clone(),
-        zone: own.zone.clone(),
+
+    let caller_locality = match remote_caller(request, source) {
+        Some(address) => source.zones.find(address, source)?,
+        None => None,
+    };
+    let agent_node = &source.config.node;
+    let here = caller_locality.unwrap_or(Locality {
+        region: agent_node.region.clone(),
+        zone: agent_node.zone.clone(),
     });
-    let distances = live
+    let distances: Vec<_> = live
         .iter()
-        .map(|instance| distance(&instance.node, &instance.service, &here));
-    let distances = Vec::from_iter(distances);
+        .map(|instance| distance(&instance.node, &instance.service, &here))
+        .collect();
     let nearest = distances.iter().min();
     let mut distances = distances.iter();
     live.retain(|_| distances.next() == nearest);
@@ -111,22 +121,27 @@ pub enum Distance {
 }
 
 pub fn distance(node: &NodeRow, service: &ServiceRow, caller: &Locality) -> Distance {
-    let in_region = |own: &Locality| !own.region.is_empty() && own.region == caller.region;
-    match locality(node, service).filter(in_region) {
-        Some(own) if !own.zone.is_empty() && own.zone == caller.zone => Distance::SameZone,
-        Some(_) => Distance::SameRegion,
-        None => Distance::Elsewhere,
+    let Some(instance) = locality(node, service) else {
+        return Distance::Elsewhere;
+    };
+    if instance.region.is_empty() || instance.region != caller.region {
+        Distance::Elsewhere
+    } else if instance.zone.is_empty() || instance.zone != caller.zone {
+        Distance::SameRegion
+    } else {
+        Distance::SameZone
     }
 }
 
-/// That of the service, else that of its node.
+/// Returns the locality of a service instance, or that of its node if the instance has none.
 pub fn locality(node: &NodeRow, service: &ServiceRow) -> Option<Locality> {
-    let own = service.other.read::<ServiceFields>().locality;
-    let own = own.map(|it| Locality {
-        region: it.region,
-        zone: it.zone,
-    });
-    own.or_else(|| node.locality.as_deref().cloned())
+    match service.other.read::<ServiceFields>().locality {
+        Some(locality) => Some(Locality {
+            region: locality.region,
+            zone: locality.zone,
+        }),
+        None => node.locality.as_deref().cloned(),
+    }
 }
 
 #[derive(Default, Deserialize)]

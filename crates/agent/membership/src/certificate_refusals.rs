@@ -1,8 +1,9 @@
-//! Decides which of Consul's agents a server names as needing a certificate. It is pure.
+//! Decides which of Consul's agents a server reports as lacking a valid certificate. It does no IO.
 //!
-//! A broken agent tries every server, but a repaired one connects to only one. So that server names
-//! it in a tag of its own, until the others have dropped it.
-//! Invariant: no proof outlives a later refusal by the same server.
+//! A broken agent tries every server, so all of them report it. Once repaired, it connects to only
+//! one. That server therefore announces the repair in a gossip tag, until the others have stopped
+//! reporting the agent.
+//! Invariant: when a server refuses an agent, it discards any earlier proof that the agent works.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -14,23 +15,29 @@ use tribune_replica::agents::{CERTIFIED_AGENT, UNCERTIFIED_AGENT};
 use tribune_replica::consul_members::is_consul;
 use tribune_sorted::{SortedMap, SortedSet};
 
-/// An agent that is refused soon tries again. It is named at most this long after its last try.
+/// How long an agent is reported after its last refusal. An agent that is still broken tries again
+/// well within this time.
 pub(crate) const AGENT_SHOWN_FOR: Duration = Duration::from_secs(120);
-/// The tags have no room for more. The log names every agent.
+/// Limits the agents that a server reports, because its gossip tags have no room for more. The log
+/// still mentions every refused agent.
 pub(crate) const NAMES_MAX: usize = 32;
-/// As many as a server has connections. The refusals of further agents expire.
+/// Limits the stored proofs to the number of connections that a server accepts. For agents beyond
+/// that, a refusal is not cleared by a proof, and simply expires.
 const PROOFS_MAX: usize = 8192;
 
-/// What shows that an agent works again. The greater one also stands for the lesser.
+/// Evidence that a refused agent works again. The variants are ordered: `Signed` also counts as
+/// `Connected`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Proof {
+    /// The agent has connected with a valid certificate.
     Connected,
-    /// An agent whose renewal fails still connects, until its certificate expires.
+    /// The agent has received a new certificate. Only this clears a refused renewal, because such
+    /// an agent can still connect until its old certificate expires.
     Signed,
 }
 
 impl Proof {
-    /// Its line in the tag [`CERTIFIED_AGENT`].
+    /// Formats this proof for the agent `name` as a line of the tag [`CERTIFIED_AGENT`].
     fn line(self, name: &str) -> String {
         match self {
             Proof::Connected => format!("c {name}"),
@@ -41,15 +48,16 @@ impl Proof {
 
 #[derive(Debug, Default)]
 pub(crate) struct CertificateRefusals {
-    /// By name: the last refusal, and the proof that ends it.
+    /// For each agent's name, the time of its last refusal and the proof that would clear it.
     refused: SortedMap<String, (Instant, Proof)>,
-    /// By address, since a search of the pool for each connection would take too long.
+    /// The latest proof for each agent. The key is the agent's address, because looking up its name
+    /// in the pool for every connection would take too long.
     proofs: HashMap<IpAddr, (Instant, Proof)>,
-    /// The agents whose proofs are in the tag.
+    /// The agents whose proofs this server currently announces in its `CERTIFIED_AGENT` tag.
     announced: HashSet<IpAddr>,
 }
 
-/// The lines of a server's two tags.
+/// The lines of a server's `UNCERTIFIED_AGENT` and `CERTIFIED_AGENT` tags.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct CertificateTags {
     pub uncertified: Vec<String>,
@@ -69,50 +77,48 @@ impl CertificateRefusals {
     }
 
     pub fn prove(&mut self, address: IpAddr, proof: Proof, now: Instant) {
-        let has_room = self.proofs.len() < PROOFS_MAX;
-        if self
-            .proofs
-            .get(&address)
-            .map_or(has_room, |(_, known)| proof >= *known)
-        {
+        let should_store = match self.proofs.get(&address) {
+            Some((_, stored)) => proof >= *stored,
+            None => self.proofs.len() < PROOFS_MAX,
+        };
+        if should_store {
             self.proofs.insert(address, (now, proof));
         }
     }
 
-    /// Drops what has expired or is repaired, and returns the tags of the server `own_name`.
+    /// Forgets refusals that have expired or are repaired, and returns the tags that this server,
+    /// whose name is `own_name`, should publish.
     pub fn update(&mut self, members: &Members, own_name: &str, now: Instant) -> CertificateTags {
         let is_recent = |at: &Instant| now.duration_since(*at) < AGENT_SHOWN_FOR;
         self.proofs.retain(|_, (at, _)| is_recent(at));
-        let address_of = |name: &str| {
-            let agent = members.get(name).filter(|member| is_consul(member))?;
-            Some(agent.address.ip().to_canonical())
-        };
-        let of_others = lines_of_others(members, own_name, CERTIFIED_AGENT);
+
+        let announced_by_others = lines_of_others(members, own_name, CERTIFIED_AGENT);
         self.refused.retain(|name, (at, needs)| {
-            let Some(address) = address_of(name) else {
+            let Some(address) = consul_agent_address(members, name) else {
                 return false;
             };
-            let is_announced = |proof: Proof| of_others.contains(proof.line(name).as_str());
-            let is_repaired = self
+            let is_proven_here = self
                 .proofs
                 .get(&address)
-                .is_some_and(|(_, proof)| proof >= needs)
-                || is_announced(*needs)
-                || is_announced(Proof::Signed);
+                .is_some_and(|(_, proof)| proof >= needs);
+            let is_announced =
+                |proof: Proof| announced_by_others.contains(proof.line(name).as_str());
+            let is_repaired = is_proven_here || is_announced(*needs) || is_announced(Proof::Signed);
             is_recent(at) && !is_repaired
         });
 
         let mut certified = Vec::new();
         let mut announced = HashSet::new();
         for name in lines_of_others(members, own_name, UNCERTIFIED_AGENT) {
-            if let Some(address) = address_of(name)
+            if let Some(address) = consul_agent_address(members, name)
                 && let Some((_, proof)) = self.proofs.get(&address)
             {
                 certified.push(proof.line(name));
                 announced.insert(address);
             }
         }
-        // A proof is used once, so that it does not hide the next refusal by another server.
+        // A proof is discarded once it has been announced and is no longer needed, so that it does
+        // not hide a later refusal by another server.
         for address in self.announced.difference(&announced) {
             self.proofs.remove(address);
         }
@@ -124,6 +130,13 @@ impl CertificateRefusals {
     }
 }
 
+/// Returns the IP address of the member `name`, if that member is one of Consul's agents.
+fn consul_agent_address(members: &Members, name: &str) -> Option<IpAddr> {
+    let agent = members.get(name).filter(|member| is_consul(member))?;
+    Some(agent.address.ip().to_canonical())
+}
+
+/// Collects the lines of `tag` from all living members except this server.
 fn lines_of_others<'a>(members: &'a Members, own_name: &str, tag: &str) -> SortedSet<&'a str> {
     let others = members.values().filter(|member| &*member.name != own_name);
     let living = others.filter(|member| member.status == MemberStatus::Alive);

@@ -1,4 +1,4 @@
-//! Tells the gossip pool while the clock of a server differs from the leader's. Only the diagnosis
+//! Sets a gossip tag while the clock of a server differs from the leader's. Only the diagnosis
 //! reads this tag.
 
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use tribune_replica::agents::CLOCK_OFFSET;
 
 use crate::LanPool;
 
-/// Runs until this agent has left the pool, or its server has stopped.
+/// Keeps the clock offset tag up to date, until this agent leaves the pool or its server stops.
 pub async fn announce(pool: Arc<LanPool>, mut offsets_s: watch::Receiver<i64>) {
     loop {
         let offset_s = *offsets_s.borrow_and_update();

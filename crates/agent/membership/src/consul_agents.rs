@@ -1,8 +1,10 @@
-//! A pool without a label, which Consul's agents can join. There, every server starts with the role
-//! of a client agent, and the core decides when it offers itself.
+//! A server's behaviour in a gossip pool without a label, which Consul's agents can join.
 //!
-//! Invariant: a server offers itself only after it has the whole state of another member. Gossip
-//! names members one by one, so Consul's clients may be known before their servers.
+//! Consul's agents use every member that has the tag `role=consul`. A Tribune server therefore
+//! starts with the role of a client agent, and *offers itself* by setting that tag only when
+//! `tribune_replica::consul_members` decides so. See ADR 38.
+//! Invariant: a server offers itself only after it has received the complete member list of another
+//! member. Gossip reports members one by one, so Consul's clients may appear before their servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -27,26 +29,30 @@ use tribune_state::{Caller, Index, Source, query};
 use crate::joining::join_one;
 use crate::pool_marks::{self, MET_CONSUL};
 use crate::stepping_back::{self, SteppingBack};
-use crate::{LanPool, refused_agents};
+use crate::{LanPool, own_cluster, refused_agents};
 
-/// After this time, another member is asked for its state.
+/// How long to wait for a member's state before asking another member.
 const EXCHANGE_TIME_MAX: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// In a large pool that changes all the time, this task rests so many times as long as it works.
+/// `follow_pool` sleeps this many times as long as it took to examine the members, which limits its
+/// CPU use in a large pool that changes constantly.
 const REST_FACTOR: u32 = 9;
 const MODE_WAIT_MAX: Duration = Duration::from_secs(600);
-/// A client agent may find Tribune's servers a moment after Consul's.
+/// How long a client agent waits before it reports that the pool has only Consul's servers, because
+/// it may find Tribune's servers a moment later.
 const WARNING_DELAY: Duration = Duration::from_secs(5);
-/// Within this time, the whole pool has heard that a server is back.
+/// The time that gossip needs to tell the whole pool that a server has returned.
 const SPREAD_TIME: Duration = Duration::from_secs(1);
-/// How often a server that is back is confirmed: an agent may have heard of it late.
+/// How many times the return of a Consul server is confirmed to the pool, because an agent may hear
+/// of the return late.
 const CONFIRMATIONS: usize = 3;
-/// The agents in `retry_join` answer within this time, if they run.
+/// The time within which the agents in `retry_join` answer, if they are running.
 const FIRST_JOIN_TIME: Duration = Duration::from_secs(1);
-/// A leader has put its cluster in standby within this time, if it ever does.
+/// The time within which the first leader puts a new cluster in standby, if it does so at all.
 const DECISION_TIME: Duration = Duration::from_secs(2);
 
-/// Changes the tags with which an agent starts in such a pool.
+/// Adjusts an agent's initial tags for a pool that Consul's agents can join, so that they do not
+/// take it for one of their servers. The true role moves to a tag that only Tribune reads.
 pub(crate) fn hide(tags: &mut BTreeMap<String, String>, config: &RuntimeConfig) {
     let role = if config.role.server {
         agents::TRIBUNE_ROLE_SERVER
@@ -56,29 +62,25 @@ pub(crate) fn hide(tags: &mut BTreeMap<String, String>, config: &RuntimeConfig) 
     tags.insert(TRIBUNE_ROLE.to_owned(), role.to_owned());
     tags.insert(ROLE.to_owned(), ROLE_CLIENT.to_owned());
     if config.role.server && config.join.serves_consul_agents {
-        let claim = stepping_back::recall(config.role.data_dir.as_deref().filter(|_| !config.dev));
+        let claim = stepping_back::recall(own_cluster::data_dir(config));
         tags.insert(SERVES_CONSUL.to_owned(), claim.to_string());
     }
     if config.role.server && config.join.starts_in_standby {
         tags.insert(ASKS_FOR_STANDBY.to_owned(), "1".to_owned());
     }
-    if config
-        .role
-        .data_dir
-        .as_ref()
-        .is_some_and(|dir| dir.join(MET_CONSUL).exists())
-    {
+    let data_dir = config.role.data_dir.as_ref();
+    if data_dir.is_some_and(|dir| dir.join(MET_CONSUL).exists()) {
         tags.insert(MET_SERVERS.to_owned(), "1".to_owned());
     }
 }
 
-/// Keeps the role and the duty of a server current, until it has left the pool.
+/// Keeps deciding whether this server offers itself to Consul's agents and answers their calls,
+/// until it leaves the pool. Returns immediately if the pool has a label, which keeps them out.
 pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeConfig) {
-    let Some(gossip) = pool
-        .gossip
-        .as_ref()
-        .filter(|_| config.join.label.is_empty())
-    else {
+    if !config.join.label.is_empty() {
+        return;
+    }
+    let Some(gossip) = &pool.gossip else {
         return;
     };
     let candidate = watch::Sender::new(Candidate {
@@ -88,8 +90,10 @@ pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeCo
     });
     let confirm = async {
         tribune_server::await_current(&server).await;
-        candidate
-            .send_modify(|known| (known.mode, known.is_current) = (server.view().mode(), true));
+        candidate.send_modify(|candidate| {
+            candidate.mode = server.view().mode();
+            candidate.is_current = true;
+        });
         stop_asking_for_standby(&pool, &server).await
     };
     let others = async {
@@ -108,6 +112,7 @@ pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeCo
     }
 }
 
+/// Copies the cluster's mode into `candidate` whenever the replicated system state changes.
 async fn follow_mode(server: &Server, candidate: &watch::Sender<Candidate>) {
     let mut index = Index(0);
     loop {
@@ -128,6 +133,7 @@ async fn follow_mode(server: &Server, candidate: &watch::Sender<Candidate>) {
     }
 }
 
+/// Reconsiders the server's role after each change of the members or of the candidate.
 async fn follow_pool(
     pool: &LanPool,
     gossip: &Gossip,
@@ -144,7 +150,7 @@ async fn follow_pool(
     let mut stepping_back = has_tag(pool, SERVES_CONSUL).then(|| SteppingBack::new(pool));
     loop {
         let began = Instant::now();
-        // The members are complete before this is true.
+        // Read this flag before the members: the member list is complete before the flag is set.
         let is_complete = *knows_pool.borrow_and_update();
         let mut candidate = *candidates.borrow_and_update();
         let (census, others) = {
@@ -157,6 +163,7 @@ async fn follow_pool(
         let asks_for_standby = candidate.mode.is_none() && has_tag(pool, ASKS_FOR_STANDBY);
         candidate.serves_consul_agents &= !asks_for_standby;
         let rest = began.elapsed() * REST_FACTOR;
+
         let duty = Duty {
             mode: candidate.mode,
             rivals: census.rivals,
@@ -166,33 +173,40 @@ async fn follow_pool(
             last_duty = duty;
         }
         server.set_rivals(duty.rivals);
-        // Agents may know this address from an earlier server, and must not read an empty state.
+
+        // Consul's agents may know this address from an earlier server, so their calls are refused
+        // until the cluster's mode is decided. Otherwise they could read an empty state.
         let is_undecided = others.is_undecided(candidate.mode);
         let answers = duty.answers_consul_agents() && !asks_for_standby && !is_undecided;
         publish(&pool.answers_consul_agents, answers);
         let is_settled = duty.has_replaced_consul() && sees_all_peers(pool, server, datacenter);
         publish(&pool.is_settled, is_settled);
-        // Until its tags name its cluster, it cannot tell its own servers from others.
-        let awaits_tag = candidate.is_current && !is_offered && !names_cluster(pool);
+
+        // Until this server's own tags contain its cluster, it cannot tell the servers of that
+        // cluster from others.
+        let awaits_tag = candidate.is_current && !is_offered && !has_cluster_tag(pool);
         let is_free = others.winner.is_none() && !is_undecided && !awaits_tag;
         let offers = is_free && candidate.offers_itself(&census);
-        // A cluster with a mode has met Consul's servers. Any other may be joining them just now.
-        let is_sure = has_exchanged || (candidate.mode.is_some() && is_complete);
-        if offers != is_offered && (is_sure || !offers) {
-            change_role(pool, gossip, offers).await?;
-            is_offered = offers;
-        } else if offers != is_offered
-            && let Some(address) = member_to_ask(&census, attempts)
-        {
-            attempts += 1;
-            let exchange = timeout(EXCHANGE_TIME_MAX, join_one(gossip, address)).await;
-            has_exchanged = matches!(exchange, Ok(Ok(Some(_))));
-            if !has_exchanged {
-                sleep(RETRY_PAUSE).await;
+        // A cluster with a mode has already met Consul's servers, so a complete member list is
+        // enough. Any other may be joining them right now, and needs a fresh exchange of state.
+        let trusts_member_list = candidate.mode.is_some() && is_complete;
+        let is_sure = has_exchanged || trusts_member_list;
+        if offers != is_offered {
+            if is_sure || !offers {
+                change_role(pool, gossip, offers).await?;
+                is_offered = offers;
+            } else if let Some(address) = member_to_ask(&census, attempts) {
+                attempts += 1;
+                let exchange = timeout(EXCHANGE_TIME_MAX, join_one(gossip, address)).await;
+                has_exchanged = matches!(exchange, Ok(Ok(Some(_))));
+                if !has_exchanged {
+                    sleep(RETRY_PAUSE).await;
+                }
+                continue;
             }
-            continue;
         }
         has_exchanged = false;
+
         if let Some(stepping_back) = &mut stepping_back {
             let has_consul_clients = !census.consul_clients.is_empty();
             let conduct = Conduct {
@@ -214,13 +228,18 @@ async fn follow_pool(
     }
 }
 
-/// Wakes the receivers only if the value changes.
+/// Stores `value` in the channel, and wakes the receivers only if it has changed.
 fn publish(sender: &watch::Sender<bool>, value: bool) {
-    sender.send_if_modified(|known| std::mem::replace(known, value) != value);
+    sender.send_if_modified(|current| {
+        let has_changed = *current != value;
+        *current = value;
+        has_changed
+    });
 }
 
-/// Tells the first leader of a new cluster that other servers are at work in the pool. It may start
-/// after those have stopped, and after this server has restarted.
+/// Records, in a tag and on disk, that this server has seen another cluster's servers in the pool.
+/// The first leader of a new cluster needs to know that, but may be elected only after those
+/// servers have stopped and this one has restarted.
 async fn note_other_servers(
     pool: &LanPool,
     server: &Server,
@@ -228,15 +247,17 @@ async fn note_other_servers(
     mode: Option<Mode>,
 ) -> Result<(), Stopped> {
     let is_new = !matches!(*server.watch_cluster().borrow(), ClusterTag::Of(_));
+    let sees_others = others.lists_consul_server || !others.preferred.is_empty();
     let has_met = match mode {
         Some(_) => false,
-        None if is_new && (others.lists_consul_server || !others.preferred.is_empty()) => true,
+        None if is_new && sees_others => true,
         None => return Ok(()),
     };
     if has_tag(pool, MET_SERVERS) == has_met {
         return Ok(());
     }
-    // A server that meets another Tribune cluster may join it, and must not put that in standby.
+    // Only a meeting with Consul's servers is saved on disk. A server that meets another Tribune
+    // cluster may go on to join it, and must not put that cluster in standby.
     pool_marks::note(
         pool.data_dir.as_deref(),
         MET_CONSUL,
@@ -246,8 +267,9 @@ async fn note_other_servers(
     pool.set_tags([(MET_SERVERS, has_met.then_some("1"))]).await
 }
 
-/// A cluster that is in use gets no mode, and the tags would keep its servers from offering
-/// themselves forever. The state of this server must be current.
+/// Removes the tags that ask for standby, once this server's cluster is established. A cluster that
+/// is in use never gets a mode, so the tags would keep its servers from offering themselves
+/// forever. Call this only when the server's state is current.
 async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), Stopped> {
     let mut cluster = server.watch_cluster();
     cluster
@@ -270,15 +292,15 @@ fn has_tag(pool: &LanPool, name: &str) -> bool {
         .is_some_and(|own| own.tags.get(name).is_some())
 }
 
-fn names_cluster(pool: &LanPool) -> bool {
+fn has_cluster_tag(pool: &LanPool) -> bool {
     pool.members
         .borrow()
         .get(&*pool.name)
         .is_some_and(|own| ClusterTag::of(own).cluster().is_some())
 }
 
-/// True if this server has peers, and all are alive in its pool. With only some of them, it may be
-/// in one part of a split pool.
+/// Whether this server has peers, and all of them are alive in its pool. If it sees only some, it
+/// may be in one part of a split pool.
 fn sees_all_peers(pool: &LanPool, server: &Server, datacenter: &str) -> bool {
     let view = server.view();
     let members = pool.members.borrow();
@@ -290,11 +312,12 @@ fn sees_all_peers(pool: &LanPool, server: &Server, datacenter: &str) -> bool {
         })
 }
 
-/// Runs `joins` only while this server needs them. After a move, `retry_join` may still name the
-/// old machines. For the way back, Consul's servers start there without data, and must stay apart.
+/// Runs `joins`, but pauses them while this server has replaced Consul's and sees all its peers.
+/// After a migration, `retry_join` may still list the old machines. A rollback starts Consul's
+/// servers there without data, and they must stay out of the pool until they have it.
 pub(crate) async fn join_until_settled<F: Future>(pool: &LanPool, joins: impl Fn() -> F) {
     let mut settled = pool.is_settled.subscribe();
-    // The sender lives as long as the pool.
+    // `wait_for` cannot fail, because the pool owns the sender.
     while settled.wait_for(|is_settled| !is_settled).await.is_ok() {
         tokio::select! {
             _ = joins() => return,
@@ -304,7 +327,8 @@ pub(crate) async fn join_until_settled<F: Future>(pool: &LanPool, joins: impl Fn
     }
 }
 
-/// Each attempt goes to another one of the members that need this server.
+/// Chooses the member to exchange state with. Successive attempts rotate through the members that
+/// need this server to offer itself.
 fn member_to_ask(census: &Census, attempt: usize) -> Option<SocketAddr> {
     let all = [&census.consul_clients[..], &census.earlier_agents[..]].concat();
     all.get(attempt.checked_rem(all.len())?).copied()
@@ -318,7 +342,9 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
     };
     let mut own_tags = pool.tags.lock().await;
     let update = own_tags.change(&[(ROLE, Some(role))]);
-    update.shortage.iter().for_each(|shortage| shortage.warn());
+    if let Some(shortage) = &update.shortage {
+        shortage.warn();
+    }
     let Some(tags) = update.tags else {
         return Ok(());
     };
@@ -329,7 +355,8 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
         (true, true) => {
             tracing::info!("this server now offers itself to Consul's agents");
             gossip.announce_tags(tags).await?;
-            // A change of tags gives them a server, but does not make them register at once.
+            // The new tags give Consul's agents a server, but only the new-leader event makes them
+            // register immediately.
             let name = pool.name.clone().into_bytes();
             gossip
                 .send_event(NEW_LEADER_EVENT.to_owned(), name)
@@ -344,7 +371,7 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
 }
 
 fn log_duty(duty: Duty, census: &Census) {
-    let consul_servers = Vec::from_iter(census.living_servers()).join(", ");
+    let consul_servers = living_server_names(census);
     match (duty.mode, duty.rivals) {
         (Some(Mode::Standby | Mode::Withdrawn), Rivals::None) => tracing::warn!(
             "this cluster is in standby, and accepts no writes: `tribune migrate` or `tribune \
@@ -375,8 +402,15 @@ fn log_duty(duty: Duty, census: &Census) {
     }
 }
 
-/// A move lists Consul's servers as left. If they come back under the same names, they would take
-/// each other for leaving, and so for unhealthy.
+/// Returns the names of Consul's living servers, separated by commas.
+fn living_server_names(census: &Census) -> String {
+    let names: Vec<_> = census.living_servers().collect();
+    names.join(", ")
+}
+
+/// Tells the pool that Consul's servers have returned, when they do. A migration marks them as
+/// having left. If they come back under the same names, they would otherwise consider each other
+/// to be leaving, and therefore unhealthy.
 async fn confirm_returns(gossip: &Gossip, server: &Server, datacenter: &str) {
     let mut members = gossip.watch();
     let mut known = BTreeSet::new();
@@ -396,8 +430,8 @@ async fn confirm_returns(gossip: &Gossip, server: &Server, datacenter: &str) {
     }
 }
 
-/// Waits until this datacenter has no living server of Consul. Until then, Consul's other
-/// datacenters would take a server that joins their pool for one of those.
+/// Waits until this datacenter has no living Consul server. Until then, Consul's other datacenters
+/// would mistake a Tribune server that joins their WAN pool for one of Consul's.
 pub(crate) async fn await_no_consul_server(pool: &LanPool, datacenter: &str) {
     sleep(FIRST_JOIN_TIME).await;
     let is_free = |members: &Members| Census::of(members, datacenter).rivals == Rivals::None;
@@ -408,12 +442,12 @@ pub(crate) async fn await_no_consul_server(pool: &LanPool, datacenter: &str) {
              pool. Tribune's servers cannot work with Consul's other datacenters: remove those \
              from retry_join_wan"
         );
-        // It fails only after the end of the pool.
+        // The wait fails only if the pool has shut down.
         drop(members.wait_for(is_free).await);
     }
 }
 
-/// Why an agent finds no server, if Consul's are the only other ones.
+/// Explains why this agent finds no server, if the only other servers in its pool are Consul's.
 pub(crate) fn why_only_consul(members: &Members, own_name: &str) -> Option<String> {
     let own_tags = &members.get(own_name)?.tags;
     let datacenter = own_tags.get(TRIBUNE_ROLE).and(own_tags.get("dc"))?;
@@ -421,26 +455,27 @@ pub(crate) fn why_only_consul(members: &Members, own_name: &str) -> Option<Strin
         return None;
     }
     let census = Census::of(members, datacenter);
-    let names = Vec::from_iter(census.living_servers()).join(", ");
-    (!names.is_empty()).then(|| {
-        format!(
-            "the gossip pool has only Consul's servers ({names}), which Tribune's agents cannot \
-             use: move the servers first, with `tribune migrate`"
-        )
-    })
+    let names = living_server_names(&census);
+    if names.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the gossip pool has only Consul's servers ({names}), which Tribune's agents cannot use: \
+         move the servers first, with `tribune migrate`"
+    ))
 }
 
-/// Tells the operator of a client agent each time that only Consul's servers are left.
+/// Logs an error on a client agent whenever the only servers left in its pool are Consul's.
 pub async fn warn_on_client(pool: Arc<LanPool>) {
     let mut members = pool.watch();
     let mut was_reported = false;
     while members.changed().await.is_ok() {
         sleep(WARNING_DELAY).await;
         members.mark_unchanged();
-        let why = pool.why_only_consul();
-        if let Some(why) = why.as_ref().filter(|_| !was_reported) {
-            tracing::error!("{why}");
+        let problem = pool.why_only_consul();
+        if !was_reported && let Some(problem) = &problem {
+            tracing::error!("{problem}");
         }
-        was_reported = why.is_some();
+        was_reported = problem.is_some();
     }
 }

@@ -8,33 +8,38 @@ use tribune_config::runtime::JoinConfig;
 use tribune_gossip::{GossipKey, Keyring};
 use tribune_gossip_driver::keys;
 
-/// The keys with which this agent starts in the pool `lan` or `wan`, and the file for changed ones.
-/// Once there is that file, `encrypt` does not count.
+use crate::own_cluster;
+
+/// Returns the initial keyring for the pool `lan` or `wan`, and the file in which later changes to
+/// the keys are saved. Once that file exists, it takes precedence over the `encrypt` setting.
 ///
 /// # Errors
-/// If the file cannot be read.
+/// If the keyring file cannot be read.
 pub fn keyring(config: &RuntimeConfig, pool: &str) -> Result<(Keyring, Option<PathBuf>), Failure> {
     let JoinConfig {
         verifies_incoming,
         verifies_outgoing,
         ..
     } = config.join;
-    let folder = config.role.data_dir.as_ref();
-    let folder = folder.filter(|_| !config.dev && !config.join.disable_keyring_file);
-    let file = folder.map(|folder| folder.join(keyring_file(pool)));
-    let saved = file.as_deref().map(keys::read).transpose()?.flatten();
+    let mut file = None;
+    if !config.join.disable_keyring_file {
+        file = own_cluster::data_dir(config).map(|dir| dir.join(keyring_file(pool)));
+    }
+    let saved = match &file {
+        Some(file) => keys::read(file)?,
+        None => None,
+    };
     let configured = GossipKey::new(config.encrypt.expose());
-    if saved
-        .as_ref()
-        .zip(configured.as_ref())
-        .is_some_and(|(saved, key)| !saved.contains(key))
+    if let Some(saved) = &saved
+        && let Some(key) = &configured
+        && !saved.contains(key)
     {
         tracing::warn!(
             pool,
             "encrypt has no effect: gossip uses the keys that `tribune keyring` has set"
         );
     }
-    let keys = saved.unwrap_or(Vec::from_iter(configured));
+    let keys = saved.unwrap_or_else(|| configured.into_iter().collect());
     Ok((
         Keyring {
             keys,
@@ -45,7 +50,7 @@ pub fn keyring(config: &RuntimeConfig, pool: &str) -> Result<(Keyring, Option<Pa
     ))
 }
 
-/// The name of that file within the data directory.
+/// Returns the name of a pool's keyring file within the data directory.
 pub fn keyring_file(pool: &str) -> String {
     format!("gossip-keys-{pool}.json")
 }

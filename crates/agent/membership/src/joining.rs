@@ -1,6 +1,6 @@
-//! Joins the agents that the configuration names, until one answers, and again whenever the pool
-//! lacks what they are needed for. Each attempt looks their names up: the machines behind a name
-//! may all have been replaced.
+//! Joins the agents that the configuration lists, retrying until one answers, and joins them again
+//! whenever the members that this agent needs are gone from the pool. Every attempt resolves their
+//! names again, because all the machines behind a name may have been replaced.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,11 +17,13 @@ use tribune_replica::clusters::ClusterId;
 
 /// The delay after the first failure to join an agent. It doubles with each further one.
 pub const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
-/// The same for a cloud, which limits the requests of a whole account.
+/// The delay after the first failure of cloud auto-join. It is longer than for a plain address,
+/// because cloud providers limit the request rate of a whole account.
 const CLOUD_DELAY_MIN: Duration = Duration::from_secs(1);
-/// One attempt joins this many of the addresses that a cloud names. Any of them knows the others.
+/// How many of the addresses from a cloud provider one attempt joins. A sample is enough, because
+/// any agent that answers knows the others.
 const CLOUD_AGENTS_MAX: usize = 32;
-/// An agent to join that does not answer for this long is reported.
+/// A warning is logged once an agent that should be joined has not answered for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Why this agent has not joined another one.
@@ -48,22 +50,24 @@ pub enum JoinError {
     },
 }
 
-/// Joins the pool of an agent. Returns its name; none if it is this one.
+/// Joins the pool of the agent at `address`. Returns that agent's name, or `None` if the address
+/// belongs to this agent itself.
 ///
 /// # Errors
-/// The reason, if it does not answer.
+/// If the agent does not answer, or this agent has left the pool.
 pub async fn join_one(gossip: &Gossip, address: SocketAddr) -> Result<Option<NodeName>, JoinError> {
     let joined = gossip.join(&[address.to_string()]).await?;
     match joined.failures.into_iter().next() {
-        Some((_, why)) => Err(JoinError::NoAnswer(why)),
+        Some((_, reason)) => Err(JoinError::NoAnswer(reason)),
         None => Ok(joined.reached.into_iter().next()),
     }
 }
 
-/// Joins an agent until it has answered, and again whenever `is_complete` is false for the members.
-/// Calls `answered` each time with the names of the agents that did; none if it was this one.
-/// `loss` says in the log that they are incomplete again. Returns once this agent has left the
-/// pool.
+/// Joins `agent`, retrying until it answers, and joins it again whenever `is_complete` is false for
+/// the pool's members. Returns once this agent has left the pool.
+///
+/// After each join, `answered` receives the names of the agents that answered, which are empty if
+/// `agent` is this agent itself. `loss` is the log message for when the members become incomplete.
 pub async fn keep_joining_agent(
     gossip: &Gossip,
     agent: &str,
@@ -88,27 +92,31 @@ pub async fn keep_joining_agent(
             None => join_until_answered(gossip, agent, retry_interval).await,
         };
         let Ok(names) = joined else { return };
-        // A name that leads only to this agent may get more addresses in a moment.
+        // A name that resolves only to this agent may gain more addresses soon, so retry quickly.
         pause = if names.is_empty() {
             (pause * 2).min(retry_interval)
         } else {
             retry_interval
         };
         answered(names);
-        let found = timeout(pause, members.wait_for(is_complete)).await;
-        let is_found = found.is_ok_and(|found| found.is_ok());
-        if is_found
-            && members
-                .wait_for(|members| !is_complete(members))
-                .await
-                .is_ok()
-        {
+
+        let completes = timeout(pause, members.wait_for(is_complete));
+        let has_completed = completes.await.is_ok_and(|result| result.is_ok());
+        if !has_completed {
+            continue;
+        }
+        let is_lost = members
+            .wait_for(|members| !is_complete(members))
+            .await
+            .is_ok();
+        if is_lost {
             tracing::warn!(agent, "{loss}: this agent joins the address again");
         }
     }
 }
 
-/// Tries until an agent has answered, and returns its name. It may turn out to be this one.
+/// Retries joining `agent` until it answers. Returns the names of the agents that answered, which
+/// are empty if `agent` turns out to be this agent itself.
 ///
 /// # Errors
 /// If this agent has left the pool.
@@ -121,9 +129,11 @@ async fn join_until_answered(
     let mut report_at = Some(Instant::now() + SILENCE_MAX);
     loop {
         let joined = gossip.join(&[agent.to_owned()]).await?;
-        // One of the addresses of a name is enough: it knows the others.
-        let is_missing = joined.reached.is_empty();
-        let Some((_, error)) = joined.failures.first().filter(|_| is_missing) else {
+        // Reaching one of the addresses behind a name is enough, because it knows the others.
+        if !joined.reached.is_empty() {
+            return Ok(joined.reached);
+        }
+        let Some((_, error)) = joined.failures.first() else {
             return Ok(joined.reached);
         };
         if report_at.is_some_and(|at| Instant::now() >= at) {
@@ -141,7 +151,7 @@ async fn join_until_answered(
     }
 }
 
-/// Like [`join_until_answered`], with the addresses that a cloud names at each attempt.
+/// Retries cloud auto-join until an agent answers. Each attempt asks the provider for addresses.
 async fn join_through_cloud(
     gossip: &Gossip,
     cloud: &CloudJoin,
@@ -153,20 +163,18 @@ async fn join_through_cloud(
     loop {
         let (error, pause) = match tribune_cloud::discover(cloud, log).await {
             Ok(found) => {
-                let mut agents = Vec::from_iter(found);
+                let mut agents: Vec<_> = found.into_iter().collect();
                 tracing::debug!(%cloud, ?agents, "the cloud has named agents to join");
                 agents.order_by_cached_key(|_| random_u64());
                 agents.truncate(CLOUD_AGENTS_MAX);
                 let joined = gossip.join(&agents).await?;
-                let Some((agent, why)) = joined
-                    .failures
-                    .iter()
-                    .min()
-                    .filter(|_| joined.reached.is_empty())
-                else {
+                if !joined.reached.is_empty() {
+                    return Ok(joined.reached);
+                }
+                let Some((agent, reason)) = joined.failures.iter().min() else {
                     return Ok(joined.reached);
                 };
-                let error = format!("none of the addresses answers, such as {agent}: {why}");
+                let error = format!("none of the addresses answers, such as {agent}: {reason}");
                 (log.explain(error), delay)
             }
             Err(error) => {
@@ -178,8 +186,9 @@ async fn join_through_cloud(
             tracing::warn!(%cloud, error, "cloud auto-join has found no agent yet, and will retry");
             reported = error;
         }
-        // Machines that have started together must not ask together.
-        sleep(pause + Duration::from_millis(random_u64() % whole_ms(delay / 2).max(1))).await;
+        // Add jitter, so that machines that started together do not query the provider together.
+        let jitter = Duration::from_millis(random_u64() % whole_ms(delay / 2).max(1));
+        sleep(pause + jitter).await;
         delay = (delay * 2).min(retry_interval);
     }
 }

@@ -1,6 +1,6 @@
-//! Says in the gossip pool to which cluster this agent belongs, and remembers it on disk. The core
-//! decides which one it is, and when a server joins another one. Servers also say whether their
-//! disks are good.
+//! Publishes in the gossip pool which cluster this agent belongs to, and remembers that on disk.
+//! `tribune_replica::clusters` decides which cluster it is, and when a server moves to another one.
+//! Servers also publish the health of their disks.
 
 use std::net::IpAddr;
 use std::os::unix::process::CommandExt as _;
@@ -21,18 +21,19 @@ use tribune_server::Identity;
 
 use crate::LanPool;
 
-/// The cluster of this server ends for another one, which the server joins when it starts again.
+/// The error with which a server stops because another cluster replaces its own. The server joins
+/// that cluster after a restart.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct Successor {
-    /// The other cluster.
+    /// The cluster to join after the restart.
     pub cluster: ClusterId,
-    /// Says why.
+    /// The message that explains why the server stopped.
     pub text: String,
 }
 
-/// Starts this program again, without the log of the former cluster. The process keeps its id, so
-/// that a service manager does not see an end. Returns only if that fails.
+/// Moves the Raft log of the former cluster aside, and restarts this program with `exec`. The
+/// process keeps its id, so a service manager does not see it exit. Returns only if that fails.
 pub fn start_again(data_dir: &Path, successor: &Successor) -> Failure {
     if let Err(error) = tribune_server::leave_log(data_dir, successor.cluster) {
         return format!("{successor}. The log cannot be moved aside: {error}").into();
@@ -46,50 +47,65 @@ pub fn start_again(data_dir: &Path, successor: &Successor) -> Failure {
     format!("{successor}. The agent cannot restart itself: {error}").into()
 }
 
-/// The cluster of this agent before the others have answered, if it has one.
+/// Returns the cluster that this agent belonged to before it started, if its data directory has
+/// one.
 pub fn remembered(config: &RuntimeConfig) -> Option<RememberedCluster> {
-    let known = data_dir(config).map(own_cluster::read).transpose();
-    let known = known.inspect_err(|error| {
-        tracing::warn!(
-            %error,
-            "cannot read the file cluster-id, which names the cluster of this agent: until one of \
-             its servers answers, the agent may use a server from another cluster. Check the file"
-        );
-    });
-    known.ok().flatten().flatten()
+    match own_cluster::read(data_dir(config)?) {
+        Ok(remembered) => remembered,
+        Err(error) => {
+            tracing::warn!(
+                %error,
+                "cannot read the file cluster-id, which names the cluster of this agent: until one \
+                 of its servers answers, the agent may use a server from another cluster. Check \
+                 the file"
+            );
+            None
+        }
+    }
 }
 
-/// What this agent says of its cluster when it starts.
+/// Returns the cluster tag with which this agent enters the gossip pool.
 pub fn first_tag(config: &RuntimeConfig, identity: &Identity) -> ClusterTag {
-    // It has no data, also if it remembers where that was.
+    // A server on its first start has no data, even if it remembers an earlier cluster.
     if config.role.server && identity.boot_count < 2 {
         return ClusterTag::Empty;
     }
     remembered(config).map_or(ClusterTag::Unknown, |known| ClusterTag::Of(known.id))
 }
 
-/// True if the agent may meet others: agents in its configuration, or known from before a restart.
-/// A server with `-dev` keeps to itself.
+/// Whether this agent may meet other agents: either `retry_join` lists some, or it knew some before
+/// a restart. An agent in dev mode always stays alone.
 pub fn joins_others(config: &RuntimeConfig) -> bool {
-    let own_ips = [config.network.advertise, config.network.server.ip()];
-    let is_other = |agent: &String| {
-        let host = agent
-            .rsplit_once(':')
-            .map_or(agent.as_str(), |(host, _)| host);
-        let ip = agent
-            .parse::<IpAddr>()
-            .or_else(|_| host.trim_matches(['[', ']']).parse());
-        // Look-ups of names take long. One may have other addresses.
-        ip.map_or(true, |ip| !own_ips.contains(&ip))
-    };
-    let known = || data_dir(config).and_then(|dir| known_agents::read(dir, known_agents::LAN).ok());
-    let has_gossip = config.network.serf_lan.is_some() && !config.dev;
-    has_gossip
-        && (config.join.agents.iter().any(is_other) || known().is_some_and(|all| !all.is_empty()))
+    if config.network.serf_lan.is_none() || config.dev {
+        return false;
+    }
+    if config
+        .join
+        .agents
+        .iter()
+        .any(|agent| may_be_other_agent(agent, config))
+    {
+        return true;
+    }
+    let known = data_dir(config).and_then(|dir| known_agents::read(dir, known_agents::LAN).ok());
+    known.is_some_and(|agents| !agents.is_empty())
 }
 
-/// Tells the others the cluster of this agent and writes it to the disk, after each change.
-/// `read` returns the tag, and the other fields of [`RememberedCluster`].
+/// Whether an entry of `retry_join` may lead to an agent on another IP address than this one's.
+fn may_be_other_agent(agent: &str, config: &RuntimeConfig) -> bool {
+    let host = agent.rsplit_once(':').map_or(agent, |(host, _)| host);
+    let ip = agent
+        .parse::<IpAddr>()
+        .or_else(|_| host.trim_matches(['[', ']']).parse());
+    match ip {
+        Ok(ip) => ip != config.network.advertise && ip != config.network.server.ip(),
+        // Resolving a host name would take too long here, so assume that it has other addresses.
+        Err(_) => true,
+    }
+}
+
+/// Publishes this agent's cluster in the pool and writes it to disk, after each change. `read`
+/// extracts the tag, and the `earlier` and `size` fields of [`RememberedCluster`].
 pub async fn publish<T>(
     pool: Arc<LanPool>,
     config: RuntimeConfig,
@@ -104,13 +120,16 @@ pub async fn publish<T>(
         if pool.describe(tag, health).await.is_err() {
             return;
         }
-        let known = tag.cluster().filter(|known| !known.is_temporary);
-        let known = known.map(|id| RememberedCluster { id, earlier, size });
-        if let (Some(known), Some(dir)) = (known, data_dir(&config).map(Path::to_owned))
-            && written.replace(known) != Some(known)
+        let lasting_id = tag.cluster().filter(|id| !id.is_temporary);
+        let remembered = lasting_id.map(|id| RememberedCluster { id, earlier, size });
+        if let Some(remembered) = remembered
+            && let Some(dir) = data_dir(&config)
+            && written != Some(remembered)
         {
-            let written = spawn_blocking(move || own_cluster::write(&dir, &known));
-            if let Ok(Err(error)) = written.await {
+            written = Some(remembered);
+            let dir = dir.to_owned();
+            let write = spawn_blocking(move || own_cluster::write(&dir, &remembered));
+            if let Ok(Err(error)) = write.await {
                 tracing::warn!(
                     %error,
                     "cannot write the file cluster-id, which names the cluster of this agent: \
@@ -121,7 +140,7 @@ pub async fn publish<T>(
         }
         let changed = tokio::select! {
             changed = cluster.changed() => changed,
-            // A client agent has no such disk.
+            // On a client agent, the channel for disk health is closed, which is not an error.
             Ok(()) = disk.changed() => Ok(()),
         };
         if changed.is_err() {
@@ -130,8 +149,12 @@ pub async fn publish<T>(
     }
 }
 
-fn data_dir(config: &RuntimeConfig) -> Option<&Path> {
-    config.role.data_dir.as_deref().filter(|_| !config.dev)
+/// Returns the data directory, or `None` if the agent stores nothing on disk, as in dev mode.
+pub(crate) fn data_dir(config: &RuntimeConfig) -> Option<&Path> {
+    if config.dev {
+        return None;
+    }
+    config.role.data_dir.as_deref()
 }
 
 #[cfg(test)]

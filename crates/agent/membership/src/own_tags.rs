@@ -1,6 +1,6 @@
 //! The tags of this agent in its gossip pool, which has room for 512 bytes of them.
 //!
-//! Invariant: a tag that only informs the diagnosis never takes the room of another one.
+//! Invariant: an optional tag, which only informs the diagnosis, never displaces a required one.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use tribune_replica::agents::{
     SILENT_PROXIES, STREAMING_AGENT, UNCERTIFIED_AGENT,
 };
 
-/// In the order in which they get the room that is left.
+/// The tags that only inform the diagnosis, in the order in which they get the remaining space.
 const OPTIONAL_TAGS: [&str; 10] = [
     CUT_OFF,
     LOW_SPACE,
@@ -26,13 +26,13 @@ const OPTIONAL_TAGS: [&str; 10] = [
 
 #[derive(Debug)]
 pub(crate) struct OwnTags {
-    /// With those that do not fit.
+    /// All tags that this agent wants to publish, including those that do not fit.
     wanted: BTreeMap<String, String>,
     shortage: Option<Shortage>,
 }
 
 impl OwnTags {
-    /// The pool has these tags.
+    /// Starts from the tags that the pool already has for this agent.
     pub fn new(wanted: BTreeMap<String, String>) -> OwnTags {
         OwnTags {
             wanted,
@@ -40,38 +40,41 @@ impl OwnTags {
         }
     }
 
-    /// A change without a value removes its tag.
+    /// Applies changes to the tags, where a value of `None` removes a tag. Returns what to publish.
     pub fn change(&mut self, changes: &[(&str, Option<&str>)]) -> TagUpdate {
-        let is_known = |(name, value): &(&str, Option<&str>)| {
-            self.wanted.get(*name).map(String::as_str) == *value
-        };
-        if changes.iter().all(is_known) {
+        let is_unchanged = changes
+            .iter()
+            .all(|(name, value)| self.wanted.get(*name).map(String::as_str) == *value);
+        if is_unchanged {
             return TagUpdate::default();
         }
         for (name, value) in changes {
-            self.wanted.remove(*name);
-            self.wanted
-                .extend(value.map(|value| ((*name).to_owned(), value.to_owned())));
+            if let Some(value) = value {
+                self.wanted.insert((*name).to_owned(), (*value).to_owned());
+            } else {
+                self.wanted.remove(*name);
+            }
         }
-        let TagUpdate { tags, shortage } = fit(&self.wanted);
-        let is_news = shortage != self.shortage;
-        self.shortage.clone_from(&shortage);
-        TagUpdate {
-            tags,
-            shortage: shortage.filter(|_| is_news),
+
+        let mut update = fit(&self.wanted);
+        if update.shortage == self.shortage {
+            update.shortage = None;
+        } else {
+            self.shortage.clone_from(&update.shortage);
         }
+        update
     }
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct TagUpdate {
-    /// None if the pool keeps the tags that it has.
+    /// The tags to publish, or `None` if the pool should keep the current ones.
     pub tags: Option<Tags>,
-    /// None if it was already reported.
+    /// The tags that did not fit, unless the same shortage has already been reported.
     pub shortage: Option<Shortage>,
 }
 
-/// The tags that have no room.
+/// Says which tags do not fit within the size limit of gossip.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Shortage {
     Required,
@@ -95,6 +98,7 @@ impl Shortage {
     }
 }
 
+/// Selects the tags to publish: all required ones, and as many optional ones as fit.
 fn fit(wanted: &BTreeMap<String, String>) -> TagUpdate {
     let mut kept = wanted.clone();
     let optional = OPTIONAL_TAGS.map(|name| Some((name, kept.remove(name)?)));
@@ -104,6 +108,8 @@ fn fit(wanted: &BTreeMap<String, String>) -> TagUpdate {
             shortage: Some(Shortage::Required),
         };
     };
+
+    // Each optional tag first gets space for its first line.
     let mut left_out = Vec::new();
     for (name, value) in optional.iter().flatten() {
         kept.insert(
@@ -117,12 +123,12 @@ fn fit(wanted: &BTreeMap<String, String>) -> TagUpdate {
             left_out.push(*name);
         }
     }
-    // The further lines of a list get only the room that is left after that.
-    for (name, value) in optional
-        .iter()
-        .flatten()
-        .filter(|(name, _)| !left_out.contains(name))
-    {
+
+    // The remaining lines of multi-line tags share the space that is still free.
+    for (name, value) in optional.iter().flatten() {
+        if left_out.contains(name) {
+            continue;
+        }
         for line in value.lines().skip(1) {
             let mut extended = kept.clone();
             extended
@@ -147,7 +153,7 @@ fn fit(wanted: &BTreeMap<String, String>) -> TagUpdate {
 mod tests {
     use super::*;
 
-    /// There is room for 12 more bytes. A tag takes two more than its name and value.
+    /// Returns tags that leave 12 bytes free. A tag takes two bytes more than its name and value.
     fn nearly_full() -> OwnTags {
         OwnTags::new([("dc".to_owned(), "x".repeat(492))].into())
     }

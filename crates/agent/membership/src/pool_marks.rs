@@ -8,17 +8,21 @@ use tribune_base::task::spawn_blocking;
 use tribune_config::RuntimeConfig;
 use tribune_gossip_driver::known_agents::{self, LAN};
 
-/// This server saw Consul's servers before its cluster had any data.
+use crate::own_cluster;
+
+/// The marker file of a server that saw Consul's servers before its own cluster had any data.
 pub(crate) const MET_CONSUL: &str = "met-consul-servers";
-/// The last start had `serve_consul_agents`, and so no label.
+/// The marker file of an agent whose last start had `serve_consul_agents`, and so no gossip label.
 const SHARES_POOL: &str = "shares-pool-with-consul";
 
-/// Changes a mark while the agent runs. A failure only costs the memory after a restart.
+/// Creates or removes a marker file while the agent runs. A failure is only logged, because it just
+/// means that the agent will not remember the change after a restart.
 pub(crate) async fn note(data_dir: Option<&Path>, mark: &'static str, is_set: bool) {
-    if let Some(dir) = data_dir.map(Path::to_owned)
-        && let Ok(Err(error)) =
-            spawn_blocking(move || set(&dir, mark, is_set).map_err(|why| why.to_string())).await
-    {
+    let Some(dir) = data_dir.map(Path::to_owned) else {
+        return;
+    };
+    let change = move || set(&dir, mark, is_set).map_err(|error| error.to_string());
+    if let Ok(Err(error)) = spawn_blocking(change).await {
         tracing::warn!(
             error,
             "cannot note what this server has seen in its pool: check the disk"
@@ -26,44 +30,43 @@ pub(crate) async fn note(data_dir: Option<&Path>, mark: &'static str, is_set: bo
     }
 }
 
-/// Creates or removes a mark.
+/// Creates the marker file `mark` if `is_set`, and removes it otherwise.
 fn set(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
     let file = dir.join(mark);
-    match (is_set, file.exists()) {
-        (true, false) => known_agents::write::<()>(dir, mark, &[]).map_err(|why| why.to_string()),
-        (false, true) => std::fs::remove_file(&file).map_err(|why| why.to_string()),
-        _ => Ok(()),
+    if file.exists() == is_set {
+        return Ok(());
     }
-    .map_err(|why| format!("cannot change {file:?}: {why}").into())
+    let result = if is_set {
+        known_agents::write::<()>(dir, mark, &[]).map_err(|error| error.to_string())
+    } else {
+        std::fs::remove_file(&file).map_err(|error| error.to_string())
+    };
+    result.map_err(|error| format!("cannot change {file:?}: {error}").into())
 }
 
-/// Notes at the start whether this agent has `serve_consul_agents`.
+/// Records at startup whether this agent has `serve_consul_agents`, for [`check_label`].
 ///
 /// # Errors
-/// As for [`check_label`], or if the disk fails.
+/// If [`check_label`] fails, or the marker file cannot be changed.
 pub fn keep_label(config: &RuntimeConfig) -> Result<(), Failure> {
     check_label(config)?;
-    let dir = config.role.data_dir.as_deref().filter(|_| !config.dev);
-    dir.map_or(Ok(()), |dir| {
-        set(dir, SHARES_POOL, config.join.serves_consul_agents)
-    })
+    match own_cluster::data_dir(config) {
+        Some(dir) => set(dir, SHARES_POOL, config.join.serves_consul_agents),
+        None => Ok(()),
+    }
 }
 
+/// Checks that the agent's default gossip label is the same as at its last start.
+///
 /// # Errors
 /// If `serve_consul_agents` has changed, and would silently take this agent out of a pool.
 pub fn check_label(config: &RuntimeConfig) -> Result<(), Failure> {
-    let Some(dir) = config.role.data_dir.as_deref().filter(|_| !config.dev) else {
+    let Some(dir) = own_cluster::data_dir(config) else {
         return Ok(());
     };
     let serves = config.join.serves_consul_agents;
-    let knows_others = || {
-        known_agents::read(dir, LAN).is_ok_and(|known| !known.is_empty())
-            || known_agents::read_servers(dir).is_ok_and(|known| !known.is_empty())
-    };
-    if serves == dir.join(SHARES_POOL).exists()
-        || config.settings.is_set("gossip_label")
-        || !knows_others()
-    {
+    let is_unchanged = serves == dir.join(SHARES_POOL).exists();
+    if is_unchanged || config.settings.is_set("gossip_label") || !knows_other_agents(dir) {
         return Ok(());
     }
     let advice = if serves {
@@ -75,6 +78,11 @@ pub fn check_label(config: &RuntimeConfig) -> Result<(), Failure> {
              off from the others: set gossip_label = \"\""
     };
     Err(advice.to_owned().into())
+}
+
+fn knows_other_agents(dir: &Path) -> bool {
+    known_agents::read(dir, LAN).is_ok_and(|known| !known.is_empty())
+        || known_agents::read_servers(dir).is_ok_and(|known| !known.is_empty())
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Consul's agents that this server recently refused. Its tags name them, for the diagnosis.
+//! Tracks the Consul agents that this server recently refused, and lists them in its gossip tags
+//! for the diagnosis.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -16,29 +17,28 @@ use crate::certificate_refusals::{
     AGENT_SHOWN_FOR, CertificateRefusals, CertificateTags, NAMES_MAX, Proof,
 };
 
-/// Each change of a tag goes to the whole pool, so changes are at least this far apart.
+/// The minimum time between two updates of a tag, because each one is sent to the whole pool.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The agents with each problem.
+/// The Consul agents that this server refused, for streaming or because of their certificates.
 #[derive(Debug)]
 pub struct RefusedAgents {
     members: watch::Receiver<Members>,
-    /// The time of each agent's last try, by its name.
+    /// The time of each agent's last attempt to stream, by the agent's name.
     streaming: watch::Sender<SortedMap<String, Instant>>,
     uncertified: watch::Sender<CertificateRefusals>,
 }
 
 impl RefusedAgents {
     pub(crate) fn new(members: watch::Receiver<Members>) -> RefusedAgents {
-        let (streaming, uncertified) = Default::default();
         RefusedAgents {
             members,
-            streaming,
-            uncertified,
+            streaming: watch::Sender::default(),
+            uncertified: watch::Sender::default(),
         }
     }
 
-    /// A peer has tried to stream from this server, which cannot serve that.
+    /// Records that a Consul agent tried to use streaming, which this server does not support.
     pub fn note_streaming(&self, address: IpAddr) {
         let Some(name) = self.agent_at(address) else {
             return;
@@ -50,23 +50,23 @@ impl RefusedAgents {
         });
     }
 
-    /// This server has refused the certificate of a peer, or refused to sign its first one.
+    /// Records that this server refused an agent's certificate, or refused to sign its first one.
     pub fn note_uncertified(&self, address: IpAddr) {
         self.refuse(address, Proof::Connected);
     }
 
-    /// This server has refused to renew the certificate of a peer, which may still be valid.
+    /// Records that this server refused to renew an agent's certificate, which may still be valid.
     pub fn note_unrenewed(&self, address: IpAddr) {
         self.refuse(address, Proof::Signed);
     }
 
-    /// This server has admitted a peer's connection for calls.
+    /// Records that this server accepted an agent's RPC connection.
     pub fn note_connected(&self, address: IpAddr) {
         self.uncertified
             .send_modify(|known| known.prove(address, Proof::Connected, Instant::now()));
     }
 
-    /// This server has given a peer a certificate for itself.
+    /// Records that this server signed a certificate for an agent's own use.
     pub fn note_signed(&self, address: IpAddr) {
         self.uncertified
             .send_modify(|known| known.prove(address, Proof::Signed, Instant::now()));
@@ -79,7 +79,8 @@ impl RefusedAgents {
         }
     }
 
-    /// Anybody can connect, so only one of Consul's members is noted.
+    /// Returns the name of the Consul agent at `address`. Anybody can connect to the server port,
+    /// so peers that are not Consul agents in the pool are ignored.
     fn agent_at(&self, address: IpAddr) -> Option<String> {
         let members = self.members.borrow();
         let mut found = members
@@ -91,36 +92,41 @@ impl RefusedAgents {
     }
 }
 
-/// Keeps the tags current, until the pool stops.
+/// Keeps this server's tags about refused agents up to date, until the pool stops.
 pub(crate) async fn publish(pool: &LanPool) -> Result<((), ()), Stopped> {
     tokio::try_join!(publish_streaming(pool), publish_certificates(pool))
 }
 
 async fn publish_streaming(pool: &LanPool) -> Result<(), Stopped> {
     let refusals = &pool.refused.streaming;
-    while refusals
-        .subscribe()
-        .wait_for(|known| !known.is_empty())
-        .await
-        .is_ok()
-    {
+    loop {
+        let is_closed = refusals
+            .subscribe()
+            .wait_for(|known| !known.is_empty())
+            .await
+            .is_err();
+        if is_closed {
+            return Ok(());
+        }
         refusals.send_modify(|known| known.retain(|_, tried| tried.elapsed() < AGENT_SHOWN_FOR));
         let names: Vec<_> = refusals.borrow().keys().cloned().collect();
         pool.set_tags([(STREAMING_AGENT, tag_value(&names).as_deref())])
             .await?;
         sleep(PUBLISH_INTERVAL).await;
     }
-    Ok(())
 }
 
 async fn publish_certificates(pool: &LanPool) -> Result<(), Stopped> {
     let refusals = &pool.refused.uncertified;
-    while refusals
-        .subscribe()
-        .wait_for(|known| !known.is_empty())
-        .await
-        .is_ok()
-    {
+    loop {
+        let is_closed = refusals
+            .subscribe()
+            .wait_for(|known| !known.is_empty())
+            .await
+            .is_err();
+        if is_closed {
+            return Ok(());
+        }
         let mut tags = CertificateTags::default();
         refusals.send_modify(|known| {
             tags = known.update(&pool.members.borrow(), &pool.name, Instant::now());
@@ -132,7 +138,6 @@ async fn publish_certificates(pool: &LanPool) -> Result<(), Stopped> {
         .await?;
         sleep(PUBLISH_INTERVAL).await;
     }
-    Ok(())
 }
 
 fn tag_value(lines: &[String]) -> Option<String> {

@@ -41,12 +41,13 @@ pub(crate) async fn record(
     let written = use_disk(data_dir.clone(), |dir| known_agents::read(dir, LAN)).await;
     let mut written = written.unwrap_or_default();
     while members.changed().await.is_ok() {
-        // The first one is written at once: the check of the gossip label depends on it.
+        // The first list is written without delay, because `check_label` at the next start depends
+        // on whether this agent knew any others.
         if !written.is_empty() {
             sleep(RECORD_DELAY).await;
         }
         let others = known_agents::others(&members.borrow_and_update(), own_name);
-        // If all have failed, they may come back.
+        // An empty list is not written: if all other agents have failed, they may still come back.
         if others != written && !others.is_empty() {
             written.clone_from(&others);
             use_disk(data_dir.clone(), move |dir| {
@@ -57,13 +58,14 @@ pub(crate) async fn record(
     }
 }
 
-/// Reads or writes what an agent remembers. None without a data directory, or if that fails.
+/// Runs `work` in the data directory on a blocking thread. Returns `None` if there is no data
+/// directory, or if `work` fails, in which case the error is logged.
 pub(crate) async fn use_disk<T: Send + 'static, E: Display + Send + 'static>(
     data_dir: Option<PathBuf>,
     work: impl FnOnce(&Path) -> Result<T, E> + Send + 'static,
 ) -> Option<T> {
     let dir = data_dir?;
-    // Without this, an agent whose directory was removed would make a new one.
+    // Skip the work if the data directory has been removed, because a write would create a new one.
     let work = move || dir.is_dir().then(|| work(&dir));
     let done = spawn_blocking(work).await.ok()??;
     done.inspect_err(|error| warn_of_disk(error)).ok()

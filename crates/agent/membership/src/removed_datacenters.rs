@@ -1,8 +1,9 @@
 //! Tells servers that were down which datacenters were removed meanwhile.
 //!
-//! After a restart, a server lists the servers that it knew as failed. That another server lacks
-//! them proves nothing, since it may be new. So each server that sees a datacenter vanish from the
-//! pool names it in a tag, until it comes back or later ones need the room.
+//! After a restart, a server lists the servers that it used to know as failed. Their absence from
+//! another server's list proves nothing, because that server may be new. Each server that sees a
+//! datacenter vanish from the pool therefore lists it in a gossip tag, until the datacenter returns
+//! or more recent removals need the space.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -14,10 +15,11 @@ use tribune_sorted::SortedSet;
 
 use crate::remembered_agents::use_disk;
 
-/// The tag, whose value is the names with commas between them.
+/// The gossip tag that lists the removed datacenters, separated by commas.
 pub(crate) const TAG: &str = "removed";
 
-/// Keeps `names` current, also on disk, and forgets the datacenters that others name.
+/// Keeps the list of removed datacenters in `names` and on disk up to date, and forgets the servers
+/// of datacenters that other members report as removed.
 pub(crate) async fn follow(
     gossip: &Gossip,
     data_dir: Option<PathBuf>,
@@ -41,26 +43,28 @@ pub(crate) async fn follow(
     }
 }
 
-/// The names for the tag, the latest first. `listed` are the datacenters before the pool changed.
+/// Returns the removed datacenters that fit in the tag, most recent first. `earlier` is the
+/// previous result, and `listed` contains the datacenters that the pool had before it changed.
 fn still_removed(earlier: &[String], listed: &BTreeSet<String>, pool: &Members) -> Vec<String> {
     let present = datacenters(pool.values());
+    let newly_listed = listed.iter().filter(|name| !earlier.contains(name));
+    let mut removed = Vec::new();
     let mut free_bytes = TAG_BYTES_MAX;
-    let fits = |name: &&String| {
+    for name in newly_listed.chain(earlier) {
+        if present.contains(name) {
+            continue;
+        }
         free_bytes = free_bytes.saturating_sub(name.len() + 1);
-        free_bytes > 0
-    };
-    let names = listed
-        .iter()
-        .filter(|name| !earlier.contains(name))
-        .chain(earlier);
-    names
-        .filter(|name| !present.contains(*name))
-        .take_while(fits)
-        .cloned()
-        .collect()
+        if free_bytes == 0 {
+            break;
+        }
+        removed.push(name.clone());
+    }
+    removed
 }
 
-/// The servers of datacenters that have no living server, and that a living one calls removed.
+/// Returns the servers to forget: those whose datacenter has no living server, and is reported as
+/// removed by a living member.
 fn outdated(pool: &Members) -> Vec<NodeName> {
     let living = pool
         .values()
@@ -85,5 +89,5 @@ fn datacenters<'a>(members: impl Iterator<Item = &'a Member>) -> BTreeSet<String
         .collect()
 }
 
-/// All tags of a server share 512 bytes.
+/// Limits the tag of removed datacenters, because all tags of a server must share 512 bytes.
 const TAG_BYTES_MAX: usize = 80;

@@ -16,22 +16,22 @@ use tribune_state::catalog::{
     Locality, NodeRow, Register, SERVER_SERVICE, ServiceRow, serf_health,
 };
 
-/// The commit that this program is built from, and its date. Only the binary knows them, so that a
-/// new commit compiles nothing else.
+/// The commit that this program was built from, and its date. The binary crate supplies them at run
+/// time, so that a new commit does not recompile the other crates.
 #[derive(Clone, Copy, Debug)]
 pub struct Build {
     /// The first digits of the commit; empty if unknown.
     pub revision: &'static str,
-    /// RFC 3339.
+    /// The date in RFC 3339 format.
     pub date: &'static str,
 }
 
 static BUILD: OnceLock<Build> = OnceLock::new();
 
 impl Build {
-    /// Makes this the build of the process. Only the first call has an effect.
+    /// Sets the build information that this process reports. Only the first call has an effect.
     pub fn install(self) {
-        // It fails only if there is one.
+        // `set` fails only if a build is already installed, and that one stays.
         let _ = BUILD.set(self);
     }
 
@@ -42,7 +42,7 @@ impl Build {
         })
     }
 
-    /// `e7813bc4.2026-12-24` for the gossip pool; empty if unknown.
+    /// Formats the build like `e7813bc4.2026-12-24`, or as an empty string if it is unknown.
     pub fn short(self) -> String {
         let day = self.date.split('T').next().unwrap_or_default();
         if self.revision.is_empty() {
@@ -73,7 +73,7 @@ pub fn own_registration(config: &RuntimeConfig, identity: &Identity) -> Register
     }
 }
 
-/// The addresses at which others reach the node, by their names.
+/// Returns the node's tagged addresses, such as `lan` and `wan`, keyed by their tags.
 pub fn tagged_addresses(config: &RuntimeConfig) -> BTreeMap<String, String> {
     let network = &config.network;
     let main = [
@@ -104,7 +104,7 @@ pub fn node_row(config: &RuntimeConfig, identity: &Identity) -> NodeRow {
     }
 }
 
-/// The node's metadata with what every server adds.
+/// Returns the configured node metadata, plus the `consul-` keys that Consul's agents also set.
 pub fn node_meta(config: &RuntimeConfig) -> BTreeMap<String, String> {
     let mut meta = config.node.meta.clone();
     meta.insert("consul-network-segment".to_owned(), String::new());
@@ -113,7 +113,7 @@ pub fn node_meta(config: &RuntimeConfig) -> BTreeMap<String, String> {
 }
 
 fn service_meta(config: &RuntimeConfig) -> BTreeMap<String, String> {
-    let mut meta = texts([
+    let mut meta = string_map([
         ("non_voter", "false"),
         ("raft_version", "3"),
         ("read_replica", "false"),
@@ -126,15 +126,18 @@ fn service_meta(config: &RuntimeConfig) -> BTreeMap<String, String> {
     meta
 }
 
-/// The tags of the agent in the gossip pool. Others know by them which agents are servers, and how
-/// to reach those.
+/// Returns this agent's initial gossip tags. Other agents use them to tell which members are
+/// servers, and how to reach those.
 pub fn tags(config: &RuntimeConfig, identity: &Identity) -> BTreeMap<String, String> {
-    // Agents of earlier versions know their like by the end.
-    let build = match Build::of_process().short() {
-        revision if revision.is_empty() => format!("{CONSUL_VERSION}:v{TRIBUNE_VERSION}:tribune"),
-        revision => format!("{CONSUL_VERSION}:{revision}:v{TRIBUNE_VERSION}:tribune"),
+    // The `build` tag must end in `:tribune`, because agents of earlier versions recognise other
+    // Tribune agents by that suffix.
+    let revision = Build::of_process().short();
+    let build = if revision.is_empty() {
+        format!("{CONSUL_VERSION}:v{TRIBUNE_VERSION}:tribune")
+    } else {
+        format!("{CONSUL_VERSION}:{revision}:v{TRIBUNE_VERSION}:tribune")
     };
-    let mut tags = texts([
+    let mut tags = string_map([
         ("build", &build),
         ("dc", &config.node.datacenter),
         ("id", &identity.node_id.to_string()),
@@ -158,15 +161,13 @@ pub fn tags(config: &RuntimeConfig, identity: &Identity) -> BTreeMap<String, Str
 
 fn server_tags(config: &RuntimeConfig) -> BTreeMap<String, String> {
     let network = &config.network;
-    let mut tags = texts([
-        (
-            "acls",
-            if config.security.acl_enabled {
-                "1"
-            } else {
-                "0"
-            },
-        ),
+    let acls = if config.security.acl_enabled {
+        "1"
+    } else {
+        "0"
+    };
+    let mut tags = string_map([
+        ("acls", acls),
         ("ft_fs", "1"),
         ("ft_si", "1"),
         ("port", &network.server.port().to_string()),
@@ -174,10 +175,9 @@ fn server_tags(config: &RuntimeConfig) -> BTreeMap<String, String> {
         (agents::ROLE, agents::ROLE_SERVER),
     ]);
     tags.extend(grpc_ports(config));
-    let wan_port = network
-        .serf_wan
-        .map(|wan| ("wan_join_port".to_owned(), wan.port().to_string()));
-    tags.extend(wan_port);
+    if let Some(wan) = network.serf_wan {
+        tags.insert("wan_join_port".to_owned(), wan.port().to_string());
+    }
     if config.rpc_tls.files.cert_file.is_some() {
         tags.insert("use_tls".to_owned(), "1".to_owned());
     }
@@ -193,7 +193,7 @@ fn server_tags(config: &RuntimeConfig) -> BTreeMap<String, String> {
     tags
 }
 
-fn texts<const N: usize>(pairs: [(&str, &str); N]) -> BTreeMap<String, String> {
+fn string_map<const N: usize>(pairs: [(&str, &str); N]) -> BTreeMap<String, String> {
     pairs
         .into_iter()
         .map(|(key, value)| (key.to_owned(), value.to_owned()))

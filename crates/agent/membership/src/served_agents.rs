@@ -1,5 +1,5 @@
-//! The addresses of Consul's agents whose calls this server answers. A move reads them to learn
-//! that the agents have arrived.
+//! The addresses of the Consul agents whose calls this server answers. `tribune migrate` reads them
+//! to confirm that the agents have switched to Tribune's servers.
 //!
 //! Invariant: an address counts only while a connection is open on which a call has succeeded. So
 //! the limit for connections also bounds this list.
@@ -9,12 +9,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tribune_sorted::SortedMap;
 
-/// The number of such connections from each address.
+/// Counts, for each address, the open connections on which a Consul agent's call has succeeded.
 #[derive(Clone, Debug, Default)]
 pub struct ServedAgents(Arc<Mutex<SortedMap<IpAddr, usize>>>);
 
 impl ServedAgents {
-    /// Lists an address until the result is dropped.
+    /// Counts `address` as served until the returned guard is dropped.
     pub fn add(&self, address: IpAddr) -> ServedConnection {
         *self.counts().entry(address).or_default() += 1;
         ServedConnection {

@@ -1,5 +1,6 @@
-//! Keeps a server's claim to Consul's agents in its tag and on disk, with the cluster to which it
-//! has left them. The core decides who wins.
+//! When two Tribune clusters share a pool, only the one with the stronger claim may serve Consul's
+//! agents. This module keeps a server's claim in its gossip tag and on disk, together with the
+//! cluster that it has yielded to. `tribune_replica::clusters` decides which claim wins.
 
 use std::path::Path;
 
@@ -14,16 +15,17 @@ use crate::remembered_agents::use_disk;
 
 const FILE: &str = "claim-to-consul-agents.json";
 
-/// The tag with which a server starts.
+/// Reads the claim that this server saved before its restart, which becomes its initial tag.
 pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
     let stored = data_dir.and_then(|dir| known_agents::read_list::<String>(dir, FILE).ok());
     ClaimTag::parse(&stored.unwrap_or_default().concat())
 }
 
+/// Tracks this server's claim to Consul's agents, and whether it yields them to another cluster.
 pub(crate) struct SteppingBack<'a> {
     pool: &'a LanPool,
     stored: ClaimTag,
-    /// What the server did at the last update at which its state was current.
+    /// The server's conduct at the previous update, or `None` if its state was not current then.
     last_conduct: Option<Conduct>,
 }
 
@@ -50,7 +52,8 @@ impl<'a> SteppingBack<'a> {
         }
     }
 
-    /// `conduct` is None while the state of this server may be out of date.
+    /// Updates the claim in the tag and on disk. `conduct` is `None` while this server's state may
+    /// be out of date, and the claim then stays as it is.
     pub async fn update(
         &mut self,
         others: &OtherServers,
@@ -59,13 +62,21 @@ impl<'a> SteppingBack<'a> {
         let claim = conduct.map_or(self.stored.claim, |conduct| {
             others.own_claim.next(conduct, wall_ms())
         });
-        let serves = |conduct: Conduct| conduct.duty.mode == Some(Mode::Serving);
-        let is_ordered_to_serve =
-            (self.last_conduct.map(serves), conduct.map(serves)) == (Some(false), Some(true));
+        // An operator who switches the cluster to serving ends the wait for another cluster.
+        let is_ordered_to_serve = match (self.last_conduct, conduct) {
+            (Some(before), Some(now)) => {
+                before.duty.mode != Some(Mode::Serving) && now.duty.mode == Some(Mode::Serving)
+            }
+            _ => false,
+        };
         self.last_conduct = conduct;
         let shown = ClaimTag {
             claim,
-            awaited: others.awaited.filter(|_| !is_ordered_to_serve),
+            awaited: if is_ordered_to_serve {
+                None
+            } else {
+                others.awaited
+            },
         };
         self.pool
             .set_tags([(SERVES_CONSUL, Some(&shown.to_string()))])

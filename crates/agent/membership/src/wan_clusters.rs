@@ -1,6 +1,7 @@
-//! Says in the pool of all servers to which cluster this one belongs and which datacenter is its
-//! primary, and warns if several clusters use one datacenter name.
+//! Publishes in the WAN pool which cluster this server belongs to and which datacenter is its
+//! primary, and warns if several clusters use the same datacenter name.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -21,10 +22,10 @@ use crate::removed_datacenters;
 /// A conflict is logged once it has lasted this long. A server that has lost its data may have a
 /// cluster of its own for a moment, until it finds the others.
 const CONFIRM_TIME: Duration = Duration::from_secs(3);
-/// The time in which a running server accepts a connection.
+/// How long a server may take to accept a connection before it counts as not running.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Returns when this server stops, or has left the pool.
+/// Publishes this server's WAN tags and warns of name conflicts, until it stops or leaves the pool.
 pub(crate) async fn run(
     gossip: &Gossip,
     cluster: watch::Receiver<ClusterTag>,
@@ -37,7 +38,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Keeps these tags current, and leaves the others as they are.
+/// Keeps the tags for the cluster, the primary and the removed datacenters up to date, without
+/// changing this server's other tags.
 async fn publish(
     gossip: &Gossip,
     mut cluster: watch::Receiver<ClusterTag>,
@@ -62,34 +64,26 @@ async fn publish(
                 Some(removed_names).filter(|names| !names.is_empty()),
             ),
         ];
-        let own = members
+        let current = members
             .borrow_and_update()
             .get(gossip.handle.name())
-            .map(|own| own.tags.clone());
-        let differs = |own: &Tags| {
-            wanted
+            .map(|member| member.tags.clone());
+        if let Some(current) = current
+            && wanted
                 .iter()
-                .any(|(name, value)| own.get(name) != value.as_deref())
-        };
-        if let Some(own) = own.filter(differs) {
-            let others = own
-                .iter()
-                .filter(|(name, _)| wanted.iter().all(|(set, _)| set != name));
-            let set = wanted
-                .iter()
-                .filter_map(|(name, value)| Some((*name, value.as_deref()?)));
-            let all = others.chain(set);
-            let all = all
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .collect_map();
-            let tags = Tags::new(&all).inspect_err(|error| {
-                tracing::warn!(
-                    %error,
-                    "cannot tell other datacenters which cluster this server belongs to: shorten \
-                     the name of the datacenter"
-                );
-            });
-            let Ok(tags) = tags else { return };
+                .any(|(name, value)| current.get(name) != value.as_deref())
+        {
+            let tags = match Tags::new(&with_changes(&current, &wanted)) {
+                Ok(tags) => tags,
+                Err(error) => {
+                    tracing::warn!(
+                        %error,
+                        "cannot tell other datacenters which cluster this server belongs to: \
+                         shorten the name of the datacenter"
+                    );
+                    return;
+                }
+            };
             if gossip.set_tags(tags).await.is_err() {
                 return;
             }
@@ -106,7 +100,23 @@ async fn publish(
     }
 }
 
-/// Warns once for each set of servers in a conflict.
+/// Returns `tags` with `changes` applied, where a value of `None` removes a tag.
+fn with_changes(tags: &Tags, changes: &[(&str, Option<String>)]) -> BTreeMap<String, String> {
+    let mut changed = tags
+        .iter()
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect_map();
+    for (name, value) in changes {
+        if let Some(value) = value {
+            changed.insert((*name).to_owned(), value.clone());
+        } else {
+            changed.remove(*name);
+        }
+    }
+    changed
+}
+
+/// Warns when several clusters use one datacenter name, once for each set of servers involved.
 async fn warn_of_conflicts(gossip: &Gossip) {
     let mut members = gossip.watch();
     let mut logged = Vec::<NameConflict>::new();
@@ -144,7 +154,8 @@ async fn warn_of_conflicts(gossip: &Gossip) {
     }
 }
 
-/// The servers that a rebuilt datacenter has replaced count as alive until their probes fail.
+/// Whether at least two clusters of a conflict really have a running server. Gossip alone cannot
+/// tell, because the old servers of a rebuilt datacenter count as alive until their probes fail.
 async fn is_confirmed(pool: &PoolHandle, conflict: &NameConflict) -> bool {
     let mut running = 0;
     for servers in &conflict.clusters {

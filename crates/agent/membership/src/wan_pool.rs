@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,34 +31,39 @@ use tribune_sorted::SortedSet;
 
 use crate::joining::{JoinError, join_one, keep_joining_agent};
 use crate::remembered_agents::use_disk;
-use crate::{LanPool, keyring, removed_datacenters, self_registration};
+use crate::{LanPool, keyring, own_cluster, removed_datacenters, self_registration};
 
-/// This server's part in the pool.
+/// This server's membership in the WAN gossip pool.
 #[derive(Debug, Default)]
 pub struct WanPool {
-    /// None on client agents, and if the pool is disabled or its port in use.
+    /// The running pool. This is `None` on client agents, and if the pool is disabled or its port
+    /// is in use.
     gossip: Option<Gossip>,
-    /// None if the agent stores nothing.
+    /// The data directory, or `None` if the agent stores nothing on disk.
     data_dir: Option<PathBuf>,
-    /// The servers of other datacenters that the disk had at the start.
+    /// The servers of other datacenters that were read from disk at startup.
     recalled: Vec<KnownServer>,
     /// The datacenters that this server has seen vanish.
     removed: watch::Sender<Vec<String>>,
 }
 
-/// How often the servers of the own datacenter are compared with the pool.
+/// How often the agent checks that all servers of its datacenter are also in the WAN pool.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
-/// A new server joins sooner, or it would miss a change of keys. The pause doubles each time.
+/// The first pause between attempts to join other servers, which then doubles. It is short, so that
+/// a new server does not miss a change of the gossip keys.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
 impl WanPool {
-    /// Starts with only this server. If the port is in use, the agent works without the pool, as
-    /// long as it does not have to join another datacenter.
+    /// Opens the WAN pool with this server as its only member. If the port is in use, the agent
+    /// runs without the pool, unless `retry_join_wan` is set.
     ///
     /// # Errors
     /// If a setting cannot be used.
     pub async fn open(config: &RuntimeConfig, identity: &Identity) -> Result<WanPool, Failure> {
-        let Some(bind) = config.network.serf_wan.filter(|_| config.role.server) else {
+        if !config.role.server {
+            return Ok(WanPool::default());
+        }
+        let Some(bind) = config.network.serf_wan else {
             return Ok(WanPool::default());
         };
         let is_optional = config.join.wan_agents.is_empty();
@@ -99,7 +104,7 @@ impl WanPool {
             },
             timing: timing(&config.join),
         };
-        let data_dir = config.role.data_dir.clone().filter(|_| !config.dev);
+        let data_dir = own_cluster::data_dir(config).map(Path::to_owned);
         let gossip = Gossip::start(sockets, settings, key_file)?;
         let recalled = use_disk(data_dir.clone(), known_agents::read_servers).await;
         let recalled = recalled.unwrap_or_default();
@@ -116,12 +121,12 @@ impl WanPool {
         })
     }
 
-    /// None without the pool.
+    /// Returns the pool's encryption keys, or `None` if this agent is not in a WAN pool.
     pub fn keys(&self) -> Option<&PoolKeys> {
         self.gossip.as_ref().map(|gossip| &gossip.keys)
     }
 
-    /// None without the pool.
+    /// Returns a handle to the pool, or `None` if this agent is not in a WAN pool.
     pub fn handle(&self) -> Option<&PoolHandle> {
         self.gossip.as_ref().map(|gossip| &gossip.handle)
     }
@@ -148,12 +153,7 @@ impl WanPool {
         let Some(gossip) = &self.gossip else {
             return pending().await;
         };
-        let has_other = |members: &Members| {
-            let mut living = members
-                .values()
-                .filter(|member| member.status == MemberStatus::Alive);
-            living.any(|member| member.tags.get("dc").is_some_and(|tag| tag != datacenter))
-        };
+        let has_other = |members: &Members| has_other_datacenter(members, datacenter);
         let interval = config.retry_interval_wan;
         let loss = "no server of another datacenter answers";
         let join =
@@ -168,7 +168,7 @@ impl WanPool {
             let mut pause = FIRST_PAUSE;
             loop {
                 for address in missing(&lan.members(), &self.members()) {
-                    // The next comparison tries again.
+                    // A failed join is retried at the next comparison.
                     let _ = join_one(gossip, address).await;
                 }
                 sleep(pause).await;
@@ -176,7 +176,7 @@ impl WanPool {
             }
         };
         let rejoin = async {
-            // The file of an earlier version has only addresses.
+            // An earlier version saved only the servers' addresses, so read that format too.
             let earlier = use_disk(self.data_dir.clone(), |dir| known_agents::read(dir, WAN)).await;
             let earlier = earlier.unwrap_or_default();
             let mut pause = FIRST_PAUSE;
@@ -224,8 +224,8 @@ impl WanPool {
         .await;
     }
 
-    /// Tells the others the cluster and the primary of this server, and warns if several clusters
-    /// share a name.
+    /// Returns the task that publishes this server's cluster and primary datacenter, and warns if
+    /// several clusters share a datacenter name.
     pub fn describe(self: Arc<Self>, server: Server) -> Task {
         Box::pin(async move {
             if let Some(gossip) = &self.gossip {
@@ -243,29 +243,33 @@ impl WanPool {
     /// Joins the server of another datacenter.
     ///
     /// # Errors
-    /// The reason, if it does not answer.
+    /// If this agent has no WAN pool, or the server does not answer.
     pub async fn join(&self, address: SocketAddr) -> Result<(), JoinError> {
         let gossip = self.gossip.as_ref();
         join_one(gossip.ok_or(JoinError::NoWanPool)?, address).await?;
         Ok(())
     }
 
-    /// Removes a failed server, from the list too if `prune`. Its name may lack the datacenter.
-    /// False if there is no such server.
+    /// Marks a failed server as having left, and removes it from the member list if `prune` is set.
+    /// `name` may omit the datacenter suffix. Returns false if there is no such server.
     pub async fn force_leave(&self, name: &str, datacenter: &str, prune: bool) -> bool {
         let Some(gossip) = &self.gossip else {
             return false;
         };
-        let whole = format!("{name}.{datacenter}");
-        // It fails only if this server has left.
+        let full_name = format!("{name}.{datacenter}");
+        // `force_leave` fails only if this server has left the pool, which counts as not found.
         gossip.force_leave(name, prune).await.unwrap_or_default()
-            || gossip.force_leave(&whole, prune).await.unwrap_or_default()
+            || gossip
+                .force_leave(&full_name, prune)
+                .await
+                .unwrap_or_default()
     }
 
-    /// Leaves the pool, so that others do not take this server for failed. It takes a few seconds.
+    /// Leaves the pool gracefully, so that others do not consider this server failed. This takes a
+    /// few seconds.
     pub async fn leave(&self) {
         if let Some(gossip) = &self.gossip {
-            // It has left already if somebody else called this.
+            // Leaving fails only if another caller has already made this server leave.
             let _ = gossip.leave().await;
             self.write(Vec::new()).await;
         }
@@ -277,7 +281,7 @@ pub fn name(config: &RuntimeConfig) -> String {
     format!("{}.{}", config.node.name, config.node.datacenter)
 }
 
-/// The tags with which it starts.
+/// Returns this server's initial tags in the WAN pool.
 pub fn tags(config: &RuntimeConfig, identity: &Identity) -> BTreeMap<String, String> {
     let mut tags = self_registration::tags(config, identity);
     tags.remove("wan_join_port");
@@ -287,27 +291,38 @@ pub fn tags(config: &RuntimeConfig, identity: &Identity) -> BTreeMap<String, Str
     tags
 }
 
-/// Warns if running servers name several primary datacenters, once for each set of names. During a
-/// promotion, they do so for a moment.
+/// Whether the pool contains a living server of a datacenter other than `datacenter`.
+fn has_other_datacenter(members: &Members, datacenter: &str) -> bool {
+    let mut living = members
+        .values()
+        .filter(|member| member.status == MemberStatus::Alive);
+    living.any(|member| member.tags.get("dc").is_some_and(|tag| tag != datacenter))
+}
+
+/// Collects the distinct values that living members have for `tag`.
+fn tag_values(members: &Members, tag: &str) -> BTreeSet<String> {
+    let living = members
+        .values()
+        .filter(|member| member.status == MemberStatus::Alive);
+    living
+        .filter_map(|member| member.tags.get(tag).map(String::from))
+        .collect()
+}
+
+/// Warns if running servers disagree about the primary datacenter, once for each set of names. They
+/// disagree briefly during a promotion, so the check is delayed if a promotion is known.
 async fn warn_of_primaries(gossip: &Gossip) {
     let mut members = gossip.watch();
     let mut known = BTreeSet::new();
-    let primaries = |members: &Members, tag| {
-        let living = members
-            .values()
-            .filter(|member| member.status == MemberStatus::Alive);
-        living
-            .filter_map(|it| it.tags.get(tag).map(String::from))
-            .collect::<BTreeSet<_>>()
-    };
     while members.changed().await.is_ok() {
-        if !primaries(&members.borrow_and_update(), PROMOTION).is_empty() {
+        if !tag_values(&members.borrow_and_update(), PROMOTION).is_empty() {
             sleep(COMPARE_INTERVAL).await;
         }
-        let named = primaries(&members.borrow_and_update(), PRIMARY);
+        let named = tag_values(&members.borrow_and_update(), PRIMARY);
         if named.len() > 1 && named != known {
+            let primaries: Vec<_> = named.iter().map(String::as_str).collect();
             tracing::warn!(
-                primaries = Vec::from_iter(named.clone()).join(", "),
+                primaries = primaries.join(", "),
                 "there are several primary datacenters, or they name each other: set the same \
                  primary_datacenter on all servers, or choose one with `tribune operator promote`"
             );
@@ -316,7 +331,7 @@ async fn warn_of_primaries(gossip: &Gossip) {
     }
 }
 
-/// The addresses in this pool of the living servers of the own datacenter that are not in it.
+/// Returns the WAN addresses of the servers that are alive in the LAN pool but not in the WAN pool.
 fn missing(lan: &[Member], wan: &[Member]) -> Vec<SocketAddr> {
     let is_alive = |member: &&Member| member.status == MemberStatus::Alive;
     let known: SortedSet<&str> = wan
@@ -334,7 +349,8 @@ fn missing(lan: &[Member], wan: &[Member]) -> Vec<SocketAddr> {
     missing.collect()
 }
 
-/// Messages between datacenters take longer, and a wrong failure costs more than a late one.
+/// Returns the WAN pool's timing. It has its own settings, because messages between datacenters
+/// take longer, and wrongly declaring a server failed costs more than noticing a failure late.
 fn timing(config: &JoinConfig) -> Timing {
     Timing {
         gossip_interval: config.wan_gossip_interval,

@@ -22,28 +22,31 @@ use tribune_mesh_control::memory::{self, Holder};
 
 use super::stream::Streams;
 
-/// All sidecars of a machine connect from its loopback address.
-const CONNECTIONS_PER_ADDRESS_MAX: usize = 4096;
-/// For any other address.
+/// Limits the connections from a loopback address. The limit is high because all sidecars of a
+/// machine connect from there.
+const LOOPBACK_CONNECTIONS_MAX: usize = 4096;
+/// Limits the connections from each address that is not a loopback address.
 const REMOTE_CONNECTIONS_MAX: usize = 1024;
-/// A client needs one.
+/// An xDS client needs only one stream, so this limit is generous.
 const STREAMS_PER_CONNECTION_MAX: u32 = 1024;
-/// The default of HTTP/2.
+/// The default size of a stream's flow-control window in HTTP/2.
 const STREAM_WINDOW_BYTES: u32 = 65_535;
-/// The memory of the short frames that wait on one connection: a whole window of single bytes.
+/// Limits the memory for small DATA frames that are queued on one connection. It is enough for a
+/// whole flow-control window that arrives in frames of one byte.
 const SMALL_FRAMES_BYTES_MAX: usize = 16 << 20;
-/// The buffers of a connection.
+/// The memory that is reserved for the buffers of each connection.
 const CONNECTION_BYTES: usize = 64 << 10;
-/// h2 keeps this much for each stream until the connection ends, and uses it for later ones.
+/// The memory that h2 allocates for each concurrent stream. h2 reuses it for later streams, and
+/// frees it only when the connection closes.
 const STREAM_SLOT_BYTES: usize = 1 << 10;
-/// What waits in h2 for each stream while the socket takes nothing.
+/// How much h2 buffers for each stream while the socket is not writable.
 const SEND_BUFFER_BYTES: usize = 16 << 10;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
 /// A connection without a stream is closed after this time.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
-/// How HTTP/2 begins.
+/// The first bytes that an HTTP/2 client sends.
 const PREFACE: &[u8; 3] = b"PRI";
-/// How TLS begins.
+/// The first byte that a TLS client sends.
 const TLS_HANDSHAKE: u8 = 0x16;
 
 pub(super) struct Connections {
@@ -69,31 +72,33 @@ impl Connections {
         (socket, tls, client): (Socket, Option<Tls>, SocketAddr),
     ) -> Task {
         boxed(async move {
-            let most = if client.ip().is_loopback() {
-                CONNECTIONS_PER_ADDRESS_MAX
+            let connections_max = if client.ip().is_loopback() {
+                LOOPBACK_CONNECTIONS_MAX
             } else {
                 REMOTE_CONNECTIONS_MAX
             };
-            let Ok(_slot) = self
-                .clients
-                .take(client.ip(), most, &self.limits.connections)
+            let Ok(_slot) =
+                self.clients
+                    .take(client.ip(), connections_max, &self.limits.connections)
             else {
-                let why =
-                    format!("the agent has too many connections, or {most} from this address");
-                return self.streams.report_refusal(client, "", &why);
+                let reason = format!(
+                    "the agent has too many connections, or {connections_max} from this address"
+                );
+                return self.streams.report_refusal(client, "", &reason);
             };
-            // A health check connects, and sends nothing.
+            // A connection that sends nothing, such as a TCP health check, is closed silently.
             let Ok(true) = timeout(IDLE_TIME_MAX, socket.bytes_came()).await else {
                 return;
             };
             let _memory = match memory::reserve(Holder::Connection, CONNECTION_BYTES) {
                 Ok(memory) => memory,
-                Err(why) => return self.streams.report_refusal(client, "", &why.to_string()),
+                Err(error) => return self.streams.report_refusal(client, "", &error.to_string()),
             };
             let Some((socket, start)) = Box::pin(open(socket, tls)).await else {
-                let why = "the handshake failed: check that the client uses TLS, and its CA";
-                return self.streams.report_refusal(client, "", why);
+                let reason = "the handshake failed: check that the client uses TLS, and its CA";
+                return self.streams.report_refusal(client, "", reason);
             };
+
             if start == *PREFACE {
                 Box::pin(self.serve_http2(socket, client)).await;
             } else if start[0] == TLS_HANDSHAKE {
@@ -111,7 +116,8 @@ impl Connections {
         let handshake = h2::server::Builder::new()
             .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
             .max_header_list_size(HEADER_BYTES_MAX)
-            // So that no stream waits for another, and all may open or end together.
+            // The connection's window is the sum of all stream windows, so that no stream waits
+            // for another, even if all of them open or close at once.
             .initial_connection_window_size(STREAMS_PER_CONNECTION_MAX * STREAM_WINDOW_BYTES)
             .max_send_buffer_size(SEND_BUFFER_BYTES)
             .data_frame_budget(SMALL_FRAMES_BYTES_MAX)
@@ -151,7 +157,8 @@ impl Connections {
     }
 }
 
-/// The socket after its handshake, and its first bytes.
+/// Performs the TLS handshake if the port has TLS, and returns the socket with its first three
+/// bytes, which identify the protocol.
 async fn open(mut socket: Socket, tls: Option<Tls>) -> Option<(Socket, [u8; 3])> {
     if let Some(tls) = tls {
         socket = tls.open(socket, IDLE_TIME_MAX).await?;

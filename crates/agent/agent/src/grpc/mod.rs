@@ -33,7 +33,8 @@ impl GrpcServer {
         GrpcServer(Connections::new(handle, limits).into())
     }
 
-    /// Never returns. Dropping it closes all connections, and their clients keep what they have.
+    /// Accepts connections, and never returns. Dropping the future closes all connections, and
+    /// their clients keep the configuration that they last received.
     pub async fn serve(self, listener: Listener) {
         let mut tasks = JoinSet::new();
         loop {

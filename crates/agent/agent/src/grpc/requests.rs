@@ -12,23 +12,24 @@ use tribune_xds::wire::{Protocol, Request};
 
 use super::status::{Code, Status};
 
-/// The memory of a stream that has asked for nothing.
+/// The memory that is reserved for a stream before it has requested any resources.
 const STREAM_BYTES: usize = 12 << 10;
-/// For the incomplete first requests of all streams, whose tokens are not checked yet. They count
-/// against the budget too, but must not fill that of a large agent.
+/// Limits the total size of the incomplete first requests of all streams, whose tokens have not
+/// been checked yet. These bytes also count against the mesh's memory budget, but unauthenticated
+/// clients must not be able to fill a large budget.
 pub(super) const OPENING_BYTES_MAX: usize = 128 << 20;
 
 pub(super) struct Requests {
     pub protocol: Protocol,
     body: RecvStream,
     received: BytesMut,
-    /// So many of the received bytes still count against the client's window.
+    /// How many of the received bytes still count against the client's flow-control window.
     unreleased_bytes: usize,
-    /// What the stream keeps of the client's description, and of its names.
+    /// The memory for the stream itself, the client's token and the service names that it sent.
     client_bytes: usize,
     session_bytes: usize,
     memory: Reservation,
-    /// Its part of [`OPENING_BYTES_MAX`]. None after its first request.
+    /// This stream's share of [`OPENING_BYTES_MAX`], or `None` once its first request is complete.
     opening: Option<OwnedSemaphorePermit>,
 }
 
@@ -52,7 +53,7 @@ impl Requests {
         })
     }
 
-    /// Nothing is lost if the future is dropped.
+    /// Waits for the next request. This is cancel safe: dropping the future loses no data.
     pub async fn next(&mut self) -> Result<Request, Status> {
         tokio::task::consume_budget().await;
         loop {
@@ -60,16 +61,16 @@ impl Requests {
                 self.opening = None;
                 return Ok(request);
             }
-            self.body
-                .flow_control()
-                .release_capacity(std::mem::take(&mut self.unreleased_bytes))?;
+            let consumed_bytes = std::mem::take(&mut self.unreleased_bytes);
+            self.body.flow_control().release_capacity(consumed_bytes)?;
             let part = self.body.data().await.ok_or(Status::CLOSED)??;
             self.add(&part)?;
         }
     }
 
-    /// Takes up to a window of bytes while `work` runs. In h2 they would not be counted, and each
-    /// frame would take hundreds of bytes more.
+    /// Runs `work`, and meanwhile buffers up to one flow-control window of incoming bytes. If they
+    /// stayed in h2, they would escape the memory budget, and each frame would cost hundreds of
+    /// extra bytes.
     pub async fn during<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Status> {
         let mut work = pin!(work);
         loop {
@@ -81,7 +82,7 @@ impl Requests {
         }
     }
 
-    /// Counts the names of services that the stream keeps until it ends.
+    /// Accounts for the memory of service names that the stream keeps until it ends.
     pub fn count_names(&mut self, names: &[String]) {
         self.client_bytes += names
             .iter()
@@ -89,7 +90,7 @@ impl Requests {
             .sum::<usize>();
     }
 
-    /// To be called after a session has received a request.
+    /// Accounts for the session's memory. Call this each time the session has received a request.
     pub fn count_session(&mut self, session: &Session) -> Result<(), Status> {
         self.session_bytes = session.bytes();
         self.reserve()
@@ -105,9 +106,8 @@ impl Requests {
     }
 
     fn reserve(&mut self) -> Result<(), Status> {
-        Ok(self
-            .memory
-            .resize(self.client_bytes + self.session_bytes + self.received.capacity())?)
+        let bytes = self.client_bytes + self.session_bytes + self.received.capacity();
+        Ok(self.memory.resize(bytes)?)
     }
 }
 
@@ -116,8 +116,8 @@ fn take_opening(all: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePerm
         .try_acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX))
         .map_err(|_| {
             let mib = OPENING_BYTES_MAX >> 20;
-            let why =
+            let message =
                 format!("the streams that are starting have sent more than {mib} MiB: try again");
-            Status::new(Code::Unavailable, why)
+            Status::new(Code::Unavailable, message)
         })
 }

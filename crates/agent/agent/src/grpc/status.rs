@@ -1,4 +1,4 @@
-//! How a stream ends.
+//! The gRPC status with which an xDS stream ends.
 //!
 //! Source: gRPC, "Status codes" and "gRPC over HTTP2".
 
@@ -17,7 +17,7 @@ pub(super) struct Status {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Code {
-    /// Nothing is wrong. A client that is still there opens a new stream.
+    /// The stream ended without an error. A client that is still connected opens a new stream.
     Ok = 0,
     InvalidArgument = 3,
     DeadlineExceeded = 4,
@@ -44,10 +44,8 @@ impl Status {
     pub fn trailers(&self) -> HeaderMap {
         let mut trailers = HeaderMap::new();
         trailers.insert("grpc-status", (self.code as u16).into());
-        if let Ok(message) = utf8_percent_encode(&self.message, ESCAPED)
-            .to_string()
-            .parse()
-        {
+        let escaped = utf8_percent_encode(&self.message, ESCAPED).to_string();
+        if let Ok(message) = escaped.parse() {
             trailers.insert("grpc-message", message);
         }
         trailers

@@ -29,18 +29,19 @@ use super::status::{Code, Status};
 use super::subject::{SERVICES_MAX, Subject, until};
 
 const STREAMS_MAX: usize = 8192;
-/// For the first request, and for a client to read a response and to answer it.
+/// How long a client may take to send its first request, to read a response, or to answer one.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// A rejected configuration is offered again after this time.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// Envoy accepts connections a moment after it has accepted their configuration.
+/// The wait between Envoy's acceptance of a configuration and the proxy's health check, because
+/// Envoy opens its listeners only a moment later.
 const LISTEN_DELAY: Duration = Duration::from_millis(300);
-/// Clients retry for as long as they are refused, so the log has one warning in this time.
+/// The minimum time between two warnings about refused clients, which keep retrying.
 const REFUSAL_LOG_PAUSE: Duration = Duration::from_secs(10);
 
 type Call = (hyper::Request<RecvStream>, SendResponse<Bytes>);
 
-/// What all streams share.
+/// The limits and metrics that all xDS streams of an agent share.
 pub(super) struct Streams {
     pub handle: Arc<ApiHandle>,
     slots: Semaphore,
@@ -53,20 +54,14 @@ pub(super) struct Streams {
 
 impl Streams {
     pub fn new(handle: Arc<ApiHandle>) -> Streams {
-        let counter = |name| {
-            handle
-                .api()
-                .monitoring
-                .telemetry
-                .registry()
-                .counter(name, Vec::new())
-        };
+        let api = handle.api();
+        let registry = api.monitoring.telemetry.registry();
         Streams {
             slots: Semaphore::new(STREAMS_MAX),
             opening: Semaphore::new(OPENING_BYTES_MAX).into(),
             services: Semaphore::new(SERVICES_MAX).into(),
-            updates: counter("xds.server.updates"),
-            rejections: counter("xds.server.rejections"),
+            updates: registry.counter("xds.server.updates", Vec::new()),
+            rejections: registry.counter("xds.server.rejections", Vec::new()),
             last_refusal: Mutex::default(),
             handle,
         }
@@ -80,26 +75,22 @@ impl Streams {
             let mut id = String::new();
             let mut sender = None;
             let Err(status) = async {
-                let why = "this port serves only the aggregated discovery service of xDS v3";
-                let protocol = protocol.ok_or_else(|| Status::new(Code::Unimplemented, why))?;
+                let message = "this port serves only the aggregated discovery service of xDS v3";
+                let protocol = protocol.ok_or_else(|| Status::new(Code::Unimplemented, message))?;
                 let requests = Requests::new(protocol, body, caller.expose(), &self.opening)?;
-                let mut stream = Box::pin(self.open(requests, (caller, address), &mut id)).await?;
-                let full = |_| {
-                    Status::new(
-                        Code::ResourceExhausted,
-                        format!("the agent already has {STREAMS_MAX} xDS streams"),
-                    )
+                let mut stream = Box::pin(self.open(requests, caller, address, &mut id)).await?;
+                let Ok(_slot) = self.slots.try_acquire() else {
+                    let message = format!("the agent already has {STREAMS_MAX} xDS streams");
+                    return Err(Status::new(Code::ResourceExhausted, message));
                 };
-                let _slot = self.slots.try_acquire().map_err(full)?;
-                stream
-                    .run(sender.insert(respond.send_response(response_head(), false)?))
-                    .await
+                let body_sender = respond.send_response(response_head(), false)?;
+                stream.run(sender.insert(body_sender)).await
             }
             .await;
             if status.code != Code::Ok && !self.handle.api().lifecycle.ending.is_cancelled() {
                 self.report_refusal(address, &id, &status.message);
             }
-            // These fail only if the client has gone.
+            // Sending the final status fails only if the client has disconnected.
             if let Some(mut sender) = sender {
                 let _ = sender.send_trailers(status.trailers());
             } else {
@@ -125,11 +116,13 @@ impl Streams {
         );
     }
 
-    /// Reads the first request, and checks the token. `id` gets the client's name.
+    /// Reads the first request and checks the token. The client's name is stored in `id`, so that
+    /// the caller can log it even if this fails.
     async fn open(
         &self,
         mut requests: Requests,
-        (caller, address): (Caller, SocketAddr),
+        caller: Caller,
+        address: SocketAddr,
         id: &mut String,
     ) -> Result<Stream<'_>, Status> {
         let late = |_| Status::new(Code::DeadlineExceeded, "the client has sent no request");
@@ -143,14 +136,13 @@ impl Streams {
         let uses_default = given.is_none();
         let caller = given.unwrap_or_else(|| api.security.access.default_token());
         let mut tokens = api.security.access.tokens.subscribe();
-        let used = caller.clone();
+        let current_token = caller.clone();
         let replaced = boxed(async move {
-            drop(
-                tokens
-                    .wait_for(|tokens| uses_default && tokens.default != used)
-                    .await,
-            );
+            let _ = tokens
+                .wait_for(|tokens| uses_default && tokens.default != current_token)
+                .await;
         });
+
         let program = node.program.clone();
         let request = ProxyRequest {
             caller: caller.clone(),
@@ -163,6 +155,7 @@ impl Streams {
         session.receive(first)?;
         requests.count_names(&node.services);
         requests.count_session(&session)?;
+
         let start = Subject::start(api.clone(), request, node, self.services.clone());
         let started = requests.during(start).await?;
         tribune_http_api::audit_xds(
@@ -174,6 +167,7 @@ impl Streams {
         .await?;
         let mut subject = started?;
         subject.follow(&session)?;
+
         tracing::debug!(client = id, %address, program, "an xDS client has connected");
         let id = id.clone();
         let address = address.to_string();
@@ -205,7 +199,7 @@ struct Stream<'a> {
     session: Session,
     subject: Subject,
     presence: Presence,
-    /// Ends if the stream uses the agent's default token, and that is replaced.
+    /// Completes when the agent's default token is replaced, if the stream uses that token.
     replaced: Task,
     is_token_replaced: bool,
     retry_at: Option<Instant>,
@@ -217,7 +211,9 @@ impl Stream<'_> {
         &mut self,
         sender: &mut SendStream<Bytes>,
     ) -> Result<std::convert::Infallible, Status> {
-        let mut oldest = (None, Instant::now());
+        // The oldest response that the client has not answered, and the time by which it must.
+        let mut unanswered = None;
+        let mut answer_deadline = Instant::now();
         let began = Instant::now();
         loop {
             let now = began.elapsed();
@@ -232,9 +228,11 @@ impl Stream<'_> {
             if self.session.has_accepted(self.subject.snapshot()) {
                 self.subject.confirm();
             }
-            if oldest.0 != self.session.unanswered() {
-                oldest = (self.session.unanswered(), Instant::now() + WAIT_MAX);
+            if unanswered != self.session.unanswered() {
+                unanswered = self.session.unanswered();
+                answer_deadline = Instant::now() + WAIT_MAX;
             }
+
             tokio::select! {
                 request = self.requests.next() => self.receive(request?)?,
                 changed = self.subject.changed() => match changed {
@@ -242,13 +240,14 @@ impl Stream<'_> {
                     changed => changed?,
                 },
                 () = &mut self.replaced, if !self.is_token_replaced => {
-                    // The updates of a proxy end once it is clear that the new token may run it.
+                    // A proxy's stream stays open for now. Its feed ends once it is clear that the
+                    // new token may run the proxy.
                     if !self.subject.is_proxy() {
                         return Err(token_replaced());
                     }
                     self.is_token_replaced = true;
                 }
-                () = until(oldest.0.map(|_| oldest.1)) => {
+                () = until(unanswered.is_some().then_some(answer_deadline)) => {
                     return Err(Status::new(Code::DeadlineExceeded, "the client does not answer"));
                 }
                 () = until(self.session.deadline(now).map(|time| began + time)) => {}
@@ -272,7 +271,7 @@ impl Stream<'_> {
         let current = self
             .session
             .rejections()
-            .map(|(kind, why)| (kind.name(), why.clone()));
+            .map(|(kind, reason)| (kind.name(), reason.clone()));
         let earlier = std::mem::replace(&mut client.rejections, current.collect_map());
         match reaction {
             Some(Reaction::Rejected(kind, why)) => {
@@ -302,19 +301,17 @@ impl Stream<'_> {
     }
 }
 
-/// Sends no faster than the client reads.
+/// Sends a response in parts, no faster than the client reads it.
 async fn send(sender: &mut SendStream<Bytes>, mut frame: Bytes) -> Result<(), Status> {
-    let late = |_| {
-        Status::new(
-            Code::DeadlineExceeded,
-            "the client does not read its responses",
-        )
-    };
     while !frame.is_empty() {
         sender.reserve_capacity(frame.len());
         while sender.capacity() == 0 {
-            let room = timeout(WAIT_MAX, poll_fn(|context| sender.poll_capacity(context)));
-            room.await.map_err(late)?.ok_or(Status::CLOSED)??;
+            let capacity = poll_fn(|context| sender.poll_capacity(context));
+            let Ok(capacity) = timeout(WAIT_MAX, capacity).await else {
+                let message = "the client does not read its responses";
+                return Err(Status::new(Code::DeadlineExceeded, message));
+            };
+            capacity.ok_or(Status::CLOSED)??;
         }
         sender.send_data(frame.split_to(sender.capacity().min(frame.len())), false)?;
     }

@@ -23,24 +23,27 @@ use tribune_xds::{DirectClient, Inputs, ResourceType, Session, Snapshot};
 
 use super::status::{Code, Status};
 
-/// The services that all clients without a sidecar follow together.
+/// Limits the total number of services that all xDS clients without a sidecar follow.
 pub(super) const SERVICES_MAX: usize = 65_536;
-/// For Envoy, which may follow the whole catalog: as many as a client may name.
+/// Limits the services of a stream that may follow the whole catalog, as Envoy's does. It equals
+/// the number of names that a client may request.
 const SERVICES_PER_STREAM_MAX: usize = 8192;
-/// For a program that names each service that it calls. Each takes about 40 kB.
+/// Limits the services of a program that names each service that it calls. Each service takes about
+/// 40 kB of memory.
 const NAMED_SERVICES_MAX: usize = 2048;
-/// A line of `why xds` has room for no more.
+/// Limits the warnings per client to what fits on a line of `tribune why xds`.
 const WARNINGS_MAX: usize = 5;
 
+/// The data that one xDS stream follows: the plan of a proxy, or a set of services.
 pub(super) struct Subject {
     api: Arc<Api>,
     caller: Caller,
     id: String,
-    /// None for a proxy.
+    /// The state of a client without a sidecar, or `None` if the client is a proxy.
     direct: Option<Direct>,
-    /// By the names of services, or by the id of the proxy.
+    /// One feed per service name. A proxy has a single feed, whose key is the proxy's id.
     feeds: SortedMap<String, Feed>,
-    /// Of all feeds; none after a change.
+    /// The cached combination of the snapshots of all feeds. Any change resets it to `None`.
     snapshot: Option<Snapshot>,
     started: Instant,
     last_problem: String,
@@ -50,10 +53,12 @@ pub(super) struct Subject {
 struct Direct {
     client: DirectClient,
     is_envoy: bool,
-    /// What a request for all clusters stands for; empty for all readable services.
+    /// The services that a request for all clusters returns. If this is empty, such a request
+    /// returns every service that the token may read.
     chosen: Vec<String>,
     lists_services: bool,
-    /// The clusters that it gets. Of other services, it may get only endpoints or routes.
+    /// The services that the client receives as clusters. For other services, it may receive only
+    /// endpoints or routes.
     clusters: BTreeSet<String>,
     readable: Readable,
     next_readable: Task<Result<Readable, ControlError>>,
@@ -124,9 +129,9 @@ impl Subject {
                 .direct
                 .as_ref()
                 .is_some_and(|direct| direct.lists_services && direct.readable.services.is_none());
-            self.feeds
-                .values()
-                .for_each(|feed| all.extend(&feed.snapshot));
+            for feed in self.feeds.values() {
+                all.extend(&feed.snapshot);
+            }
             if let Some(direct) = &self.direct {
                 all.keep_clusters(&direct.clusters);
             }
@@ -134,12 +139,14 @@ impl Subject {
         })
     }
 
-    /// Why the client's configuration is incomplete; empty if it is not.
+    /// Returns why the client's configuration is incomplete, or an empty string if it is complete.
     pub fn waits_for(&mut self) -> String {
-        match (self.snapshot().is_loading, &*self.last_problem) {
-            (false, _) => String::new(),
-            (true, "") => "the servers have not answered yet".to_owned(),
-            (true, why) => why.to_owned(),
+        if !self.snapshot().is_loading {
+            String::new()
+        } else if self.last_problem.is_empty() {
+            "the servers have not answered yet".to_owned()
+        } else {
+            self.last_problem.clone()
         }
     }
 
@@ -168,7 +175,8 @@ impl Subject {
             .collect();
         let mut clusters = BTreeSet::new();
         if session.wants_all(ResourceType::Clusters) {
-            if direct.chosen.is_empty() && !std::mem::replace(&mut direct.lists_services, true) {
+            if direct.chosen.is_empty() && !direct.lists_services {
+                direct.lists_services = true;
                 direct.next_readable = direct::readable(self.api.mesh(), self.caller.clone(), true);
                 self.snapshot = None;
             }
@@ -187,28 +195,29 @@ impl Subject {
         }
         clusters.extend(session.names(ResourceType::Clusters).cloned());
         wanted.extend(clusters.iter().cloned());
+
         let may_follow_all = direct.is_envoy || session.wants_all(ResourceType::Clusters);
-        let most = if may_follow_all {
+        let services_max = if may_follow_all {
             SERVICES_PER_STREAM_MAX
         } else {
             NAMED_SERVICES_MAX
         };
-        if wanted.len() > most {
-            let why = format!("the stream follows more than {most} services");
-            return Err(Status::new(Code::ResourceExhausted, why));
+        if wanted.len() > services_max {
+            let message = format!("the stream follows more than {services_max} services");
+            return Err(Status::new(Code::ResourceExhausted, message));
         }
+
         if !wanted.iter().eq(self.feeds.keys()) || clusters != direct.clusters {
             direct.clusters = clusters;
             self.snapshot = None;
+            // Keep the feeds that are still wanted. This leaves only new services in `wanted`.
             self.feeds.retain(|name, _| wanted.remove(name));
             for name in wanted {
-                let full = |_| {
-                    Status::new(
-                        Code::ResourceExhausted,
-                        format!("the agent's xDS clients already follow {SERVICES_MAX} services"),
-                    )
+                let Ok(slot) = direct.slots.clone().try_acquire_owned() else {
+                    let message =
+                        format!("the agent's xDS clients already follow {SERVICES_MAX} services");
+                    return Err(Status::new(Code::ResourceExhausted, message));
                 };
-                let slot = direct.slots.clone().try_acquire_owned().map_err(full)?;
                 let updates = feed::of_service(self.api.mesh(), self.caller.clone(), name.clone())?;
                 self.feeds
                     .insert(name, Feed::new(updates, direct.client.is_grpc, Some(slot)));
@@ -217,7 +226,7 @@ impl Subject {
         Ok(())
     }
 
-    /// Returns when the snapshot may differ. Nothing is lost if the future is dropped.
+    /// Waits until the snapshot may have changed. Dropping the future loses no update.
     pub async fn changed(&mut self) -> Result<(), Status> {
         let deadline = self
             .feeds
@@ -277,14 +286,14 @@ impl Subject {
         Ok(())
     }
 
-    /// To be called when the client has accepted all that it was sent.
+    /// Records that a proxy runs its current plan. Call this when the client has accepted
+    /// everything that it was sent.
     pub fn confirm(&self) {
-        if let Some(feed) = self.feeds.get(&self.id).filter(|_| self.is_proxy()) {
-            self.api
-                .caches
-                .mesh
-                .roster
-                .confirm(feed.inputs.plan_version(), None);
+        if self.is_proxy()
+            && let Some(feed) = self.feeds.get(&self.id)
+        {
+            let roster = &self.api.caches.mesh.roster;
+            roster.confirm(feed.inputs.plan_version(), None);
         }
     }
 
@@ -295,7 +304,7 @@ impl Subject {
             self.caller.clone(),
             Report::Listening(self.id.clone()),
         );
-        // If this fails, the check still runs at its usual time.
+        // If the report fails, the health check still runs at its usual time.
         async { drop(report.await) }
     }
 }
@@ -324,8 +333,8 @@ fn certificate_life(update: &Update) -> Option<Duration> {
 }
 
 fn end_of_updates(api: &Api, updates: &Updates) -> Status {
-    if let Some(why) = updates.refusal() {
-        why.into()
+    if let Some(refusal) = updates.refusal() {
+        refusal.into()
     } else if api.lifecycle.ending.is_cancelled() {
         Status::new(Code::Unavailable, "the agent is shutting down")
     } else {
@@ -336,7 +345,7 @@ fn end_of_updates(api: &Api, updates: &Updates) -> Status {
     }
 }
 
-/// Without a time, it never returns.
+/// Sleeps until `time`, or forever if it is `None`.
 pub(super) async fn until(time: Option<Instant>) {
     match time {
         Some(time) => sleep_until(time).await,

@@ -47,9 +47,9 @@ impl AgentApi for InProcess {
             caller,
             ..Call::in_process(Method::GET, "", Bytes::new())
         };
-        params
-            .into_iter()
-            .for_each(|(name, value)| call.params.push(name, value));
+        for (name, value) in params {
+            call.params.push(name, value);
+        }
         Box::pin(async move {
             let reply = self.0.answer(route, call).await;
             let refusal = || Error::refusal(reply.status.as_u16(), &reply.body);

@@ -1,7 +1,7 @@
-//! The load balancers of an agent or of `tribune lb`. Each follows the catalog by the agent's API,
-//! and serves on threads of its own.
-//! Invariants: a reload keeps each port open that the new configuration has too, whichever balancer
-//! gets it. A balancer that ends completes its requests.
+//! The load balancers of an agent or of `tribune lb`. Each follows the catalog through the agent's
+//! API, and serves requests on its own threads.
+//! Invariants: a reload keeps a port open if the new configuration also has it, even for another
+//! balancer. A balancer that is stopped first completes the requests in progress.
 
 mod in_process;
 mod observers;
@@ -10,6 +10,7 @@ pub(crate) mod ports;
 pub mod status;
 
 use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -31,13 +32,14 @@ use self::in_process::InProcess;
 use self::observers::{FrontDoorObserver, PlainObserver};
 use self::plain::Plain;
 pub use self::ports::listen;
+use crate::data_dir::persistent_path;
 
 /// The running load balancers.
 pub struct LoadBalancers {
     api: Arc<dyn AgentApi>,
     observers: Observers,
     running: Vec<Running>,
-    /// Earlier balancers that are still completing requests.
+    /// The threads on which stopped balancers are completing their last requests.
     ending: Vec<JoinHandle<()>>,
 }
 
@@ -51,7 +53,7 @@ pub enum Owner<'a> {
     },
 }
 
-/// The balancers of a configuration, which are not in use yet.
+/// The balancers of a new configuration, with their ports open but not yet serving.
 pub struct Prepared(Vec<Next>);
 
 struct Running {
@@ -62,7 +64,7 @@ struct Running {
 struct Setup {
     config: BalancerConfig,
     place: Place,
-    /// One for each address of the configuration.
+    /// One listening socket for each address in `config`, in the same order.
     sockets: Vec<TcpListener>,
 }
 
@@ -71,14 +73,16 @@ enum Balancer {
     FrontDoor(Box<FrontDoor>),
 }
 
+/// A balancer that is prepared to run once the new configuration is applied.
 struct Next {
     setup: Setup,
-    /// The position of the running balancer that it continues.
+    /// The position in `LoadBalancers::running` of the balancer that this one continues, if any.
     earlier: Option<usize>,
-    /// None if nothing has changed.
+    /// The new settings, or `None` if the running balancer stays unchanged.
     ready: Option<Ready>,
 }
 
+/// The settings of a balancer, with all files read, so that they can be applied.
 enum Ready {
     Plain(Box<plain::Ready>),
     FrontDoor(Box<tribune_front_door::Ready>),
@@ -99,14 +103,15 @@ impl LoadBalancers {
         LoadBalancers::new(Arc::new(InProcess(handle)), observers)
     }
 
-    /// Opens the new ports, and reads the files of the load balancers. A port that is in use may
-    /// become free within `time_max`.
+    /// Opens the new ports, and reads the files of the load balancers. If a port is in use, this
+    /// waits up to `time_max` for it to become free.
     ///
     /// # Errors
     /// If a port is in use, or a file cannot be used.
     pub async fn prepare(&self, owner: Owner<'_>, time_max: Duration) -> Result<Prepared, Failure> {
         let mut configs = owner.balancers();
-        // The agent's entrance gets its port only if no other balancer wants it.
+        // The optional balancer of `ports.load_balancer` comes last, so that it gets its port only
+        // if no other balancer wants it.
         configs.order_by_key(|config| config.balancer().is_optional);
         let mut prepared = Vec::new();
         for config in configs {
@@ -155,33 +160,21 @@ impl LoadBalancers {
                 Some(Ready::FrontDoor(Box::new(ready)))
             }
         };
+
         let mut sockets = Vec::new();
         for address in addresses {
-            let taken = others
+            let claimed = others
                 .iter()
                 .flat_map(|other| &other.setup.sockets)
                 .chain(&sockets);
-            let taken: Vec<_> = taken
+            let claimed: Vec<_> = claimed
                 .filter_map(|socket| socket.local_addr().ok())
                 .collect();
-            let open = self
-                .running
-                .iter()
-                .flat_map(|running| running.setup.ports());
-            let mut open = open.filter(|(configured, _)| *configured == address);
-            let is_free = |socket: &TcpListener| {
-                socket
-                    .local_addr()
-                    .is_ok_and(|bound| !taken.contains(&bound))
-            };
-            let kept = open
-                .find(|(_, socket)| is_free(socket))
-                .map(|(_, kept)| kept.try_clone());
-            drop(open);
-            sockets.push(match kept {
-                Some(socket) => socket?,
+            let socket = match self.reusable_socket(address, &claimed) {
+                Some(socket) => socket.try_clone()?,
                 None => self.open(address, &config, owner, time_max).await?,
-            });
+            };
+            sockets.push(socket);
         }
         let earlier = earlier.map(|(position, _)| position);
         Ok(Next {
@@ -193,6 +186,23 @@ impl LoadBalancers {
             earlier,
             ready,
         })
+    }
+
+    /// Finds the socket of a running balancer that was configured with `address`. Sockets whose
+    /// bound address is in `claimed` are skipped, because the new configuration already uses them.
+    fn reusable_socket(&self, address: SocketAddr, claimed: &[SocketAddr]) -> Option<&TcpListener> {
+        for running in &self.running {
+            for (configured, socket) in running.setup.ports() {
+                if configured == address
+                    && socket
+                        .local_addr()
+                        .is_ok_and(|bound| !claimed.contains(&bound))
+                {
+                    return Some(socket);
+                }
+            }
+        }
+        None
     }
 
     async fn open(
@@ -224,11 +234,11 @@ impl LoadBalancers {
         Ok(socket)
     }
 
-    /// Ends the load balancers that the configuration no longer has, and uses the new ones.
+    /// Starts or updates the prepared balancers, and stops those that are no longer configured.
     ///
     /// # Errors
-    /// Names each balancer that does not run as configured, for example because the system has no
-    /// thread left. The others run.
+    /// If a balancer does not run as configured, for example because no thread can be started. The
+    /// error lists each such balancer, and the others run normally.
     pub fn replace(&mut self, prepared: Prepared) -> Result<(), Failure> {
         let mut earlier_ones: Vec<_> = self.running.drain(..).map(Some).collect();
         let mut failures = Vec::new();
@@ -245,9 +255,11 @@ impl LoadBalancers {
             {
                 failures.push(format!("{}: {error}", setup.name()));
             }
-            self.running
-                .extend(balancer.map(|balancer| Running { setup, balancer }));
+            if let Some(balancer) = balancer {
+                self.running.push(Running { setup, balancer });
+            }
         }
+
         self.observers.replace(self.running_observers());
         self.ending.retain(|ending| !ending.is_finished());
         for Running { mut balancer, .. } in earlier_ones.into_iter().flatten() {
@@ -295,10 +307,9 @@ impl LoadBalancers {
             }
             (Ready::FrontDoor(ready), Some(Balancer::FrontDoor(running))) => {
                 let changed = running.change(*ready, sockets);
-                running
-                    .take_replaced()
-                    .into_iter()
-                    .for_each(|proxy| self.end(proxy));
+                for proxy in running.take_replaced() {
+                    self.end(proxy);
+                }
                 changed?;
             }
             (Ready::FrontDoor(ready), balancer) => {
@@ -310,7 +321,7 @@ impl LoadBalancers {
         Ok(())
     }
 
-    /// The addresses that they listen on, each with the name of its service or its listener.
+    /// Returns each address that a balancer listens on, with the name of its service or listener.
     pub fn addresses(&self) -> Vec<(String, SocketAddr)> {
         let mut all = Vec::new();
         for Running { setup, .. } in &self.running {
@@ -324,7 +335,8 @@ impl LoadBalancers {
                     .collect(),
             };
             for (name, (mut address, socket)) in names.into_iter().zip(setup.ports()) {
-                // For `0.0.0.0`, the socket may have `::`.
+                // Take only the port from the socket: for a configured `0.0.0.0`, the socket may
+                // be bound to `::`.
                 address.set_port(socket.local_addr().unwrap_or(address).port());
                 all.push((name.clone(), address));
             }
@@ -332,7 +344,7 @@ impl LoadBalancers {
         all
     }
 
-    /// Ends all, and waits until their requests are complete.
+    /// Stops all balancers, and waits until their requests are complete.
     pub async fn stop(mut self) {
         let mut work = Vec::new();
         for Running { mut balancer, .. } in std::mem::take(&mut self.running) {
@@ -343,19 +355,20 @@ impl LoadBalancers {
         }
         futures_util::future::join_all(work).await;
         let wait = move || {
-            self.ending
-                .into_iter()
-                .for_each(|ending| drop(ending.join()))
+            for thread in self.ending {
+                let _ = thread.join();
+            }
         };
-        // It fails only if the runtime ends.
+        // The blocking task fails only if the runtime is shutting down.
         let _ = spawn_blocking(wait).await;
     }
 
-    /// Completes the requests of a balancer on a thread of its own, since that may take long.
+    /// Drops a balancer on a separate thread, because the drop waits for its requests to complete.
     fn end(&mut self, balancer: impl Send + 'static) {
-        // Without a thread, the end of the requests keeps the caller waiting.
-        self.ending
-            .extend(spawn_thread("balancer end", move || drop(balancer)).ok());
+        // If no thread can be started, the balancer is dropped here, and the caller has to wait.
+        if let Ok(thread) = spawn_thread("balancer end", move || drop(balancer)) {
+            self.ending.push(thread);
+        }
     }
 }
 
@@ -368,21 +381,18 @@ impl Owner<'_> {
     }
 
     fn place(self) -> Place {
-        let RuntimeConfig {
-            node, role, dev, ..
-        } = match self {
+        let config = match self {
             Owner::Agent(config) => config,
             Owner::Command { place, .. } => return place.clone(),
         };
-        let region = node.region.clone();
-        let zone = node.zone.clone();
+        let node = &config.node;
         let instance = Instance {
             node: node.name.clone(),
-            region,
-            zone,
+            region: node.region.clone(),
+            zone: node.zone.clone(),
             ..Instance::default()
         };
-        let data_dir = role.data_dir.clone().filter(|_| !dev);
+        let data_dir = persistent_path(config).map(Path::to_owned);
         Place {
             instance,
             datacenter: node.datacenter.clone(),
@@ -392,29 +402,34 @@ impl Owner<'_> {
 }
 
 impl Running {
-    /// True if it is of the same kind, and has one of the addresses.
+    /// Whether `config` describes this balancer after a reload: it is of the same kind, and shares
+    /// at least one address.
     fn is_continued_by(&self, config: &BalancerConfig) -> bool {
-        let own = &self.setup.config;
+        let current = &self.setup.config;
+        if std::mem::discriminant(current) != std::mem::discriminant(config) {
+            return false;
+        }
         let addresses = config.addresses();
-        std::mem::discriminant(own) == std::mem::discriminant(config)
-            && own
-                .addresses()
-                .iter()
-                .any(|address| addresses.contains(address))
+        current
+            .addresses()
+            .iter()
+            .any(|address| addresses.contains(address))
     }
 
-    /// A front door never is: each reload reads its files and opens its log again.
+    /// Whether this balancer already runs with these settings. That is never true for a front door,
+    /// which rereads its files and reopens its log on every reload.
     fn is_current(&self, config: &BalancerConfig, place: &Place) -> bool {
         let Balancer::Plain(plain) = &self.balancer else {
             return false;
         };
-        (&self.setup.config, &self.setup.place) == (config, place)
+        self.setup.config == *config
+            && self.setup.place == *place
             && plain.has_current_files(config.balancer())
     }
 }
 
 impl Setup {
-    /// What an error calls the balancer.
+    /// Describes the balancer by its addresses, for error messages.
     fn name(&self) -> String {
         let addresses: Vec<_> = self
             .config
@@ -451,7 +466,7 @@ mod tests {
     async fn the_error_names_each_balancer_that_does_not_start() {
         let client = tribune_client::Client::new(tribune_client::Config::default()).unwrap();
         let api: Arc<dyn AgentApi> = Arc::new(RemoteAgent::new(client));
-        // Without a service it sends no request, and without a socket it cannot start.
+        // A balancer without a service sends no request, and one without a socket cannot start.
         let next = |listen: &str| {
             let settings = LoadBalancer {
                 listen: listen.to_owned(),

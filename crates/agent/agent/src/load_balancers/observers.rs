@@ -1,4 +1,5 @@
-//! Shows both kinds of load balancer to the HTTP API, which does not depend on the proxy.
+//! Adapts both kinds of load balancer to the `Observer` trait, through which the HTTP API reads
+//! their status without depending on the proxy's crates.
 
 use std::net::SocketAddr;
 

@@ -17,14 +17,15 @@ use tribune_front_door::instances::{self, Source};
 use tribune_front_door::{AgentApi, lifetime_until_expiry};
 
 pub struct Plain {
-    /// The content of the files for TLS.
+    /// The contents of the TLS files, kept so that a reload can tell whether they have changed.
     files: Vec<Vec<u8>>,
     proxy: Proxy,
-    /// Ends when this is dropped. It comes after the proxy: requests need instances until the end.
+    /// The task that keeps the instances up to date. This field is declared after `proxy` so that
+    /// it is dropped later: the last requests still need instances.
     follower: JoinSet<()>,
 }
 
-/// Settings that can be put in force: all files are read.
+/// The settings of a balancer, with all files read, so that they can be applied.
 pub struct Ready {
     files: Vec<Vec<u8>>,
     rules: Rules,
@@ -32,7 +33,7 @@ pub struct Ready {
 }
 
 impl Ready {
-    /// `own_place` has the node and the place of this machine.
+    /// Prepares the settings. `own_place` contains the node name, region and zone of this machine.
     ///
     /// # Errors
     /// If a certificate cannot be used.
@@ -58,7 +59,8 @@ impl Ready {
 }
 
 impl Plain {
-    /// Balances requests until this is dropped, and then completes those under way.
+    /// Starts balancing requests. Dropping the result stops that, and waits for the requests in
+    /// progress.
     ///
     /// # Errors
     /// If the system has no thread left.
@@ -80,8 +82,10 @@ impl Plain {
     pub fn change(&mut self, ready: Ready) {
         self.files = ready.files;
         self.proxy.change(ready.rules);
-        // The earlier one ends with the last request that began before.
-        std::mem::replace(&mut self.follower, ready.follower).detach_all();
+        // The old follower is detached instead of aborted, because requests that started under
+        // the old rules still need it. It ends with the last of them.
+        let mut old_follower = std::mem::replace(&mut self.follower, ready.follower);
+        old_follower.detach_all();
     }
 
     /// True if no certificate has changed. A file that cannot be read counts as a change, so that
@@ -95,52 +99,68 @@ impl Plain {
     }
 }
 
-/// The content of all files for TLS.
+/// Reads the certificate, key and CA files that the settings name.
 fn read_files(settings: &LoadBalancer) -> Result<Vec<Vec<u8>>, Failure> {
     let files = [
         &settings.cert_file,
         &settings.key_file,
         &settings.instance_ca_file,
     ];
-    let read = |file: &String| {
-        tribune_client::tls::read(file.as_ref())
-            .map_err(|error| format!("load_balancer: {error}").into())
-    };
-    files
-        .into_iter()
-        .filter(|file| !file.is_empty())
-        .map(read)
-        .collect()
+    let mut contents = Vec::new();
+    for file in files {
+        if file.is_empty() {
+            continue;
+        }
+        let content = tribune_client::tls::read(file.as_ref())
+            .map_err(|error| format!("load_balancer: {error}"))?;
+        contents.push(content);
+    }
+    Ok(contents)
 }
 
+/// Builds the TLS settings for connections from clients and for connections to instances.
 pub(crate) fn tls_configs(settings: &LoadBalancer) -> Result<TlsConfigs, Failure> {
-    let path = |file: &String| Some(PathBuf::from(file)).filter(|_| !file.is_empty());
     let listener = TlsListener {
-        cert_file: path(&settings.cert_file),
-        key_file: path(&settings.key_file),
+        cert_file: optional_path(&settings.cert_file),
+        key_file: optional_path(&settings.key_file),
         ..TlsListener::default()
     };
-    let has_tls = listener.cert_file.is_some();
-    let of_clients = has_tls
-        .then(|| tribune_certificates::https::server(&listener, "load_balancer", &Arc::default()))
-        .transpose()?;
-    let of_instances = settings.instance_tls.then(|| {
+    let mut of_clients = None;
+    if listener.cert_file.is_some() {
+        let config =
+            tribune_certificates::https::server(&listener, "load_balancer", &Arc::default())?;
+        of_clients = Some(config);
+    }
+
+    let mut of_instances = None;
+    if settings.instance_tls {
         let files = TlsFiles {
-            ca_file: path(&settings.instance_ca_file),
+            ca_file: optional_path(&settings.instance_ca_file),
             ..TlsFiles::default()
         };
         let verifies = !settings.instance_skip_verify;
-        let (mut config, unread) = Credentials::load(&files)?.client_config(verifies);
+        let (mut config, read_error) = Credentials::load(&files)?.client_config(verifies);
+        if let Some(error) = read_error {
+            return Err(error.into());
+        }
         if verifies {
             // A resumed session would rely on an earlier certificate, which may have expired.
             config.resumption = Resumption::disabled();
         }
-        unread.map_or(Ok(Arc::new(config)), Err)
-    });
+        of_instances = Some(Arc::new(config));
+    }
     Ok(TlsConfigs {
         of_clients,
-        of_instances: of_instances.transpose()?,
+        of_instances,
     })
+}
+
+/// Converts a file setting to a path. An empty string means that the setting is absent.
+fn optional_path(file: &str) -> Option<PathBuf> {
+    if file.is_empty() {
+        return None;
+    }
+    Some(PathBuf::from(file))
 }
 
 /// Follows each service that a balancer needs.

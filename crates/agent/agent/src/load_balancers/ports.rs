@@ -10,11 +10,11 @@ use tribune_config::RuntimeConfig;
 use tribune_config::runtime::BalancerConfig;
 use tribune_os::net::sockets;
 
-/// Opens a port. If it is in use, this tries again for `time_max`, since an earlier process may be
-/// ending.
+/// Opens a port. If the port is in use, this retries for up to `time_max`, because a previous
+/// process may be about to exit.
 ///
 /// # Errors
-/// If it is still in use then, or cannot be opened for another reason.
+/// If the port is still in use after that time, or cannot be opened for another reason.
 pub async fn listen(
     address: &(impl ToSocketAddrs + Display),
     time_max: Duration,
@@ -23,7 +23,8 @@ pub async fn listen(
     open_at_start(address, PURPOSE, time_max, bind).await
 }
 
-/// The same in an agent, which chooses the families of addresses.
+/// Opens the port of an agent's load balancer, retrying for up to `time_max` while it is in use.
+/// The agent's configuration decides whether the socket accepts both IPv4 and IPv6.
 pub(super) async fn listen_in_agent(
     address: SocketAddr,
     config: &RuntimeConfig,
@@ -39,17 +40,20 @@ pub(super) async fn listen_in_agent(
     open_at_start(&address, PURPOSE, time_max, bind).await
 }
 
-/// `::` does, and `0.0.0.0` on a node that advertises IPv6, unless another balancer has the port
-/// for the other family.
+/// Whether a socket at `address` should accept both IPv4 and IPv6. That is the case for `::`, and
+/// for `0.0.0.0` on a node that advertises IPv6, unless another balancer uses the same port for the
+/// other address family.
 pub(crate) fn serves_both_families(address: SocketAddr, config: &RuntimeConfig) -> bool {
+    let uses_ipv6 = address.is_ipv6() || config.network.advertise.is_ipv6();
     let balancers = config.balancers();
-    let mut others = balancers.iter().flat_map(BalancerConfig::addresses);
-    (address.is_ipv6() || config.network.advertise.is_ipv6())
-        && !others
-            .any(|other| other.port() == address.port() && other.is_ipv6() != address.is_ipv6())
+    let is_other_family_taken = balancers
+        .iter()
+        .flat_map(BalancerConfig::addresses)
+        .any(|other| other.port() == address.port() && other.is_ipv6() != address.is_ipv6());
+    uses_ipv6 && !is_other_family_taken
 }
 
-/// What the log calls these ports.
+/// The name of a load balancer's port in log messages.
 const PURPOSE: &str = "load_balancer";
 
 /// Describes why a load balancer cannot listen. `own_addresses` belong to the running balancers.

@@ -15,7 +15,7 @@ use tribune_routes::report::{ROUTES_PATH, URL_PATH};
 use tribune_telemetry::Telemetry;
 
 /// Serves the status of the load balancers of a process without an agent: a page at `/`, JSON at
-/// `/json`, metrics for Prometheus at `/metrics`, and routes at the paths that an agent has.
+/// `/json`, Prometheus metrics at `/metrics`, and the route reports at the same paths as an agent.
 pub async fn serve(listener: TcpListener, observers: Observers, config: &TelemetryConfig) {
     let registry = Registry::new();
     observers.register(&registry);

@@ -1,5 +1,6 @@
-//! Tells the gossip pool while a client agent reaches none of the servers that gossip finds alive.
-//! Nothing else would show it: its node is not lost, and its checks keep their last status.
+//! Sets a gossip tag while a client agent cannot reach any of the servers that gossip reports as
+//! alive. Nothing else would reveal this fault: the node still counts as alive, and its checks keep
+//! their last status in the catalog.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,17 +11,20 @@ use tribune_gossip::{Member, MemberStatus};
 use tribune_http_api::Api;
 use tribune_replica::agents::{CUT_OFF, has_server};
 
-const LOOK_INTERVAL: Duration = Duration::from_secs(2);
-/// A change of the server takes less.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The minimum time without a server before the tag is set. An ordinary switch to another server
+/// takes less.
 const WAIT_MIN: Duration = Duration::from_secs(3);
-/// If all servers fail, gossip must notice that before every agent changes its tags. It needs
-/// longer in a larger pool.
+/// Extends the wait for each member of the pool. If all servers fail, gossip must notice that
+/// before every agent sets its tag, and gossip takes longer in a larger pool.
 const WAIT_PER_MEMBER: Duration = Duration::from_millis(30);
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// If the server port fails for all, the agents take turns, so most of them see the others' tags.
+/// Spreads the agents' waits randomly. If the server port fails for all agents at once, most of
+/// them then see the others' tags before they would set their own.
 const JITTER_PER_MEMBER: Duration = Duration::from_millis(20);
 const JITTER_MAX: Duration = Duration::from_secs(120);
-/// This many tags show that the fault is widespread. More would only load gossip.
+/// An agent does not set the tag if this many others have it. They already show that the fault is
+/// widespread, and more tags would only add gossip traffic.
 const TAGGED_MEMBERS_MAX: usize = 20;
 
 pub async fn announce(api: Arc<Api>) {
@@ -34,19 +38,20 @@ pub async fn announce(api: Arc<Api>) {
     let turn_percent = u32::try_from(random_u64() % 100).unwrap_or(0);
     let mut is_tagged = false;
     loop {
-        sleep(LOOK_INTERVAL).await;
+        sleep(CHECK_INTERVAL).await;
         if api.cluster.current_server().is_some()
             || !has_server(&members.borrow(), &node.datacenter, &node.name)
         {
             reached_at = Instant::now();
         }
         let is_cut_off = reached_at.elapsed() >= wait(members.borrow().len(), turn_percent);
-        is_tagged = is_cut_off && (is_tagged || !is_widespread(members.borrow().values()));
-        if pool
-            .set_tags([(CUT_OFF, is_tagged.then_some("1"))])
-            .await
-            .is_err()
-        {
+        if !is_cut_off {
+            is_tagged = false;
+        } else if !is_tagged {
+            is_tagged = !is_widespread(members.borrow().values());
+        }
+        let tags = [(CUT_OFF, is_tagged.then_some("1"))];
+        if pool.set_tags(tags).await.is_err() {
             return;
         }
     }
@@ -60,10 +65,8 @@ fn wait(members: usize, turn_percent: u32) -> Duration {
 
 fn is_widespread<'a>(members: impl Iterator<Item = &'a Member>) -> bool {
     let alive = members.filter(|member| member.status == MemberStatus::Alive);
-    alive
-        .filter(|member| member.tags.get(CUT_OFF).is_some())
-        .count()
-        >= TAGGED_MEMBERS_MAX
+    let tagged = alive.filter(|member| member.tags.get(CUT_OFF).is_some());
+    tagged.count() >= TAGGED_MEMBERS_MAX
 }
 
 #[cfg(test)]

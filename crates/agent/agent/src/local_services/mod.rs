@@ -23,6 +23,7 @@ use tribune_local_services::{CatalogAccess, Local, Prober};
 use tribune_membership::self_registration;
 use tribune_server::Identity;
 
+use crate::data_dir::persistent_path;
 use crate::rlimit;
 
 /// Starts the agent's services and checks.
@@ -32,7 +33,8 @@ use crate::rlimit;
 pub fn start(
     config: &RuntimeConfig,
     identity: &Identity,
-    (cluster, access): (Arc<dyn Cluster>, CatalogAccess),
+    cluster: Arc<dyn Cluster>,
+    access: CatalogAccess,
     prober: Arc<ReloadableProber>,
     shutdown: &CancellationToken,
     tasks: &mut JoinSet<()>,
@@ -44,7 +46,7 @@ pub fn start(
         ..local_service_settings(config, node, random_bytes())
     };
     warn_of_names(config);
-    let data_dir = config.role.data_dir.as_deref().filter(|_| !config.dev);
+    let data_dir = persistent_path(config);
     Local::start(
         settings,
         data_dir,
@@ -56,13 +58,14 @@ pub fn start(
     )
 }
 
-/// Runs the probes of the agent's checks. A reload replaces it for later probes. The default trusts
-/// the system's roots and shows no certificate.
+/// Runs the probes of the agent's health checks, with TLS settings that a reload can replace. The
+/// default value trusts the system's root certificates and presents no client certificate.
 #[derive(Default)]
 pub struct ReloadableProber(ArcSwap<SocketProber>);
 
 impl ReloadableProber {
-    /// For the HTTP handlers of watches. The settings of checks do not apply to them.
+    /// Creates a prober for the HTTP handlers of watches, to which the settings of health checks
+    /// do not apply.
     pub fn for_webhooks() -> ReloadableProber {
         ReloadableProber(ArcSwap::from_pointee(SocketProber::for_webhooks()))
     }
@@ -79,7 +82,7 @@ impl ReloadableProber {
     /// Reads the certificates, if checks use any.
     ///
     /// # Errors
-    /// If one cannot be read; checks keep the old ones.
+    /// If a certificate cannot be read. The checks then keep their old certificates.
     pub fn prepare(config: &RuntimeConfig) -> Result<Option<SocketProber>, TlsError> {
         let prober = config
             .check_tls
@@ -93,7 +96,7 @@ impl ReloadableProber {
         })
     }
 
-    /// Runs later probes with this.
+    /// Uses the prepared prober for all later probes. `None` keeps the current one.
     pub fn replace(&self, prepared: Option<SocketProber>) {
         if let Some(prober) = prepared {
             self.0.store(Arc::new(prober));
@@ -126,12 +129,9 @@ pub async fn reload(config: &RuntimeConfig, local: &Local) -> Result<(), Request
 }
 
 fn warn_of_names(config: &RuntimeConfig) {
-    for DeclaredService {
-        definition: service,
-        ..
-    } in &config.declared.expose().services
-    {
-        names::warn_of_service(&service.name, service.tags.as_deref().unwrap_or_default());
+    for DeclaredService { definition, .. } in &config.declared.expose().services {
+        let tags = definition.tags.as_deref().unwrap_or_default();
+        names::warn_of_service(&definition.name, tags);
     }
 }
 

@@ -1,5 +1,5 @@
-//! Tells the gossip pool while the servers refuse a token with which this agent writes the catalog.
-//! The catalog cannot say so itself: it keeps the last status that the token could write.
+//! Sets a gossip tag while the servers refuse a token with which this agent writes to the catalog.
+//! The catalog cannot show this fault, because it keeps the last status that the token could write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,8 @@ use tribune_http_api::Api;
 use tribune_local_services::Local;
 use tribune_replica::agents::REFUSED_TOKEN;
 
-/// Enough for two retries. A new service may be denied until the servers have created its node.
+/// How long a denial must last before the tag is set. This allows for two retries, because a new
+/// service may be denied until the servers have created its node.
 const DENIAL_TIME_MIN: Duration = Duration::from_millis(3500);
 
 pub async fn announce(api: Arc<Api>, local: Local) {
@@ -21,12 +22,11 @@ pub async fn announce(api: Arc<Api>, local: Local) {
             is_denied = *denials.borrow_and_update();
         }
         let tag = [(REFUSED_TOKEN, is_denied.then_some("1"))];
-        if api.membership.lan.set_tags(tag).await.is_err()
-            || denials
-                .wait_for(|is_denied_now| *is_denied_now != is_denied)
-                .await
-                .is_err()
-        {
+        if api.membership.lan.set_tags(tag).await.is_err() {
+            return;
+        }
+        let changed = denials.wait_for(|is_denied_now| *is_denied_now != is_denied);
+        if changed.await.is_err() {
             return;
         }
     }

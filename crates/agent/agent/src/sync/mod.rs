@@ -15,7 +15,7 @@ use tribune_metrics::{ComputedGauge, count_as_f64};
 
 use crate::watches;
 
-/// The running blocks. Dropping this ends them.
+/// The running `sync` blocks. Dropping this value stops them.
 pub struct Syncs {
     handle: Arc<ApiHandle>,
     running: Vec<(SyncSettings, AbortOnDropHandle<()>)>,
@@ -30,12 +30,15 @@ impl Syncs {
         let reports = api.reports.clone();
         api.monitoring.telemetry.registry().compute(move |gauges| {
             let syncs = reports.report("").syncs;
-            let value = count_as_f64(syncs.iter().filter(|it| it.failed.is_some()).count() as u64);
-            gauges.extend((!syncs.is_empty()).then(|| ComputedGauge {
+            if syncs.is_empty() {
+                return;
+            }
+            let failed = syncs.iter().filter(|sync| sync.failed.is_some()).count();
+            gauges.push(ComputedGauge {
                 name: "sync.failed",
                 labels: Vec::new(),
-                value,
-            }));
+                value: count_as_f64(failed as u64),
+            });
         });
         Syncs {
             handle,
@@ -44,19 +47,21 @@ impl Syncs {
         }
     }
 
-    /// Runs these blocks from now on. Each starts again, and so reads its template again.
+    /// Replaces the running `sync` blocks with `blocks`. Even an unchanged block is restarted, so
+    /// that it reads its template again.
     pub async fn replace(&mut self, blocks: &[SyncSettings]) {
         let reports = self.handle.api().reports.clone();
         for (settings, task) in std::mem::take(&mut self.running) {
             task.abort();
             let _ = task.await;
-            let stays = |new: &SyncSettings| {
-                (new.destination(), &new.prefix) == (settings.destination(), &settings.prefix)
-            };
-            if !blocks.iter().any(stays) {
+            let is_still_configured = blocks.iter().any(|new| {
+                new.destination() == settings.destination() && new.prefix == settings.prefix
+            });
+            if !is_still_configured {
                 reports.remove_block(&settings.destination().to_string_lossy());
             }
         }
+
         for settings in blocks {
             let handle = self.handle.clone();
             let token = settings.token.expose().clone();
@@ -66,19 +71,23 @@ impl Syncs {
                 async move { watches::fetch(&handle, caller, target).await }.boxed()
             };
             let mut block = Block::new(settings.clone(), Arc::new(fetch));
-            // A template without keys has nothing to prove.
-            let reports = settings.prefix.as_ref().map(|_| reports.clone());
-            reports
-                .iter()
-                .for_each(|reports| reports.add_block(block.status()));
+            // A block without a key prefix has no version of keys to report to the leader.
+            let reports = if settings.prefix.is_some() {
+                Some(reports.clone())
+            } else {
+                None
+            };
+            if let Some(reports) = &reports {
+                reports.add_block(block.status());
+            }
             let run = self.ending.clone().run_until_cancelled_owned(async move {
                 loop {
                     if block.update().await {
                         log(&block);
                     }
-                    reports
-                        .iter()
-                        .for_each(|reports| reports.set_block(block.status()));
+                    if let Some(reports) = &reports {
+                        reports.set_block(block.status());
+                    }
                 }
             });
             let task = tokio::spawn(boxed(run.map(drop::<Option<()>>)));
@@ -88,7 +97,8 @@ impl Syncs {
     }
 }
 
-/// The full error may contain values, and more tokens may read the log than the keys.
+/// Logs the result of an update. An error is logged without the values of keys, because a token
+/// that may read the log need not have permission to read the keys.
 fn log(block: &Block) {
     let SyncStatus {
         name: path,

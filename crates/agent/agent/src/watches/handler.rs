@@ -39,7 +39,8 @@ pub(super) async fn call(handler: &Handler, change: &Change, prober: &dyn Prober
     }
 }
 
-/// A handler's request is a check with another method, other headers and a body.
+/// Builds the request of an HTTP handler. It is sent like the probe of an HTTP health check, but
+/// with the handler's method and headers, and with the change as its body.
 fn request(http: &HttpHandler, change: &Change) -> ProbeRequest {
     let mut headers = http.headers.clone();
     let mut put = |name: &str, value: &str| {
@@ -47,11 +48,11 @@ fn request(http: &HttpHandler, change: &Change) -> ProbeRequest {
     };
     put("Content-Type", "application/json");
     put("X-Consul-Index", &change.index);
-    if !http
+    let has_user_agent = http
         .headers
         .keys()
-        .any(|name| name.eq_ignore_ascii_case("user-agent"))
-    {
+        .any(|name| name.eq_ignore_ascii_case("user-agent"));
+    if !has_user_agent {
         put("User-Agent", &OWN_USER_AGENT);
     }
 
@@ -75,7 +76,7 @@ fn request(http: &HttpHandler, change: &Change) -> ProbeRequest {
     }
 }
 
-/// The part of an answer that the log gets.
+/// How much of the response to an HTTP handler's request is logged.
 ///
 /// Source: Consul 2.1 documentation, "Watches".
 const OUTPUT_BYTES_MAX: usize = 4096;

@@ -21,7 +21,7 @@ use tribune_http_api::{ApiHandle, Call, FILTERED, INDEX};
 use tribune_local_services::Prober;
 use tribune_watch::{Fetched, PlanError, Runner, Watching};
 
-/// The running watches. Dropping this ends them.
+/// The running watches. Dropping this value stops them.
 pub struct Watches {
     handle: Arc<ApiHandle>,
     prober: Arc<dyn Prober>,
@@ -29,8 +29,8 @@ pub struct Watches {
 }
 
 impl Watches {
-    /// No watches yet. They will query the API of `handle`, and send the requests of handlers by
-    /// `prober`.
+    /// Creates an empty set of watches. Watches that are added later query the API of `handle`, and
+    /// send the requests of their HTTP handlers through `prober`.
     pub fn new(handle: Arc<ApiHandle>, prober: Arc<dyn Prober>) -> Watches {
         Watches {
             handle,
@@ -39,7 +39,7 @@ impl Watches {
         }
     }
 
-    /// Replaces the running watches. Each new one begins with the present value.
+    /// Replaces the running watches. Each new watch first calls its handler with the current value.
     pub async fn replace(&mut self, watchings: Vec<Watching>) {
         self.running.shutdown().await;
         for watching in watchings {
@@ -52,7 +52,8 @@ impl Watches {
 
 /// The watches that a configuration describes.
 ///
-/// # Errors If a watch is invalid, which the rules of the configuration report earlier.
+/// # Errors
+/// If a watch is invalid. Validation of the configuration normally reports that earlier.
 pub fn of(config: &RuntimeConfig) -> Result<Vec<Watching>, PlanError> {
     config
         .watches
@@ -75,7 +76,7 @@ async fn run(watching: Watching, handle: Arc<ApiHandle>, prober: Arc<dyn Prober>
             .await
         {
             Ok(change) => handler::call(&handler, &change, prober.as_ref()).await,
-            // The next query waits for its time.
+            // No pause is needed here, because the runner delays its next query after an error.
             Err(error) => tracing::warn!(
                 watch = runner.plan().target, %error,
                 "a watch cannot read its data: the agent will retry"
@@ -95,7 +96,7 @@ pub async fn fetch(
         caller,
         ..Call::in_process(Method::GET, query, Bytes::new())
     };
-    // A client agent answers from its views, also without a server.
+    // On a client agent, `cached` serves the read from local copies, even without a server.
     if !handle.api().config.role.server && !call.params.has("consistent") {
         call.params.push("cached", String::new());
     }

@@ -3,7 +3,7 @@
 use crate::Source;
 use crate::wire::{Data, Name, Record, Reply};
 
-/// None if the domain is too long for the names in the record.
+/// Builds the SOA record. Returns `None` if the domain is too long for the names in the record.
 pub fn soa(source: &Source, domain: &str) -> Option<Record> {
     let dns = &source.config.dns;
     let zone = domain.to_lowercase();
@@ -24,7 +24,7 @@ pub fn soa(source: &Source, domain: &str) -> Option<Record> {
     })
 }
 
-/// The answer to a question for that record. Each name server comes with its address.
+/// Builds the answer to an SOA question. `servers` are the NS records, each with its glue records.
 pub fn soa_reply(source: &Source, domain: &str, servers: Vec<(Record, Vec<Record>)>) -> Reply {
     let (authority, glue): (_, Vec<_>) = servers.into_iter().unzip();
     let additional = glue.into_iter().flatten().collect();

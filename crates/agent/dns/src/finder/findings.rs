@@ -9,11 +9,11 @@ use crate::wire::Name;
 /// What a lookup has learned besides its reply.
 #[derive(Default)]
 pub struct Findings {
-    /// The reply is of no use until these are fetched.
+    /// The data that must be fetched from the servers before the reply is valid.
     pub needs: SortedSet<Need>,
-    /// These only add the addresses of SRV targets.
+    /// Missing data that would only add the addresses of SRV targets to the reply.
     pub optional_needs: SortedSet<Need>,
-    /// True if nobody knows the answer, because servers are silent.
+    /// True if the answer is unknown, because servers did not respond.
     pub has_failed: bool,
     /// The name outside the domain to which the answer's alias leads.
     pub outside: Option<Name>,

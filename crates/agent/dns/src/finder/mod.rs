@@ -38,11 +38,13 @@ use crate::{Shuffler, Source, limit, metadata, zones};
 
 /// The number of name servers in an answer.
 const NAME_SERVERS_MAX: usize = 3;
-/// The length of a chain of aliases within the domain, so that a circle ends.
+/// The longest chain of aliases that is followed within the domain, so that a loop of aliases ends.
 const ALIAS_DEPTH_MAX: u8 = 3;
-/// The number of followed aliases within the domain for one answer, since each may lead to several.
+/// Limits the total number of aliases that are followed for one answer, because each alias may lead
+/// to several more.
 const ALIASES_MAX: u8 = 16;
 
+/// The state of one lookup, while it collects records and follows aliases.
 pub struct Finder<'a> {
     source: &'a Source,
     /// The domain as the question spells it, for SRV records and as the owner of NS records.
@@ -52,8 +54,9 @@ pub struct Finder<'a> {
     scope: Scope,
     aliases_left: u8,
     is_for_subnet: bool,
-    /// The last read of a local service with its index, and the number of each instance's answer.
+    /// The query and index of the last read of a local service, with which the reply can be cached.
     service_read: Option<(Query, Index)>,
+    /// For each instance, the position of its record among the answers.
     instances: Vec<usize>,
     findings: Findings,
 }
@@ -87,31 +90,28 @@ impl Finder<'_> {
             _ => finder.reply(request, &local.lookup),
         };
         finder.check_found(!reply.answers.is_empty());
-        let Finder {
-            instances,
-            mut findings,
-            is_for_subnet,
-            ..
-        } = finder;
-        let is_whole = instances
-            .iter()
-            .max()
-            .is_some_and(|last| last + 1 == reply.answers.len());
-        let read = finder
-            .service_read
-            .filter(|_| is_whole && finder.aliases_left == ALIASES_MAX);
-        findings.basis = read.map(|(query, index)| Basis {
-            query,
-            index,
-            instances,
-        });
-        (
-            Reply {
-                is_for_subnet,
-                ..reply
-            },
-            findings,
-        )
+
+        // The reply can be cached only if it has nothing but the records of the instances, and no
+        // alias was followed.
+        let last_position = finder.instances.iter().max();
+        let has_only_instances = last_position.is_some_and(|last| last + 1 == reply.answers.len());
+        let has_followed_alias = finder.aliases_left != ALIASES_MAX;
+        let mut findings = finder.findings;
+        if has_only_instances
+            && !has_followed_alias
+            && let Some((query, index)) = finder.service_read
+        {
+            findings.basis = Some(Basis {
+                query,
+                index,
+                instances: finder.instances,
+            });
+        }
+        let reply = Reply {
+            is_for_subnet: finder.is_for_subnet,
+            ..reply
+        };
+        (reply, findings)
     }
 
     fn reply(&mut self, request: &Request, lookup: &Lookup) -> Reply {
@@ -122,8 +122,9 @@ impl Finder<'_> {
             Lookup::Service { .. } | Lookup::Prepared(_) | Lookup::Ingress(_) => {
                 let (mut live, ttl_s) = self.instances_of(lookup);
                 if matches!(lookup, Lookup::Service { .. }) && self.scope == Scope::Home {
-                    let need = zones::keep_nearest(&mut live, request, self.source).err();
-                    self.findings.needs.extend(need);
+                    if let Err(need) = zones::keep_nearest(&mut live, request, self.source) {
+                        self.findings.needs.insert(need);
+                    }
                     self.is_for_subnet = self.source.config.dns.prefers_zone;
                 }
                 self.instances_reply(request, &live, ttl_s)
@@ -131,9 +132,10 @@ impl Finder<'_> {
             Lookup::Node(name) => match self.node(name) {
                 Some(node) => self.node_reply(owner, &node, qtype),
                 None if [TYPE_A, TYPE_AAAA, TYPE_ANY, TYPE_TXT].contains(&qtype) => {
-                    self.nothing(Code::NxDomain)
+                    self.negative_reply(Code::NxDomain)
                 }
-                // Nodes have no other records, so it does not matter whether the node exists.
+                // A node has no records of other types, so the reply is empty whether or not the
+                // node exists.
                 // Source: recordings random/dns6, random/dns8.
                 None => Reply::empty(Code::NoError),
             },
@@ -151,32 +153,40 @@ impl Finder<'_> {
             Lookup::Virtual(_) => Reply::of(self.addresses_of(owner, lookup, qtype, 0)),
             Lookup::Reverse(address) => match self.pointer(*address) {
                 Some(target) => Reply::of([Record::new(owner, 0, Data::Ptr(target))]),
-                None => self.nothing(Code::NxDomain),
+                None => self.negative_reply(Code::NxDomain),
             },
-            Lookup::Elsewhere(label, lookup) if self.enter(label) => self.reply(request, lookup),
-            Lookup::Unknown | Lookup::Elsewhere(..) => self.nothing(Code::NxDomain),
+            Lookup::Elsewhere(label, lookup) => {
+                let exists = self.enter(label);
+                if exists {
+                    self.reply(request, lookup)
+                } else {
+                    self.negative_reply(Code::NxDomain)
+                }
+            }
+            Lookup::Unknown => self.negative_reply(Code::NxDomain),
         }
     }
 
-    /// Reads from another datacenter from now on. False unless it is known to exist.
+    /// Switches later reads to the datacenter `label`. Returns false if that datacenter does not
+    /// exist, or if the servers must first be asked whether it does.
     fn enter(&mut self, label: &str) -> bool {
         match self.source.fetched.datacenters.get(label) {
             Some(Some(scope)) => {
                 self.scope = scope.clone();
-                return true;
+                true
             }
-            Some(None) => {}
+            Some(None) => false,
             None => {
-                _ = self
-                    .findings
+                self.findings
                     .needs
-                    .insert(Need::Datacenter(label.to_owned()))
+                    .insert(Need::Datacenter(label.to_owned()));
+                false
             }
         }
-        false
     }
 
-    /// A datacenter that is missing from the rows of all may have what is not found.
+    /// Marks an empty lookup in all datacenters as failed if some of them did not answer, because
+    /// those may have the records.
     fn check_found(&mut self, is_found: bool) {
         let is_partial = self.scope == Scope::All && !self.source.fetched.unanswered.is_empty();
         self.findings.has_failed |= is_partial && !is_found;
@@ -184,7 +194,7 @@ impl Finder<'_> {
 
     fn instances_reply(&mut self, request: &Request, live: &[InstanceStatus], ttl_s: u32) -> Reply {
         if live.is_empty() {
-            return self.nothing(Code::NxDomain);
+            return self.negative_reply(Code::NxDomain);
         }
         let owner = &request.name;
         let hosts = live.iter().map(Host::of_instance);
@@ -193,7 +203,7 @@ impl Finder<'_> {
             qtype => Reply::of(self.addresses(owner, hosts, qtype, ttl_s, 0)),
         };
         if reply.answers.is_empty() {
-            self.nothing(Code::NoError)
+            self.negative_reply(Code::NoError)
         } else {
             reply
         }
@@ -204,7 +214,8 @@ impl Finder<'_> {
         self.domain.to_lowercase()
     }
 
-    /// The rows of an answer; none if servers must be asked first, or have not answered.
+    /// Returns the rows of a query in the current scope. If they must be fetched first, or the
+    /// fetch has failed, this notes that in `findings` and returns an empty value.
     fn ask<T: Clone + Default>(&mut self, typed: TypedQuery<T, Catalog>) -> T {
         let query = typed.query.into();
         let source = self.source;
@@ -212,8 +223,12 @@ impl Finder<'_> {
             Some(body) => body.clone(),
             None if self.scope == Scope::Home && source.outdated.is_some() => None,
             None => {
-                let known = (self.scope == Scope::Home).then(|| source.memory.answer(&query));
-                let Some(body) = known.flatten() else {
+                let from_memory = if self.scope == Scope::Home {
+                    source.memory.answer(&query)
+                } else {
+                    None
+                };
+                let Some(body) = from_memory else {
                     self.findings
                         .needs
                         .insert(Need::Rows(self.scope.clone(), query.into()));
@@ -231,36 +246,44 @@ impl Finder<'_> {
         self.ask(query::node(name.clone())).map(|(node, _)| node)
     }
 
-    /// No records, and the SOA record, which says how long resolvers may cache that.
-    fn nothing(&self, code: Code) -> Reply {
-        let authority = Vec::from_iter(authority::soa(self.source, self.domain));
+    /// Builds a negative reply. It contains only the SOA record, which tells resolvers how long
+    /// they may cache the reply.
+    fn negative_reply(&self, code: Code) -> Reply {
+        let authority = authority::soa(self.source, self.domain)
+            .into_iter()
+            .collect();
         Reply {
             authority,
             ..Reply::empty(code)
         }
     }
 
-    /// Some of the servers, each with its address.
+    /// Returns NS records for a few of the healthy servers, each with its address as glue.
     fn name_servers(&mut self) -> Vec<(Record, Vec<Record>)> {
         let ttl_s = self.source.node_ttl_s();
         let live = self.live(&ServiceName::from(SERVER_SERVICE), None, false);
         let zone = self.zone();
-        let named = live.iter().filter_map(|live| {
-            let name = self.node_name(&live.node, &zone)?;
-            let glue = address_data(&live.node.address);
-            let glue = glue
-                .map(|data| Record::new(&name, ttl_s, data))
-                .into_iter()
-                .collect();
-            Some((
-                Record::new(&Name::parse(self.domain)?, ttl_s, Data::Ns(name)),
-                glue,
-            ))
-        });
-        named.take(NAME_SERVERS_MAX).collect()
+        let mut records = Vec::new();
+        for server in &live {
+            let Some(name) = self.node_name(&server.node, &zone) else {
+                continue;
+            };
+            let Some(owner) = Name::parse(self.domain) else {
+                continue;
+            };
+            let glue = match address_data(&server.node.address) {
+                Some(data) => vec![Record::new(&name, ttl_s, data)],
+                None => Vec::new(),
+            };
+            records.push((Record::new(&owner, ttl_s, Data::Ns(name)), glue));
+            if records.len() == NAME_SERVERS_MAX {
+                break;
+            }
+        }
+        records
     }
 
-    /// The instances that a name stands for, and how long resolvers may cache them.
+    /// Returns the instances that a lookup selects, and their TTL in seconds.
     fn instances_of(&mut self, lookup: &Lookup) -> (Vec<InstanceStatus>, u32) {
         let (live, service) = match lookup {
             Lookup::Service {
@@ -276,21 +299,22 @@ impl Finder<'_> {
                     service: service.clone(),
                     ..ServiceRead::default()
                 };
-                let all = self.ask(query::ingress(read));
-                let live = all.iter().map(Instance::status);
-                (
-                    live.filter(|gateway| !consumer.excludes(&gateway.status))
-                        .collect(),
-                    service,
-                )
+                let gateways = self.ask(query::ingress(read));
+                let live = gateways
+                    .iter()
+                    .map(Instance::status)
+                    .filter(|gateway| !consumer.excludes(&gateway.status))
+                    .collect();
+                (live, service)
             }
             Lookup::Prepared(name) => return self.execute(name).unwrap_or_default(),
-            _ => return Default::default(),
+            _ => return (Vec::new(), 0),
         };
         (live, self.source.service_ttl_s(service.as_str()))
     }
 
-    /// The same for a prepared query. The scope becomes the datacenter of its instances.
+    /// Returns the instances that a prepared query selects, and their TTL. This also switches the
+    /// scope to the datacenter of those instances.
     fn execute(&mut self, name: &str) -> Option<(Vec<InstanceStatus>, u32)> {
         let key = (self.scope.clone(), name.to_owned());
         let source = self.source;
@@ -313,7 +337,8 @@ impl Finder<'_> {
         Some((live, found.ttl().map_or_else(of_service, seconds)))
     }
 
-    /// The healthy instances in random order.
+    /// Returns the healthy instances of a service in random order. If its panic threshold is
+    /// reached, this returns all instances that are not in maintenance.
     fn live(
         &mut self,
         service: &ServiceName,
@@ -329,9 +354,14 @@ impl Finder<'_> {
         };
         let typed = query::statuses(read.clone());
         let query = typed.query.clone().into();
-        // The index comes first: the rows may be newer than it, but not older.
-        let index = (self.scope == Scope::Home).then(|| self.source.memory.index(&query));
-        self.service_read = index.flatten().map(|at| (query, at));
+        // Read the index before the rows: for the cache, the rows may be newer than the index, but
+        // must not be older.
+        let index = if self.scope == Scope::Home {
+            self.source.memory.index(&query)
+        } else {
+            None
+        };
+        self.service_read = index.map(|index| (query, index));
         let mut live = self.ask(typed);
         let consumer = Consumer::Dns {
             only_passing: self.source.config.dns.only_passing,
@@ -341,7 +371,8 @@ impl Finder<'_> {
             && live
                 .iter()
                 .any(|instance| panic_threshold(&instance.service).is_some());
-        // Only the checks tell maintenance from a failure.
+        // The panic threshold needs the full instances, because only their checks distinguish
+        // maintenance from a failure.
         let all = if may_panic {
             self.ask(query::instances(read))
         } else {
@@ -350,7 +381,7 @@ impl Finder<'_> {
         if consumer.mass_failure(all.iter()).is_some() {
             live = all
                 .iter()
-                .filter(|it| !is_in_maintenance(it))
+                .filter(|instance| !is_in_maintenance(instance))
                 .map(Instance::status)
                 .collect();
         } else {
@@ -360,7 +391,8 @@ impl Finder<'_> {
         live
     }
 
-    /// The records of these addresses; if there are none, an alias with its target's records.
+    /// Returns the address records of `hosts`. If none has a suitable IP address, returns the CNAME
+    /// record of one host, followed by the records of its target.
     fn addresses<'h>(
         &mut self,
         owner: &Name,
@@ -375,10 +407,11 @@ impl Finder<'_> {
         for host in hosts {
             match host.data(qtype, || self.uses_wan_addresses(host.node)) {
                 Some(data @ Data::Ip(ip)) if has_address(qtype, ip) => {
-                    self.instances.push(*seen.entry(ip).or_insert_with(|| {
+                    let position = *seen.entry(ip).or_insert_with(|| {
                         found.push(Record::new(owner, ttl_s, data));
                         found.len() - 1
-                    }));
+                    });
+                    self.instances.push(position);
                 }
                 Some(Data::Cname(name)) => aliases.push((name, host.node)),
                 _ => {}
@@ -397,7 +430,7 @@ impl Finder<'_> {
             };
             self.findings.has_failed = false;
             found = self.alias(owner, target, qtype, ttl_s, depth);
-            // Another instance may lead to a datacenter that answers.
+            // If this alias failed, try the next one, which may lead to a datacenter that answers.
             if !self.findings.has_failed || self.aliases_left == 0 {
                 break;
             }
@@ -425,12 +458,12 @@ impl Finder<'_> {
             _ => self.follow(&target, qtype, depth + 1),
         };
         let mut records = vec![Record::new(owner, ttl_s, Data::Cname(target))];
-        // A circle of aliases leads back to this very record.
+        // A loop of aliases leads back to `owner`, whose record must not appear twice.
         records.extend(followed.into_iter().filter(|record| record.owner != *owner));
         records
     }
 
-    /// The addresses of a name in the domain; none for other names, which the requester resolves.
+    /// Resolves the target of an alias. Returns no records for a name outside the agent's domain.
     fn follow(&mut self, name: &Name, qtype: u16, depth: u8) -> Vec<Record> {
         if depth > ALIAS_DEPTH_MAX || self.aliases_left == 0 {
             return Vec::new();
@@ -464,36 +497,42 @@ impl Finder<'_> {
                 let host = node.as_deref().map(Host::of_node);
                 return self.addresses(name, host, qtype, ttl_s, depth);
             }
-            Lookup::Elsewhere(label, lookup) if self.enter(label) => {
-                return self.addresses_of(name, lookup, qtype, depth);
+            Lookup::Elsewhere(label, lookup) => {
+                let exists = self.enter(label);
+                if exists {
+                    return self.addresses_of(name, lookup, qtype, depth);
+                }
+                None
             }
             Lookup::Address(ip) => Some(*ip),
             Lookup::Virtual(service) => self.ask(query::virtual_address(service.clone())),
-            Lookup::Elsewhere(..) | Lookup::Reverse(_) | Lookup::Unknown => None,
+            Lookup::Reverse(_) | Lookup::Unknown => None,
         };
-        let ip = ip.filter(|ip| has_address(qtype, *ip));
-        ip.map(|ip| Record::new(name, ttl_s, Data::Ip(ip)))
-            .into_iter()
-            .collect::<Vec<_>>()
+        match ip {
+            Some(ip) if has_address(qtype, ip) => vec![Record::new(name, ttl_s, Data::Ip(ip))],
+            _ => Vec::new(),
+        }
     }
 
-    /// The name that means here what `name` means in the datacenter of a node.
+    /// Translates a name that is registered in the datacenter of `node`, so that it means the same
+    /// in a question to this agent.
     fn name_from(&self, node: &NodeRow, name: Name) -> Option<Name> {
-        match self.datacenter(node) {
-            datacenter if self.is_home(datacenter) => Some(name),
-            datacenter => in_datacenter(name, datacenter, &self.source.config),
+        let datacenter = self.datacenter(node);
+        if self.is_home(datacenter) {
+            return Some(name);
         }
+        in_datacenter(name, datacenter, &self.source.config)
     }
 
     fn srv_reply(&mut self, owner: &Name, live: &[InstanceStatus], ttl_s: u32) -> Reply {
         let mut seen = BTreeMap::new();
         let mut answers = Vec::new();
-        for one in live {
-            let Some((target, additional)) = self.target(one, ttl_s) else {
+        for instance in live {
+            let Some((target, additional)) = self.target(instance, ttl_s) else {
                 continue;
             };
-            let weights = one.service.weights;
-            let is_passing = one.status == CheckStatus::Passing;
+            let weights = instance.service.weights;
+            let is_passing = instance.status == CheckStatus::Passing;
             let weight = if is_passing {
                 weights.passing
             } else {
@@ -501,15 +540,15 @@ impl Finder<'_> {
             };
             let data = Data::Srv {
                 weight: u16::try_from(weight.max(0)).unwrap_or(u16::MAX),
-                port: u16::try_from(one.service.port).unwrap_or(0),
+                port: u16::try_from(instance.service.port).unwrap_or(0),
                 target,
             };
             let record = Record::new(owner, ttl_s, data);
-            self.instances
-                .push(*seen.entry(record.clone()).or_insert_with(|| {
-                    answers.push((record, additional));
-                    answers.len() - 1
-                }));
+            let position = *seen.entry(record.clone()).or_insert_with(|| {
+                answers.push((record, additional));
+                answers.len() - 1
+            });
+            self.instances.push(position);
         }
         Reply {
             answers,
@@ -517,33 +556,35 @@ impl Finder<'_> {
         }
     }
 
-    /// The name of an instance's host, and the records that resolve it.
-    fn target(&mut self, one: &InstanceStatus, ttl_s: u32) -> Option<(Name, Vec<Record>)> {
-        let data = address_data(address_of(one))?;
-        // The name of a node stands for another address in its own datacenter.
-        let is_translated = self.uses_wan_addresses(&one.node) && wan_address(&one.node).is_some();
+    /// Returns the target name for an instance's SRV record, and the records that resolve it.
+    fn target(&mut self, instance: &InstanceStatus, ttl_s: u32) -> Option<(Name, Vec<Record>)> {
+        let data = address_data(address_of(instance))?;
+        // A node's name resolves to its LAN address in its own datacenter, so an address that was
+        // translated for the WAN needs an `addr` name instead.
+        let is_translated =
+            self.uses_wan_addresses(&instance.node) && wan_address(&instance.node).is_some();
         let (name, texts) = match data {
             Data::Cname(name) => {
-                let name = self.name_from(&one.node, name)?;
-                // The SRV record is of use without these records: the requester can ask for them.
-                let needs = take(&mut self.findings.needs);
+                let name = self.name_from(&instance.node, name)?;
+                // The SRV record is useful without the target's addresses, which the client can
+                // look up itself. Their needs are therefore optional, and failures are ignored.
+                let required_needs = take(&mut self.findings.needs);
                 let has_failed = self.findings.has_failed;
                 let followed = self.follow(&name, TYPE_ANY, 1);
-                self.findings
-                    .optional_needs
-                    .extend(replace(&mut self.findings.needs, needs));
+                let target_needs = replace(&mut self.findings.needs, required_needs);
+                self.findings.optional_needs.extend(target_needs);
                 self.findings.has_failed = has_failed;
                 return Some((name, followed));
             }
-            Data::Ip(ip) if !one.service.address.is_empty() || is_translated => {
+            Data::Ip(ip) if !instance.service.address.is_empty() || is_translated => {
                 let label = address_label(ip);
-                let datacenter = self.datacenter(&one.node);
+                let datacenter = self.datacenter(&instance.node);
                 let name = format!("{label}.addr.{datacenter}.{}", self.domain);
                 (Name::parse(&name)?, Vec::new())
             }
             _ => {
-                let name = self.node_name(&one.node, self.domain)?;
-                let texts = metadata::records(&self.source.config, &name, &one.node, ttl_s);
+                let name = self.node_name(&instance.node, self.domain)?;
+                let texts = metadata::records(&self.source.config, &name, &instance.node, ttl_s);
                 (name, texts)
             }
         };
@@ -575,7 +616,8 @@ impl Finder<'_> {
         }
     }
 
-    /// The name of the node that has an address, else of the service.
+    /// Returns the target of the PTR record for `address`: the name of the node that has this
+    /// address, or else the name of a service that has it.
     fn pointer(&mut self, address: IpAddr) -> Option<Name> {
         let (node, services) = self.ask(query::node_at(address))?;
         let Some(service) = services.first() else {
@@ -589,7 +631,8 @@ impl Finder<'_> {
         ))
     }
 
-    /// The datacenter whose catalog has a node. After a restore, the row may name another one.
+    /// Returns the datacenter whose catalog contains `node`. The row's own field is not reliable,
+    /// because after a restore it may name another datacenter.
     fn datacenter<'n>(&'n self, node: &'n NodeRow) -> &'n str {
         match &self.scope {
             Scope::Home if !self.is_home(&node.datacenter) => &self.source.config.node.datacenter,

@@ -20,10 +20,11 @@ use super::super::wire::{
 };
 use super::Question;
 
-/// Packets of this size pass every network whole. Source: dnsflagday.net/2020.
+/// The UDP payload size that the agent announces at most, because packets of this size cross
+/// networks without fragmentation. Source: dnsflagday.net/2020.
 const UDP_ANSWER_BYTES_MAX: u16 = 1_232;
 
-/// Room for the answer of a server that ignores the announced size.
+/// The size of the receive buffer, which allows for a server that ignores the announced size.
 const PACKET_BYTES_MAX: usize = 4_096;
 
 /// Flags of the client that are forwarded: recursion desired, authentic data, checking disabled.
@@ -42,20 +43,16 @@ pub async fn ask(
     let answer = timeout(time_max, by_udp(server, &sent)).await??;
     let refuses = [Code::FormErr, Code::NotImp].map(|code| Some(code as u16));
     if question.request.edns.is_some() && refuses.contains(&super::code(&answer)) {
-        // An old server does not know extensions. Source: RFC 6891, 7.
+        // An old server may not support EDNS, so ask again without it. Source: RFC 6891, 7.
         let request = &Request {
             edns: None,
             ..question.request.clone()
         };
-        return Box::pin(ask(
-            server,
-            &Question {
-                request,
-                ..*question
-            },
-            time_max,
-        ))
-        .await;
+        let question = Question {
+            request,
+            ..*question
+        };
+        return Box::pin(ask(server, &question, time_max)).await;
     }
     let flags = answer.get(2..).and_then(|mut rest| read_u16(&mut rest));
     if flags.is_none_or(|flags| flags & FLAG_TRUNCATED == 0) {
@@ -63,7 +60,7 @@ pub async fn ask(
     }
     match timeout(time_max, by_tcp(server, &sent)).await {
         Ok(Ok(whole)) if whole.len() <= question.bytes_max => Ok(whole),
-        // The client sees that the answer is truncated, and asks by TCP.
+        // Pass on the truncated answer, which makes the client ask again over TCP.
         Ok(_) | Err(_) => Ok(answer),
     }
 }
@@ -82,8 +79,8 @@ fn encode(question: &Question<'_>) -> Vec<u8> {
     writer.out.put_u16(question.qtype);
     writer.out.put_u16(*class);
     if let Some(edns) = edns {
-        let least = u16::try_from(UDP_BYTES).unwrap_or(UDP_ANSWER_BYTES_MAX);
-        let payload_bytes = edns.payload_bytes.clamp(least, UDP_ANSWER_BYTES_MAX);
+        let payload_min = u16::try_from(UDP_BYTES).unwrap_or(UDP_ANSWER_BYTES_MAX);
+        let payload_bytes = edns.payload_bytes.clamp(payload_min, UDP_ANSWER_BYTES_MAX);
         let flags = if edns.dnssec_ok {
             EDNS_FLAG_DNSSEC_OK
         } else {
@@ -94,7 +91,8 @@ fn encode(question: &Question<'_>) -> Vec<u8> {
     writer.out
 }
 
-/// The system gives each socket a random port, and drops packets from other addresses.
+/// Sends a question over UDP. It uses a new, connected socket, so that the operating system picks a
+/// random source port and drops packets from other addresses.
 async fn by_udp(server: SocketAddr, question: &[u8]) -> Result<Vec<u8>, Error> {
     let own_address: SocketAddr = match server {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
@@ -128,22 +126,23 @@ async fn by_tcp(server: SocketAddr, question: &[u8]) -> Result<Vec<u8>, Error> {
     }
 }
 
-/// True if a packet answers the question. A server that did not understand it may leave it out.
+/// Whether a packet answers the question. An error response may omit the question section, because
+/// the server may not have understood it.
 fn answers(packet: &[u8], question: &[u8]) -> bool {
-    let (Some(asked), Some(found)) = (Head::read(question), Head::read(packet)) else {
+    let (Some(sent), Some(received)) = (Head::read(question), Head::read(packet)) else {
         return false;
     };
-    let is_same = match (&asked.question, &found.question) {
-        (Some(asked), Some(found)) => {
-            asked.0.is_same(&found.0) && (asked.1, asked.2) == (found.1, found.2)
+    let is_same = match (&sent.question, &received.question) {
+        (Some((sent_name, sent_type, sent_class)), Some((name, qtype, class))) => {
+            sent_name.is_same(name) && sent_type == qtype && sent_class == class
         }
-        (_, None) => found.flags & super::CODE_MASK != 0,
+        (_, None) => received.flags & super::CODE_MASK != 0,
         (None, Some(_)) => false,
     };
-    found.flags & FLAG_RESPONSE != 0 && asked.id == found.id && is_same
+    received.flags & FLAG_RESPONSE != 0 && sent.id == received.id && is_same
 }
 
-/// The beginning of a message.
+/// The id, flags and first question of a message.
 struct Head {
     id: u16,
     flags: u16,

@@ -1,9 +1,8 @@
 //! Forwards questions to other DNS servers, the recursors: for names outside the agent's domain,
 //! and for the addresses behind an alias that leads there.
 //!
-//! The agent passes a recursor's answer on unchanged. Invariant: every question gets an answer, a
-//! failure at the latest when all recursors timed out, and no more than `FORWARDS_MAX` are under
-//! way.
+//! The agent passes a recursor's answer on unchanged. Invariant: every question gets an answer,
+//! which is a failure if all recursors time out. At most `FORWARDS_MAX` questions are in progress.
 //! Source: Consul 2.1 documentation, `recursors`; RFC 1035, 5452.
 
 mod exchange;
@@ -29,16 +28,21 @@ use super::wire::{
 };
 use super::{Shuffler, TCP_BYTES_MAX};
 
-/// Forwarded questions under way, of all clients. Each occupies a socket while it waits.
+/// Limits the forwarded questions in progress, across all clients, because each occupies a socket.
 const FORWARDS_MAX: usize = 512;
 
-/// At the limit, a question that has waited this long gives way to another of the same client. Most
-/// questions have an answer by then. Two agents that are each other's recursors forward a question
-/// faster than this, so the limit ends such a loop.
+/// When `FORWARDS_MAX` is reached, a question must have waited this long before a new one from the
+/// same client may replace it. Most questions are answered by then. Two agents that are each
+/// other's recursors forward a question faster than this, so the limit ends such a loop.
 const FORWARD_TIME_MIN: Duration = Duration::from_millis(250);
 
-/// How many records an answer by UDP without EDNS has where an alias was followed.
+/// How many records an answer over UDP without EDNS may have if a recursor has resolved its alias.
 const FOLLOWED_ANSWERS_MAX: usize = 5;
+
+/// The response code of a successful answer.
+const CODE_NO_ERROR: u16 = 0;
+/// The response code which says that the name does not exist.
+const CODE_NX_DOMAIN: u16 = 3;
 
 /// A question to a recursor.
 #[derive(Clone, Copy)]
@@ -47,10 +51,11 @@ struct Question<'a> {
     request: &'a Request,
     name: &'a Name,
     qtype: u16,
-    /// The requester accepts no longer answer.
+    /// The longest answer that the client accepts.
     bytes_max: usize,
 }
 
+/// Reads the response code from the header of a message.
 fn code(answer: &[u8]) -> Option<u16> {
     let flags = answer.get(2..4)?.try_into().ok()?;
     Some(u16::from_be_bytes(flags) & CODE_MASK)
@@ -69,7 +74,7 @@ pub struct Forward {
 #[derive(Debug)]
 pub struct Forwarder {
     slots: Arc<ClientSlots>,
-    /// True if no recursor answered the last question, so that the log says so once.
+    /// True if no recursor answered the last question. An outage is logged only when this changes.
     is_failing: AtomicBool,
 }
 
@@ -111,14 +116,11 @@ impl Forwarder {
         config: &RuntimeConfig,
     ) -> Vec<u8> {
         let Some((mut reply, target)) = alias else {
-            let name = &request.name;
-            let qtype = request.qtype;
-            let bytes_max = limits.bytes_max;
             let question = Question {
                 request,
-                name,
-                qtype,
-                bytes_max,
+                name: &request.name,
+                qtype: request.qtype,
+                bytes_max: limits.bytes_max,
             };
             return match self.ask(config, &question).await {
                 Some(answer) => passed_on(request, answer),
@@ -136,24 +138,21 @@ impl Forwarder {
             qtype,
             bytes_max: TCP_BYTES_MAX,
         };
-        // Without an answer the client gets the alias alone, which it may resolve itself.
+        // If no recursor answers, the client gets only the alias, which it can resolve itself.
         let answer = self.ask(config, &question).await.unwrap_or_default();
         let found = records::addresses(&answer)
             .into_iter()
             .map(|record| (record, Vec::new()));
         reply.answers.extend(found);
         let answers_max = limits.answers_max.max(FOLLOWED_ANSWERS_MAX);
-        encode(
-            request,
-            &reply,
-            Limits {
-                answers_max,
-                ..limits
-            },
-        )
+        let limits = Limits {
+            answers_max,
+            ..limits
+        };
+        encode(request, &reply, limits)
     }
 
-    /// The first answer that has records, or says that there is no such name.
+    /// Asks the recursors in turn, and returns the first answer with the code NOERROR or NXDOMAIN.
     async fn ask(&self, config: &RuntimeConfig, question: &Question<'_>) -> Option<Vec<u8>> {
         let mut servers = config.network.recursors.clone();
         if config.dns.recursor_strategy == "random" {
@@ -166,7 +165,7 @@ impl Forwarder {
                 Ok(answer) => {
                     is_failing = false;
                     let code = code(&answer);
-                    if [Some(0), Some(3)].contains(&code) {
+                    if matches!(code, Some(CODE_NO_ERROR | CODE_NX_DOMAIN)) {
                         found = Some(answer);
                         break;
                     }
@@ -175,7 +174,9 @@ impl Forwarder {
                 Err(error) => debug!(%server, %error, "a recursor did not answer"),
             }
         }
-        if self.is_failing.swap(is_failing, Ordering::Relaxed) != is_failing {
+
+        let was_failing = self.is_failing.swap(is_failing, Ordering::Relaxed);
+        if was_failing != is_failing {
             if is_failing {
                 warn!(
                     ?servers,
@@ -197,17 +198,20 @@ fn failed(request: &Request, limits: Limits) -> Vec<u8> {
     encode(request, &reply, limits)
 }
 
-/// A recursor's answer with the client's id and its spelling of the name.
+/// Adapts a recursor's answer for the client: restores the client's id and its spelling of the
+/// name, and sets the flag that recursion is available.
 fn passed_on(request: &Request, mut answer: Vec<u8>) -> Vec<u8> {
-    let mut put = |at: usize, bytes: &[u8]| {
-        if let Some(place) = answer.get_mut(at..at + bytes.len()) {
-            place.copy_from_slice(bytes);
-        }
-    };
-    put(0, &request.id.to_be_bytes());
-    put(HEADER_BYTES, request.name.as_bytes());
+    overwrite(&mut answer, 0, &request.id.to_be_bytes());
+    overwrite(&mut answer, HEADER_BYTES, request.name.as_bytes());
     if let Some(flags) = answer.get_mut(3) {
         *flags |= FLAG_RECURSION_AVAILABLE.to_be_bytes()[1];
     }
     answer
+}
+
+/// Overwrites the bytes of `message` at `offset`, unless the message is too short.
+fn overwrite(message: &mut [u8], offset: usize, bytes: &[u8]) {
+    if let Some(target) = message.get_mut(offset..offset + bytes.len()) {
+        target.copy_from_slice(bytes);
+    }
 }

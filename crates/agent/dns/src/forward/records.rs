@@ -3,14 +3,14 @@
 use super::super::request::{read_question, read_u16};
 use super::super::wire::{Data, HEADER_BYTES, Name, Record, TYPE_A, TYPE_AAAA, TYPE_CNAME};
 
-/// The records of these types, up to the first that cannot be read.
+/// Returns the A, AAAA and CNAME records of the answer section, up to the first malformed record.
 pub fn addresses(message: &[u8]) -> Vec<Record> {
     let mut found = Vec::new();
     let _ = read(message, &mut found);
     found
 }
 
-/// Adds records to `found`; nothing if it stopped at one that cannot be read.
+/// Appends the answer's records to `found`. Returns `None` if it stopped at a malformed record.
 fn read(message: &[u8], found: &mut Vec<Record>) -> Option<()> {
     let mut counts = message.get(4..)?;
     let mut rest = message.get(HEADER_BYTES..)?;

@@ -5,7 +5,7 @@ mod tests;
 
 use std::future::pending;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -39,9 +39,10 @@ use crate::remembered_agents::{self, use_disk};
 use crate::served_agents::ServedAgents;
 use crate::{consul_agents, own_cluster, refused_agents, self_registration};
 
-/// The versions of the protocols of an agent without gossip, as others have them.
+/// The protocol versions that an agent without gossip reports for itself, which are the same as
+/// those of a normal member.
 const VERSIONS: [u8; 6] = [1, 5, 2, 2, 5, 4];
-/// The time of a user's first event, as in the pool.
+/// The Lamport time of the first user event on an agent without gossip, the same as with gossip.
 const EVENT_TIME_FIRST: u64 = 2;
 /// The pause after an exchange with a server whose tags are outdated.
 const REFRESH_PAUSE: Duration = Duration::from_secs(1);
@@ -49,20 +50,20 @@ const REFRESH_PAUSE: Duration = Duration::from_secs(1);
 /// The gossip pool of the datacenter.
 #[derive(Debug, SendSync)]
 pub struct LanPool {
-    /// None if gossip is disabled.
+    /// The running gossip protocol, or `None` if gossip is disabled.
     pub(crate) gossip: Option<Gossip>,
     pub(crate) members: watch::Receiver<Members>,
     pub(crate) name: String,
     /// The tags of this agent. The lock keeps their changes in order.
     pub(crate) tags: tokio::sync::Mutex<OwnTags>,
-    /// None if the agent stores nothing.
+    /// The data directory, or `None` if the agent stores nothing on disk or gossip is disabled.
     pub(crate) data_dir: Option<PathBuf>,
     rejoins_after_leave: bool,
-    /// The time of the next event without gossip.
+    /// The Lamport time of the next user event. It is used only if gossip is disabled.
     event_time: AtomicU64,
-    /// True once an agent of the configuration has answered.
+    /// True once an agent in `retry_join`, or one that an operator joined, has answered.
     pub(crate) has_answer: watch::Sender<bool>,
-    /// The names of the agents that have answered.
+    /// Broadcasts the name of each agent that answers a join.
     found: broadcast::Sender<NodeName>,
     pub(crate) answers_consul_agents: watch::Sender<bool>,
     /// True while this server has replaced Consul's, and sees all other servers of its cluster.
@@ -71,11 +72,11 @@ pub struct LanPool {
     pub served: ServedAgents,
 }
 
-/// The most names of found agents that wait for a reader.
+/// The capacity of the channel that broadcasts the names of agents that have answered a join.
 const FOUND_WAITING_MAX: usize = 64;
 
 impl LanPool {
-    /// Opens the port, and starts with only this agent.
+    /// Opens the gossip port, and starts a pool with this agent as its only member.
     ///
     /// # Errors
     /// If the port is in use, or a setting cannot be used.
@@ -94,7 +95,7 @@ impl LanPool {
         LanPool::start(config, identity, sockets)
     }
 
-    /// Starts with only this agent; without sockets, it stays alone.
+    /// Starts a pool with this agent as its only member. Without `sockets`, gossip is disabled.
     ///
     /// # Errors
     /// If a setting cannot be used.
@@ -107,11 +108,9 @@ impl LanPool {
         let advertise = config.network.advertise;
         let mut own_tags = self_registration::tags(config, identity);
         let cluster = own_cluster::first_tag(config, identity);
-        own_tags.extend(
-            cluster
-                .value()
-                .map(|value| (clusters::CLUSTER.to_owned(), value)),
-        );
+        if let Some(value) = cluster.value() {
+            own_tags.insert(clusters::CLUSTER.to_owned(), value);
+        }
         if config.join.label.is_empty() && sockets.is_some() {
             consul_agents::hide(&mut own_tags, config);
         }
@@ -152,12 +151,13 @@ impl LanPool {
             let members = Members::from([(own_member.name.clone(), own_member)]);
             (None, watch::channel(members).1)
         };
+        let data_dir = if gossip.is_some() {
+            own_cluster::data_dir(config).map(Path::to_owned)
+        } else {
+            None
+        };
         Ok(LanPool {
-            data_dir: config
-                .role
-                .data_dir
-                .clone()
-                .filter(|_| !config.dev && gossip.is_some()),
+            data_dir,
             gossip,
             refused: refused_agents::RefusedAgents::new(members.clone()),
             served: ServedAgents::default(),
@@ -173,19 +173,20 @@ impl LanPool {
         })
     }
 
-    /// The members by their names, with this agent and those that failed or left a short time ago.
+    /// Returns the members sorted by name, including this agent and any that recently failed or
+    /// left.
     pub fn members(&self) -> Vec<Member> {
         self.members.borrow().values().cloned().collect()
     }
 
-    /// The members, and each change of them.
+    /// Returns a receiver of the member list, which is notified of every change.
     pub fn watch(&self) -> watch::Receiver<Members> {
         self.members.clone()
     }
 
-    /// Joins the agents of the configuration, and those that were in the pool before a restart.
-    /// Joins them again whenever no other server answers. Returns only if none of the configuration
-    /// answers in time, not even this agent itself.
+    /// Joins the agents in `retry_join`, and those that were in the pool before a restart. The
+    /// configured ones are joined again whenever no other server answers. Returns only if none of
+    /// them, not even this agent itself, answers within `retry_max` intervals.
     pub fn keep_joining<'a>(
         &'a self,
         config: &'a JoinConfig,
@@ -203,21 +204,20 @@ impl LanPool {
         };
         let has_server = |members: &Members| agents::has_server(members, datacenter, &self.name);
         let loss = format!("no other server of datacenter {datacenter:?} answers");
-        // The addresses that have not turned out to be this agent itself.
-        let others = &Mutex::new(
-            agents
-                .iter()
-                .map(String::as_str)
-                .collect::<SortedSet<&str>>(),
-        );
+        // The entries of `retry_join` that have not turned out to be this agent itself.
+        let others: SortedSet<&str> = agents.iter().map(String::as_str).collect();
+        let others = &Mutex::new(others);
         let join = |agent| {
             let answered = move |names: Vec<NodeName>| {
                 let mut others = others.lock().unwrap_or_else(PoisonError::into_inner);
-                if names.is_empty() && others.remove(agent) && others.is_empty() && !self.knew_any()
-                {
-                    gossip.is_alone();
+                let is_this_agent = names.is_empty();
+                if is_this_agent {
+                    let was_listed = others.remove(agent);
+                    if was_listed && others.is_empty() && !self.knew_other_agents() {
+                        gossip.is_alone();
+                    }
                 }
-                self.has_found(names);
+                self.record_answer(names);
             };
             keep_joining_agent(
                 gossip,
@@ -250,49 +250,51 @@ impl LanPool {
         format!("no address in retry_join answered within retry_max = {retry_max} intervals").into()
     }
 
-    /// The living agent that has the name of this one, if there is one.
+    /// Returns a receiver of the address of another living agent that has this agent's name, if
+    /// any.
     pub fn name_holder(&self) -> watch::Receiver<Option<SocketAddr>> {
         self.gossip
             .as_ref()
             .map_or_else(|| watch::channel(None).1, Gossip::name_holder)
     }
 
-    /// None without gossip.
+    /// Returns the pool's encryption keys, or `None` if gossip is disabled.
     pub fn keys(&self) -> Option<&PoolKeys> {
         self.gossip.as_ref().map(|gossip| &gossip.keys)
     }
 
-    /// None without gossip.
+    /// Returns a handle to the pool, or `None` if gossip is disabled.
     pub fn handle(&self) -> Option<&PoolHandle> {
         self.gossip.as_ref().map(|gossip| &gossip.handle)
     }
 
-    /// True if this agent has a key, of the configuration or of its data directory.
+    /// Whether this agent has a gossip key, either from its configuration or its data directory.
     pub fn has_key(&self) -> bool {
         self.keys()
             .is_some_and(|keys| !keys.keyring.borrow().keys.is_empty())
     }
 
-    /// False if this agent is the only one that there can be.
+    /// Whether gossip is enabled. Without it, this agent is the only possible member of its pool.
     pub fn has_gossip(&self) -> bool {
         self.gossip.is_some()
     }
 
-    /// The agents that the configuration or an operator leads to, from now on.
+    /// Subscribes to the names of the agents that answer a join from now on, whether `retry_join`
+    /// or an operator started it.
     pub fn found(&self) -> broadcast::Receiver<NodeName> {
         self.found.subscribe()
     }
 
-    fn has_found(&self, names: Vec<NodeName>) {
+    fn record_answer(&self, names: Vec<NodeName>) {
         self.has_answer.send_replace(true);
         for name in names {
-            // A server needs no names.
+            // Sending fails if nobody has subscribed, which is normal on a server.
             let _ = self.found.send(name);
         }
     }
 
     /// True if there were other agents before a restart.
-    fn knew_any(&self) -> bool {
+    fn knew_other_agents(&self) -> bool {
         let known = self
             .data_dir
             .as_deref()
@@ -300,17 +302,17 @@ impl LanPool {
         known.is_some_and(|known| !known.is_empty())
     }
 
-    /// True once this agent has the state of another one, or there is no other. Before, it may know
-    /// only a few members.
+    /// Returns a flag that becomes true once this agent has received another agent's member list,
+    /// or knows that it is alone. Until then, it may know only a few of the members.
     pub fn knows_pool(&self) -> watch::Receiver<bool> {
         self.gossip
             .as_ref()
             .map_or_else(|| watch::channel(false).1, Gossip::knows_pool)
     }
 
-    /// Waits until an agent of the configuration has answered, or turned out to be this one.
+    /// Waits until an agent in `retry_join` has answered, or has turned out to be this one.
     pub async fn answered(&self) {
-        // It fails only after the end of the pool.
+        // The wait fails only if the pool has been dropped.
         let _ = self
             .has_answer
             .subscribe()
@@ -318,7 +320,7 @@ impl LanPool {
             .await;
     }
 
-    /// Writes the known agents to the disk now, because this one is about to start again.
+    /// Writes the known agents to disk immediately, for an agent that is about to restart.
     pub async fn record_agents_now(&self) {
         let others = known_agents::others(&self.members.borrow(), &self.name);
         use_disk(self.data_dir.clone(), move |dir| {
@@ -327,7 +329,7 @@ impl LanPool {
         .await;
     }
 
-    /// Says in the pool to which cluster this agent belongs, and whether its disk is good.
+    /// Publishes in this agent's tags which cluster it belongs to, and the health of its disk.
     ///
     /// # Errors
     /// If this agent has left the pool.
@@ -339,7 +341,7 @@ impl LanPool {
         .await
     }
 
-    /// Changes some tags of this agent; none removes one.
+    /// Changes some of this agent's tags. A value of `None` removes the tag.
     ///
     /// # Errors
     /// If this agent has left the pool.
@@ -358,40 +360,41 @@ impl LanPool {
         }
     }
 
-    /// Whether this server may answer the calls of Consul's agents, and each change of that.
+    /// Returns a flag that says whether this server may answer the calls of Consul's agents.
     pub fn answers_consul_agents(&self) -> watch::Receiver<bool> {
         self.answers_consul_agents.subscribe()
     }
 
-    /// Why this agent finds no server, if Consul's are the only other ones.
+    /// Explains why this agent finds no server, if the only other servers in its pool are Consul's.
     pub fn why_only_consul(&self) -> Option<String> {
         consul_agents::why_only_consul(&self.members.borrow(), &self.name)
     }
 
-    /// Why this agent knows no other; none if it knows some, or has tried none.
+    /// Explains why this agent knows no other agent. Returns `None` if it does know some, or if no
+    /// attempt to join has failed.
     pub fn why_alone(&self) -> Option<String> {
-        let (agent, why) = self.handle()?.join_failure()?;
+        let (agent, reason) = self.handle()?.join_failure()?;
         let is_alone = self.members.borrow().len() < 2;
-        // The other agent sends only this text, which names the tag that differs.
-        let advice = if why.contains(" dc=") {
+        // The other agent's refusal arrives only as text, which names the tag that differs.
+        let advice = if reason.contains(" dc=") {
             ". All agents of a pool need the same datacenter: correct it, or retry_join"
         } else {
             ""
         };
-        is_alone.then(|| format!("this agent cannot join {agent}: {why}{advice}"))
+        is_alone.then(|| format!("this agent cannot join {agent}: {reason}{advice}"))
     }
 
     /// Joins the pool of another agent.
     ///
     /// # Errors
-    /// The reason, if it does not answer, or belongs to another cluster.
+    /// If gossip is disabled, or the agent does not answer or belongs to another cluster.
     pub async fn join(&self, address: SocketAddr) -> Result<(), JoinError> {
         let gossip = self.gossip.as_ref().ok_or(JoinError::NoLanPool)?;
         let Some(name) = join_one(gossip, address).await? else {
             return Ok(());
         };
         let clusters = clusters::apart(&self.members.borrow(), [&self.name, &name]);
-        self.has_found(vec![name.clone()]);
+        self.record_answer(vec![name.clone()]);
         let Some([own_cluster, other]) = clusters else {
             return Ok(());
         };
@@ -409,15 +412,19 @@ impl LanPool {
         while servers.changed().await.is_ok() {
             let server = *servers.borrow_and_update();
             let members = self.members();
-            if let Some(member) = members.iter().find(|it| server_address(it) == server) {
-                // The next connection tries again.
+            if let Some(member) = members
+                .iter()
+                .find(|member| server_address(member) == server)
+            {
+                // A failed exchange is retried after the next connection to that server.
                 let _ = join_one(gossip, member.address).await;
             }
             sleep(REFRESH_PAUSE).await;
         }
     }
 
-    /// Removes a failed member, from the list too if `prune`. A living one comes back.
+    /// Marks a failed member as having left, and removes it from the member list if `prune` is set.
+    /// A member that is still alive rejoins.
     ///
     /// # Errors
     /// If this agent has left the pool.
@@ -428,7 +435,8 @@ impl LanPool {
         }
     }
 
-    /// Sends an event to all other agents, of at most `EVENT_BYTES_MAX`, and returns its time.
+    /// Sends a user event of at most `EVENT_BYTES_MAX` to all other agents, and returns its Lamport
+    /// time.
     ///
     /// # Errors
     /// If this agent has left the pool.
@@ -439,20 +447,19 @@ impl LanPool {
         }
     }
 
-    /// The events of other agents from now on; none without gossip.
+    /// Subscribes to the user events of other agents. Returns `None` if gossip is disabled.
     pub fn events(&self) -> Option<broadcast::Receiver<UserEvent>> {
         self.gossip.as_ref().map(Gossip::events)
     }
 
-    /// Leaves the pool, so that others do not take this agent for failed. It takes a few seconds.
-    /// The next start joins only the agents of the configuration, unless `rejoin_after_leave` is
-    /// set.
+    /// Leaves the pool gracefully, so that others do not consider this agent failed. This takes a
+    /// few seconds. Unless `rejoin_after_leave` is set, the agent forgets the other members, and
+    /// its next start joins only the configured agents.
     pub async fn leave(&self) {
-        if let Some(gossip) = &self.gossip
-            // It has left already if somebody else called this.
-            && gossip.leave().await.is_ok()
-            && !self.rejoins_after_leave
-        {
+        let Some(gossip) = &self.gossip else { return };
+        // Leaving fails only if another caller has already made this agent leave.
+        let has_left = gossip.leave().await.is_ok();
+        if has_left && !self.rejoins_after_leave {
             use_disk(self.data_dir.clone(), |dir| {
                 known_agents::write::<SocketAddr>(dir, LAN, &[])
             })
