@@ -1,6 +1,6 @@
-//! Compares the rows of a file with a running cluster's rows. It keeps only a hash of each row.
+//! Compares the rows of a backup file with those of a running cluster, keeping only their hashes.
 //!
-//! Invariant: a changed secret is found, but never shown.
+//! Invariant: a changed secret is detected, but never shown.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
@@ -18,7 +18,7 @@ use tribune_state::history::{HistoryRow, Limits, Rule};
 
 use crate::{Row, to_json};
 
-/// The settings of the CA whose values are shown. Any other may be a secret.
+/// The CA settings whose values may be shown. Any other setting may contain a secret.
 const PUBLIC_CA_SETTINGS: [&str; 8] = [
     "LeafCertTTL",
     "IntermediateCertTTL",
@@ -30,17 +30,19 @@ const PUBLIC_CA_SETTINGS: [&str; 8] = [
     "PrivateKeyBits",
 ];
 
+/// Collects the rows of a backup file and of a cluster, and then lists their differences.
 #[derive(Debug, Default)]
 pub struct Comparison {
     hasher: RandomState,
-    /// The hash of each item in the file, and in the cluster.
+    /// The hash of each item: first in the file, then in the cluster.
     hashes: BTreeMap<ItemName, [Option<u64>; 2]>,
-    /// The same for the few values that are shown.
+    /// The displayed value of the few items that show one: first in the file, then in the cluster.
     values: HashMap<ItemName, [Option<String>; 2]>,
-    /// The optional parts that the file has.
+    /// The optional parts of a backup that the file contains.
     saved_parts: Vec<BackupPart>,
-    /// The limits that turn a history off now. A restore does not turn it on again.
-    lasting: HashSet<ItemName>,
+    /// The history limits that currently disable a history in the cluster. A restore leaves them in
+    /// place, so that it does not enable the history again.
+    disabled_histories: HashSet<ItemName>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,15 +56,16 @@ pub enum Side {
 pub struct Difference {
     pub kind: &'static str,
     pub change: Change,
-    /// False if a restore leaves it alone, for example because the file has nothing of its kind.
+    /// False if a restore would not undo this difference, for example because the file contains no
+    /// rows of this kind.
     pub is_restored: bool,
-    /// True for tokens, policies and so on.
+    /// True if the row belongs to access control, such as a token or a policy.
     pub is_acl: bool,
     pub name: String,
     values: [Option<String>; 2],
 }
 
-/// What has happened since the file was saved.
+/// What has happened to an item in the cluster since the backup file was saved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     Added,
@@ -77,7 +80,7 @@ struct ItemName {
     part: BackupPart,
 }
 
-/// A restore always replaces `Data`, and any other part only if the file has it.
+/// A restore always replaces `Data`. Any other part is replaced only if the file contains it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum BackupPart {
     Data,
@@ -90,9 +93,13 @@ enum BackupPart {
 
 impl Comparison {
     pub fn add(&mut self, side: Side, row: &Row) {
-        let new_part = marks_part(row).filter(|part| !self.saved_parts.contains(part));
-        self.saved_parts
-            .extend(new_part.filter(|_| side == Side::File));
+        if let Some(part) = optional_part(row)
+            && !self.saved_parts.contains(&part)
+            && side == Side::File
+        {
+            self.saved_parts.push(part);
+        }
+
         let data = |kind, name: &str| ItemName::new(kind, name, BackupPart::Data);
         let name = match row {
             Row::Key(key) => {
@@ -103,14 +110,12 @@ impl Comparison {
                 return self.put(side, name, (key.value(), key.flags(), key.session()));
             }
             Row::Prepared(query) => {
-                let name = data(
-                    "query",
-                    if query.name.is_empty() {
-                        &query.id
-                    } else {
-                        &query.name
-                    },
-                );
+                let label = if query.name.is_empty() {
+                    &query.id
+                } else {
+                    &query.name
+                };
+                let name = data("query", label);
                 return self.put(side, name, (content(row), query.token.expose()));
             }
             Row::CaRoot(root) => {
@@ -139,13 +144,13 @@ impl Comparison {
         self.put(side, name, content(row));
     }
 
-    /// By kind and name.
+    /// Returns the differences, sorted by kind and then by name.
     pub fn differences(self) -> impl Iterator<Item = Difference> {
         let Comparison {
             hashes,
             mut values,
             saved_parts,
-            lasting,
+            disabled_histories,
             ..
         } = self;
         hashes.into_iter().filter_map(move |(item, hashes)| {
@@ -155,11 +160,12 @@ impl Comparison {
                 [_, None] => Change::Deleted,
                 _ => Change::Changed,
             };
+            let is_part_restored =
+                item.part == BackupPart::Data || saved_parts.contains(&item.part);
             Some(Difference {
                 kind: item.kind,
                 change,
-                is_restored: (item.part == BackupPart::Data || saved_parts.contains(&item.part))
-                    && !lasting.contains(&item),
+                is_restored: is_part_restored && !disabled_histories.contains(&item),
                 is_acl: item.part == BackupPart::Acl,
                 name: String::from_utf8_lossy(&item.name).into_owned(),
                 values: values.remove(&item).unwrap_or_default(),
@@ -167,17 +173,16 @@ impl Comparison {
         })
     }
 
-    /// Rows with the same name, such as the roots of the CA, count together.
+    /// Records the hash of an item. Rows that share a name, such as the CA roots, form one item:
+    /// their hashes are added up, so their order does not matter.
     fn put(&mut self, side: Side, name: ItemName, content: impl Hash) {
-        let sum = side.of(self.hashes.entry(name).or_default());
-        *sum = Some(
-            sum.unwrap_or_default()
-                .wrapping_add(self.hasher.hash_one(content)),
-        );
+        let hash = self.hasher.hash_one(content);
+        let sum = side.select(self.hashes.entry(name).or_default());
+        *sum = Some(sum.unwrap_or(0).wrapping_add(hash));
     }
 
     fn put_shown(&mut self, side: Side, name: ItemName, content: impl Hash, shown: String) {
-        *side.of(self.values.entry(name.clone()).or_default()) = Some(shown);
+        *side.select(self.values.entry(name.clone()).or_default()) = Some(shown);
         self.put(side, name, content);
     }
 
@@ -218,10 +223,10 @@ impl Comparison {
             .as_ref()
             .and_then(|json| serde_json::from_str(json.expose()).ok());
         let config: RawConfig = config.unwrap_or_default();
-        for (key, value) in config
-            .iter()
-            .filter(|(_, value)| !value.is_null() && *value != "")
-        {
+        for (key, value) in &config {
+            if value.is_null() || value == "" {
+                continue;
+            }
             let text = value
                 .as_str()
                 .map_or_else(|| value.to_string(), str::to_owned);
@@ -248,7 +253,7 @@ impl Comparison {
             return;
         };
         let name = match prefix.to_string() {
-            // Every cluster begins with this rule.
+            // Every cluster starts with the default rule, so that rule is not worth listing.
             all if all.is_empty() && *limits == Limits::default() => return,
             all if all.is_empty() => "history limits".to_owned(),
             prefix => format!("history limits of {prefix}"),
@@ -259,14 +264,15 @@ impl Comparison {
             bytes,
         } = *limits;
         let name = ItemName::new("setting", &name, BackupPart::History);
-        self.lasting
-            .extend((side == Side::Cluster && changes == 0).then(|| name.clone()));
+        if side == Side::Cluster && changes == 0 {
+            self.disabled_histories.insert(name.clone());
+        }
         self.put(side, name, (changes, age_ms, bytes));
     }
 }
 
 impl Side {
-    fn of<T>(self, [saved, live]: &mut [T; 2]) -> &mut T {
+    fn select<T>(self, [saved, live]: &mut [T; 2]) -> &mut T {
         if self == Side::File { saved } else { live }
     }
 }
@@ -298,8 +304,8 @@ impl ItemName {
     }
 }
 
-/// The part that a restore replaces if the file has this row.
-fn marks_part(row: &Row) -> Option<BackupPart> {
+/// Returns the optional part that a restore replaces if the file contains this row.
+fn optional_part(row: &Row) -> Option<BackupPart> {
     match row {
         Row::Acl(row) if row.kind() == AclKind::Token => Some(BackupPart::Acl),
         Row::CaRoot(_) => Some(BackupPart::Ca),
@@ -320,7 +326,7 @@ fn acl_name(row: &AclRow) -> ItemName {
     ItemName::new(row.kind().noun(), &name, BackupPart::Acl)
 }
 
-/// What [`to_json`] hides.
+/// Returns the secret of an ACL row. [`to_json`] hides it, so it has to be hashed separately.
 fn acl_secret(row: &AclRow) -> Value {
     match &row.details {
         Details::Token(token) => token.secret.expose().into(),
@@ -329,6 +335,7 @@ fn acl_secret(row: &AclRow) -> Value {
     }
 }
 
+/// Returns a row as JSON, without the Raft indexes and check output, which are not compared.
 fn content(row: &Row) -> Value {
     let mut content = to_json(row);
     for part in ["", "/Service", "/Check"] {

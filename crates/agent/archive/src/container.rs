@@ -1,6 +1,6 @@
-//! The container: a compressed tar file with `meta.json`, `state.bin` and their checksums.
+//! The container of an archive: a gzipped tar file with `meta.json`, `state.bin` and `SHA256SUMS`.
 //!
-//! Invariant: nothing is unpacked to a path, and no length in the file reserves memory.
+//! Invariant: nothing is unpacked to disk, and no allocation is sized by a length from the file.
 
 use std::collections::HashMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -15,12 +15,13 @@ use tribune_state::backup::{INDEX_MAX, RESTORE_BYTES_MAX};
 use crate::consul;
 use crate::error::invalid;
 
-/// The version of our archives. Consul refuses it, instead of reading rows that it does not know.
+/// The format version of Tribune's archives. Consul refuses this version, so it never tries to read
+/// rows that it does not understand.
 pub(crate) const VERSION: u64 = 1001;
 const META: &str = "meta.json";
 const STATE: &str = "state.bin";
 const SUMS: &str = "SHA256SUMS";
-/// The limit of the other two files, and of the zeros after the last one.
+/// The size limit for `meta.json`, for `SHA256SUMS`, and for the padding after the last file.
 const SMALL_BYTES_MAX: u64 = 1 << 20;
 const BLOCK_BYTES: u64 = 512;
 const BUFFER_BYTES: usize = 128 << 10;
@@ -31,14 +32,14 @@ const BUFFER_BYTES: usize = 128 << 10;
 pub struct Meta {
     #[serde(rename = "ID")]
     pub id: String,
-    /// The bytes of `state.bin`.
+    /// The size of `state.bin` in bytes.
     pub size: u64,
     pub index: u64,
     pub term: u64,
     pub version: u64,
 }
 
-/// Writes an archive. It takes the bytes of `state.bin`.
+/// Writes an archive. The bytes passed to its `Write` implementation become `state.bin`.
 pub struct ArchiveWriter<W: Write> {
     out: GzEncoder<W>,
     size: u64,
@@ -67,15 +68,15 @@ impl<W: Write> ArchiveWriter<W> {
         })
     }
 
-    /// Where the archive goes.
+    /// Returns the underlying writer, which receives the compressed archive.
     pub fn output(&mut self) -> &mut W {
         self.out.get_mut()
     }
 
-    /// Writes the end.
+    /// Completes the archive with the checksums and the tar trailer, and returns the output.
     ///
     /// # Errors
-    /// If bytes are missing, or writing to the output fails.
+    /// If the size of `state.bin` differs from the announced one, or writing to the output fails.
     pub fn finish(mut self) -> io::Result<W> {
         let have = self.state.bytes;
         let want = self.size;
@@ -99,7 +100,8 @@ impl<W: Write> ArchiveWriter<W> {
 impl<W: Write> Write for ArchiveWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.state.add(bytes);
-        self.out.write_all(bytes).map(|()| bytes.len())
+        self.out.write_all(bytes)?;
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -124,34 +126,33 @@ fn put_header(out: &mut dyn Write, name: &str, size: u64) -> io::Result<()> {
 }
 
 fn put_padding(out: &mut dyn Write, size: u64) -> io::Result<()> {
-    io::copy(
-        &mut io::repeat(0).take(size.next_multiple_of(BLOCK_BYTES) - size),
-        out,
-    )
-    .map(drop)
+    let padding_bytes = size.next_multiple_of(BLOCK_BYTES) - size;
+    io::copy(&mut io::repeat(0).take(padding_bytes), out)?;
+    Ok(())
 }
 
 type StateReader<'a> = dyn FnMut(&mut dyn BufRead) -> io::Result<()> + 'a;
 
-/// Reads and checks a whole archive. `state` gets the content of `state.bin`.
+/// Reads and verifies a whole archive, and calls `state` with the content of `state.bin`.
 pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Result<Meta> {
     let mut start = Vec::new();
     input.take(2).read_to_end(&mut start)?;
     if start != [0x1f, 0x8b] {
         // Source: transcripts/status/basic.txt.
-        let why = if start.is_empty() {
+        let reason = if start.is_empty() {
             "it is empty"
         } else {
             "gzip: invalid header"
         };
-        return Err(invalid(format!("failed to decompress snapshot: {why}")));
+        return Err(invalid(format!("failed to decompress snapshot: {reason}")));
     }
+
     let mut archive = tar::Archive::new(Gzip(MultiGzDecoder::new(start.chain(input))));
     let mut meta = Meta::default();
     let mut listed = Vec::new();
     let mut files = HashMap::new();
     for entry in archive.entries()?.raw(true) {
-        // The library's own errors quote the bytes that it has found.
+        // The tar crate's own errors quote raw bytes of the input, so we replace them.
         let entry = entry.map_err(|error| match error.kind() {
             io::ErrorKind::Other => invalid("the unpacked snapshot is not a complete tar file"),
             _ => error,
@@ -161,14 +162,18 @@ pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Res
         if files.contains_key(name) {
             return Err(invalid(format!("{name} is in the snapshot twice")));
         }
-        let mut file = BufReader::with_capacity(BUFFER_BYTES, Summed(entry, Checksum::new()));
+        let reader = ChecksumReader {
+            inner: entry,
+            checksum: Checksum::new(),
+        };
+        let mut file = BufReader::with_capacity(BUFFER_BYTES, reader);
         match name {
             META => meta = read_meta(&mut file)?,
             SUMS => _ = file.read_to_end(&mut listed)?,
             _ => state(&mut file)?,
         }
         io::copy(&mut file, &mut io::sink())?;
-        let Summed(_, sum) = file.into_inner();
+        let sum = file.into_inner().checksum;
         if sum.bytes != size {
             return Err(invalid(format!(
                 "the snapshot ends in the middle of {name}"
@@ -176,7 +181,8 @@ pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Res
         }
         files.insert(name, sum);
     }
-    // The checksum of the compression is at the very end.
+
+    // The gzip checksum comes last, and is only verified if the stream is read to its end.
     let rest = io::copy(
         &mut archive.into_inner().take(SMALL_BYTES_MAX),
         &mut io::sink(),
@@ -258,7 +264,7 @@ fn check_files(meta: &Meta, listed: &str, files: &HashMap<&str, Checksum>) -> io
     Ok(())
 }
 
-/// The hash and the number of some bytes.
+/// The running SHA-256 hash and length of a stream of bytes.
 struct Checksum {
     hash: Context,
     bytes: u64,
@@ -288,17 +294,21 @@ impl Checksum {
     }
 }
 
-struct Summed<R>(R, Checksum);
+/// A reader that computes the checksum of everything that is read through it.
+struct ChecksumReader<R> {
+    inner: R,
+    checksum: Checksum,
+}
 
-impl<R: Read> Read for Summed<R> {
+impl<R: Read> Read for ChecksumReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.0.read(buffer)?;
-        self.1.add(buffer.get(..count).unwrap_or_default());
+        let count = self.inner.read(buffer)?;
+        self.checksum.add(buffer.get(..count).unwrap_or_default());
         Ok(count)
     }
 }
 
-/// Says in each error that it is one of the compression.
+/// Wraps a gzip decoder so that its errors say that decompression failed.
 struct Gzip<R>(R);
 
 impl<R: Read> Read for Gzip<R> {

@@ -1,4 +1,4 @@
-//! Counts what an archive holds, and what of it a restore takes.
+//! Counts the records in an archive, and which of them a restore imports or leaves out.
 
 use std::collections::BTreeMap;
 
@@ -6,11 +6,11 @@ use tribune_api::operator::backup::{LeftOut, RestoreReport};
 
 use crate::{Meta, Row};
 
-/// In a report's `left_out`: records that only Consul needs.
+/// The label in `RestoreReport::left_out` for records that only Consul needs.
 pub const INTERNAL_RECORDS: &str = "internal records";
-/// In a report's `left_out`: the roots of a CA that cannot move.
+/// The label in `RestoreReport::left_out` for the roots of a CA that Tribune cannot take over.
 pub const CA_ROOTS: &str = "CA roots";
-/// In a report's `taken`.
+/// The label in `RestoreReport::taken` for auth methods that are restored but allow no login.
 pub const UNUSABLE_AUTH_METHODS: &str =
     "ACL auth methods among these cannot be used to log in: see the agent's log";
 
@@ -18,12 +18,12 @@ pub const UNUSABLE_AUTH_METHODS: &str =
 #[derive(Debug, Default)]
 pub struct Contents {
     pub meta: Meta,
-    /// By the name of their type.
+    /// The number and size of the records, keyed by the name of their record type.
     pub records: BTreeMap<&'static str, Count>,
     pub report: RestoreReport,
 }
 
-/// A number of records, and their bytes.
+/// A number of records and their total size.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Count {
     pub records: u64,
@@ -49,15 +49,16 @@ impl Contents {
         }
     }
 
-    pub(crate) fn count_left_out(&mut self, what: &str, why: &str) {
+    pub(crate) fn count_left_out(&mut self, label: &str, reason: &str) {
         let first = || LeftOut {
             count: 0,
-            reason: why.to_owned(),
+            reason: reason.to_owned(),
         };
-        self.report
+        let left_out = self
+            .report
             .left_out
-            .entry(what.to_owned())
-            .or_insert_with(first)
-            .count += 1;
+            .entry(label.to_owned())
+            .or_insert_with(first);
+        left_out.count += 1;
     }
 }

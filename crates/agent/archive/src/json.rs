@@ -1,4 +1,4 @@
-//! Rows as JSON, with the names of the HTTP API. Consul's records have the same ones.
+//! Converts rows to JSON with the field names of the HTTP API, which Consul's records also use.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use tribune_state::system::AutopilotRow;
 
 use crate::Row;
 
-/// A row as a JSON object.
+/// Converts a row to a JSON object, with token secrets and private keys hidden.
 pub fn to_json(row: &Row) -> Value {
     match row {
         Row::Node(row) => json!(Node::from(&**row)),
@@ -42,10 +42,9 @@ pub fn to_json(row: &Row) -> Value {
         Row::Acl(row) => {
             let mut shown = Value::from(&**row);
             for secret in ["SecretID", "Config"] {
-                shown
-                    .get_mut(secret)
-                    .into_iter()
-                    .for_each(|value| *value = HIDDEN.into());
+                if let Some(value) = shown.get_mut(secret) {
+                    *value = HIDDEN.into();
+                }
             }
             shown
         }
@@ -60,10 +59,9 @@ pub fn to_json(row: &Row) -> Value {
         Row::CaRoot(root) => json!({ "ID": root.id, "RootCert": root.root_cert }),
         Row::Entry(row) => {
             let mut shown = json!(tribune_mesh_model::entry::shown(row));
-            shown
-                .get_mut("PrivateKey")
-                .into_iter()
-                .for_each(|key| *key = HIDDEN.into());
+            if let Some(key) = shown.get_mut("PrivateKey") {
+                *key = HIDDEN.into();
+            }
             shown
         }
         Row::MeshCa(_) => json!({ "Provider": "consul", "Config": HIDDEN }),
@@ -127,13 +125,12 @@ fn session(row: &SessionRow) -> Value {
     })
 }
 
-fn autopilot(
-    AutopilotRow {
+fn autopilot(row: &AutopilotRow) -> Value {
+    let AutopilotRow {
         settings,
         create_index,
         modify_index,
-    }: &AutopilotRow,
-) -> Value {
+    } = row;
     let nanos = |time: std::time::Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
     json!({
         "CleanupDeadServers": settings.cleanup_dead_servers,

@@ -1,8 +1,8 @@
-//! Backup archives, in Tribune's own format and in Consul's. Both have the same container, so
-//! that Consul's tools can save and verify ours. Only the rows in it differ.
+//! Backup archives, in Tribune's own format and in Consul's. Both formats use the same container,
+//! so that Consul's tools can save and verify our archives. Only the rows inside differ.
 //!
-//! Invariant: any bytes give rows or an error, within bounded memory. Rows count only after the
-//! whole archive was read without an error, since its checksums are at the end.
+//! Invariant: any input yields rows or an error, within bounded memory. The rows can be trusted
+//! only after the whole archive was read without an error, since its checksums are at the end.
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -36,13 +36,14 @@ use self::error::invalid;
 pub use self::json::to_json;
 pub use self::origin::Origin;
 
-/// A file is synced after so many bytes. One sync at the end would hold up the log of a server on
-/// the same disk.
+/// A backup file is synced each time this many bytes have been written. A single large sync at the
+/// end would stall the Raft log of a server on the same disk.
 pub const SYNC_BYTES: u64 = 1 << 20;
-/// The first bytes of the rows of our archives.
+/// The prefix of `state.bin` that tells Tribune's archives apart from Consul's.
 const MAGIC: &[u8] = b"TRIBUNE\n";
 
-/// Begins one of our archives. The caller writes so many bytes of rows, and then finishes it.
+/// Starts an archive in Tribune's format. The caller must write `meta.size` bytes of rows to the
+/// returned writer, and then call `finish` on it.
 ///
 /// # Errors
 /// If the archive would exceed the limits for a restore, or writing to `out` fails.
@@ -57,18 +58,18 @@ pub fn begin<W: Write>(out: W, meta: Meta) -> io::Result<ArchiveWriter<W>> {
     Ok(writer)
 }
 
-/// Checks that an archive is complete and has its checksums, without decoding its rows.
+/// Checks that an archive is complete and matches its checksums, without decoding its rows.
 ///
 /// # Errors
-/// What is wrong with it.
+/// If the archive cannot be read, or is incomplete or damaged.
 pub fn verify(mut input: impl Read) -> io::Result<Meta> {
     container::read(&mut input, &mut |_| Ok(()))
 }
 
-/// Reads an archive of either kind, and passes each row that Tribune can store to `visit`.
+/// Reads an archive in either format, and passes each row that Tribune can store to `visit`.
 ///
 /// # Errors
-/// What is wrong with it, or the error of `visit`.
+/// If the archive cannot be read or is invalid, or if `visit` fails.
 pub fn read(
     input: &mut dyn Read,
     visit: &mut dyn FnMut(Row) -> io::Result<()>,
@@ -84,7 +85,9 @@ pub fn read(
             read_rows(state, &mut contents, visit)
         }
     })?;
-    if contents.report.is_from_consul == (meta.version == VERSION) {
+    let has_tribune_version = meta.version == VERSION;
+    let has_tribune_rows = !contents.report.is_from_consul;
+    if has_tribune_version != has_tribune_rows {
         return Err(invalid("the version in meta.json does not match state.bin"));
     }
     contents.report.index = meta.index;
@@ -100,7 +103,8 @@ fn read_rows(
     while let part @ [_, ..] = state.fill_buf()? {
         let visited = decoder.decode(part, |row| {
             contents.count_record(record_name(&row), row.bytes() as u64);
-            // Lineage is not data of users, so a restore does not report it.
+            // Lineage is internal bookkeeping rather than user data, so a restore does not report
+            // it.
             if !matches!(row, Row::Lineage(_)) {
                 contents.count_taken(&row);
             }
@@ -113,7 +117,7 @@ fn read_rows(
     decoder.finish().map_err(invalid)
 }
 
-/// The name that Consul's commands have for the record of a row.
+/// Returns the name under which Consul's commands list the record type of a row.
 pub fn record_name(row: &Row) -> &'static str {
     match row {
         Row::Node(_) | Row::Service(_) | Row::Check(_) => "Register",

@@ -1,4 +1,4 @@
-//! The datacenter that an archive comes from. Only its nodes say that.
+//! Infers the datacenter that an archive comes from, which is recorded only in its node rows.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use tribune_state::catalog::SERVER_SERVICE;
 /// Collects the datacenters of the rows of one archive.
 #[derive(Debug, Default)]
 pub struct Origin {
-    /// The nodes by the datacenter that they name, in lower case.
+    /// The nodes, grouped by the lowercased name of their datacenter.
     nodes: SortedMap<String, Vec<NodeName>>,
     servers: BTreeSet<NodeName>,
 }
@@ -31,15 +31,18 @@ impl Origin {
         }
     }
 
-    /// The archive's datacenter, unless it is `target`. The servers decide before other nodes,
-    /// which may be left from an earlier restore of another datacenter's backup.
+    /// Returns the archive's datacenter, unless it is `target`. A datacenter with servers wins over
+    /// one without, whose nodes may be left from an earlier restore of another datacenter's backup.
     pub fn other_than(&self, target: &str) -> Option<String> {
         let rank = |(name, nodes): &(&String, &Vec<NodeName>)| {
             let has_server = nodes.iter().any(|node| self.servers.contains(node));
             (has_server, name.eq_ignore_ascii_case(target), nodes.len())
         };
         let (name, _) = self.nodes.iter().max_by_key(rank)?;
-        (!name.eq_ignore_ascii_case(target)).then(|| name.clone())
+        if name.eq_ignore_ascii_case(target) {
+            return None;
+        }
+        Some(name.clone())
     }
 }
 

@@ -257,3 +257,41 @@ proptest! {
         prop_assert_eq!(rows.next(), None);
     }
 }
+
+#[test]
+fn an_active_root_without_a_cluster_id_is_not_exported() {
+    let convert = |active| {
+        let root = tribune_state::connect::CaRoot {
+            id: "root".to_owned(),
+            name: "root".to_owned(),
+            serial_number: 1,
+            signing_key_id: String::new(),
+            not_before_s: 0,
+            not_after_s: 1,
+            root_cert: "not a certificate".to_owned(),
+            signing_key: tribune_state::Secret::new(String::new()),
+            private_key_type: "ec".to_owned(),
+            private_key_bits: 256,
+            active,
+            create_index: tribune_state::Index(1),
+            modify_index: tribune_state::Index(1),
+        };
+        let mut rows = Vec::new();
+        Row::CaRoot(root.into()).put(&mut rows);
+        let meta = Meta {
+            size: rows.len() as u64,
+            index: 7,
+            ..Meta::default()
+        };
+        let mut writer = begin(Vec::new(), meta).unwrap();
+        writer.write_all(&rows).unwrap();
+        convert_for_consul_in_memory(&writer.finish().unwrap(), ConsulVersion::NEWEST).map(drop)
+    };
+
+    let error = convert(true).unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        "the active CA root contains no cluster id"
+    );
+    convert(false).unwrap();
+}

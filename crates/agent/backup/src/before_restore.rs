@@ -20,19 +20,19 @@ use super::restore::RestoreError;
 use super::{destination, save};
 
 const DIRECTORY: &str = "before-restore";
-/// An operator may try several backups before going back to the first state.
+/// How many of these backups are kept. An operator may try several restores before going back to
+/// the original state.
 const KEPT: u32 = 5;
 const SAVE_TIME_MAX: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Starts the task of a server, which ends with it. None if the server stores nothing.
+/// Starts the task that saves a backup before each restore. The task stops when the returned sender
+/// is dropped. Returns `None` if the server keeps no data on disk.
 pub fn start(config: &RuntimeConfig, long_work: Handle) -> Option<mpsc::Sender<BackupRequest>> {
-    let directory = config
-        .role
-        .data_dir
-        .as_ref()
-        .filter(|_| !config.dev)?
-        .join(DIRECTORY);
+    if config.dev {
+        return None;
+    }
+    let directory = config.role.data_dir.as_ref()?.join(DIRECTORY);
     let directory = absolute(&directory).unwrap_or(directory);
     let node = config.node.name.clone();
     let settings = BackupConfig {
@@ -46,7 +46,9 @@ pub fn start(config: &RuntimeConfig, long_work: Handle) -> Option<mpsc::Sender<B
         let mut last_id = None;
         let mut outcome = CallOutcome::Pending;
         while let Some((id, server, reply)) = requests.recv().await {
-            if last_id.replace(id) != Some(id) {
+            // A restore polls with the same id, so only its first request saves a backup.
+            if last_id != Some(id) {
+                last_id = Some(id);
                 destination::prepare(&settings).await;
                 outcome = match save(&server, &settings, long_work.clone()).await {
                     Ok(file) => {
@@ -66,29 +68,30 @@ pub fn start(config: &RuntimeConfig, long_work: Handle) -> Option<mpsc::Sender<B
     Some(sender)
 }
 
-/// None if the server stores nothing, or has an earlier version.
+/// Asks a server to back up the current data, and waits for the result. Returns `None` if the
+/// server keeps no data on disk, or runs a version without this feature.
 pub(super) async fn request(
     cluster: &dyn Cluster,
     caller: &Caller,
     id: u64,
 ) -> Result<Option<SavedBackup>, RestoreError> {
     let began = Instant::now();
-    let why = loop {
+    let reason = loop {
         match cluster
             .call(ServerCall::SaveBackup(id), caller.clone())
             .await
         {
             Ok(CallOutcome::Saved(node, path)) => return Ok(Some(SavedBackup { node, path })),
             Ok(CallOutcome::Pending) | Err(ClusterError::RateLimited) => sleep(POLL_INTERVAL).await,
-            Ok(CallOutcome::Failed(why)) => break why,
+            Ok(CallOutcome::Failed(reason)) => break reason,
             Ok(_) | Err(ClusterError::UnknownRequest) => return Ok(None),
-            Err(why) => return Err(RestoreError::Unchanged(why.to_string())),
+            Err(reason) => return Err(RestoreError::Unchanged(reason.to_string())),
         }
         if began.elapsed() > SAVE_TIME_MAX {
             break "it takes more than an hour".to_owned();
         }
     };
     Err(RestoreError::Unchanged(format!(
-        "cannot save the current data first (-save=false skips that): {why}"
+        "cannot save the current data first (-save=false skips that): {reason}"
     )))
 }

@@ -1,7 +1,7 @@
 //! Where a scheduled backup goes: into a directory, or to a command.
 //!
-//! Invariants: a file has its name only when it is complete and durable. Old backups are deleted
-//! only after a new one.
+//! Invariants: a file gets its final name only when it is complete and durable. Old backups are
+//! deleted only after a new one has been stored.
 
 use std::fs::{self, File};
 use std::io;
@@ -21,44 +21,49 @@ use tribune_state::age::AgeClock;
 use super::ArchiveParts;
 use super::retention::{BackupName, delete_old, files};
 
-/// So much of the output of a command that fails is in the log.
+/// At most this many bytes of a failed backup command's output are logged.
 const OUTPUT_BYTES_MAX: usize = 1024;
 const INCOMPLETE: &str = ".incomplete";
 
-/// Creates the directory. If it disappears later, its disk may be gone: that is an error.
+/// Creates the backup directory. Saving a backup does not create it again: if the directory
+/// disappears later, its disk may be gone, and that should be an error.
 pub(super) async fn prepare(config: &BackupConfig) {
-    if let Some(path) = &config.directory
-        && let Err(error) = tokio::fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(path)
-            .await
-    {
+    let Some(path) = &config.directory else {
+        return;
+    };
+    let created = tokio::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .await;
+    if let Err(error) = created {
         tracing::error!(path = %path.display(), %error, "cannot create the directory for backups");
     }
 }
 
-/// If this is dropped, it ends the command or deletes the incomplete file. `clock` tells the age of
-/// earlier backups.
+/// Stores a backup at the configured destination. Dropping the future kills the command or deletes
+/// the incomplete file. `clock` is used to determine the age of earlier backups.
 pub(super) async fn store(
     config: &BackupConfig,
     name: &BackupName,
     clock: Option<AgeClock>,
     parts: ArchiveParts,
 ) -> io::Result<()> {
-    let (stored, place) = match (&config.directory, config.command.split_first()) {
+    let (stored, destination) = match (&config.directory, config.command.split_first()) {
         (Some(path), _) => (
             to_directory(path, config, name, clock, parts).await,
             path.as_path(),
         ),
-        (None, Some((program, words))) => {
+        (None, Some((program, arguments))) => {
             let mut command = Command::new(program);
-            command.args(words).env("TRIBUNE_BACKUP_NAME", &name.file);
+            command
+                .args(arguments)
+                .env("TRIBUNE_BACKUP_NAME", &name.file);
             (to_command(command, parts).await, Path::new(program))
         }
         (None, None) => return Err(io::Error::other("backups have no destination")),
     };
-    stored.map_err(|error| io::Error::other(format!("{}: {error}", place.display())))
+    stored.map_err(|error| io::Error::other(format!("{}: {error}", destination.display())))
 }
 
 async fn to_directory(
@@ -71,7 +76,7 @@ async fn to_directory(
     let path = directory.to_owned();
     let prefix = format!(".{}", name.prefix);
     let create = move || {
-        // A server that was killed has left these.
+        // Remove the incomplete files that a killed server has left behind.
         for file in files(&path)? {
             if file.starts_with(&prefix) && file.ends_with(INCOMPLETE) {
                 let _ = fs::remove_file(path.join(file));
@@ -83,6 +88,7 @@ async fn to_directory(
             .tempfile_in(path)
     };
     let (file, temporary) = spawn_blocking(create).await??.into_parts();
+
     let mut file = tokio::fs::File::from_std(file);
     let mut unsynced = 0;
     while let Some(part) = parts.try_next().await? {
@@ -97,6 +103,7 @@ async fn to_directory(
         }
     }
     file.flush().await?;
+
     let file = file.into_std().await;
     let directory = directory.to_owned();
     let config = config.clone();
@@ -114,13 +121,14 @@ async fn to_directory(
 }
 
 async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()> {
-    // Its input ends only after a complete archive. After an error the command is killed first.
+    // The command sees the end of its input only after a complete archive. After an error, it is
+    // killed before the pipe is closed, so that it cannot accept a truncated archive.
     let (sender, input) = pipe::pipe()?;
     let mut sender = Some(sender);
     let input = input.into_blocking_fd()?;
     let mut output = Vec::new();
     let keep = |part: &[u8]| output.extend(part.iter().take(OUTPUT_BYTES_MAX - output.len()));
-    // This end stays open too, so that what the command has left unread can be counted.
+    // Keep a copy of the pipe's read end, to count the bytes that the command has left unread.
     let unread = input.try_clone()?;
     let send = async {
         while let (Some(part), Some(sender)) = (parts.try_next().await?, &mut sender) {
@@ -136,7 +144,7 @@ async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()>
     };
     if let Some(status) = status.filter(|status| !status.success()) {
         let output = String::from_utf8_lossy(&output);
-        // It may have secrets, and every client can read the error.
+        // The output may contain secrets and any client can read the error, so it is only logged.
         tracing::warn!(output = output.trim(), "the backup command has failed");
         return Err(io::Error::other(status.to_string()));
     }

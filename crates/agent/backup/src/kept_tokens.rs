@@ -1,7 +1,8 @@
 //! Finds the tokens that must survive a restore. If that depends on who uses them, all agents are
 //! asked, and the restore waits until the leader has their reports.
 //!
-//! Invariant: if a token is lost that an agent without a new report may use, that agent is named.
+//! Invariant: if a restore removes a token that an agent without a fresh report may be using, the
+//! restore's report lists that agent.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,19 +17,22 @@ use tribune_state::acl::{AclKind, AclQuery, AclTables, Denial};
 use tribune_state::backup::tokens::{TokenUse, at_risk, fingerprint, keep_needed};
 use tribune_state::{Caller, Index, query};
 
-/// How long a restore waits for agents. Gossip reaches all of a large pool in less.
+/// How long a restore waits for agents to report their tokens. Gossip reaches every member of a
+/// large pool in less time.
 const TOKEN_REPORT_WAIT_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Servers of an earlier version cannot say who has reported. An agent that has just found the
-/// leader reports within this time.
+/// How long a restore waits if the servers are too old to say which agents have reported their
+/// tokens. An agent that has just found the leader reports within this time.
 pub(crate) const BLIND_WAIT: Duration = Duration::from_millis(2500);
 
-/// Adds them to the rows of a backup. None if that has no tokens, or access control is off.
+/// Adds the tokens that must survive the restore to `restored`, the ACL rows of a backup. Returns
+/// `None` if the backup contains no tokens, or access control is disabled.
 pub(crate) async fn keep(
     cluster: &dyn Cluster,
     access: &AgentAccess,
     caller: &Caller,
-    (restored, saved_at): (&mut AclTables, Index),
+    restored: &mut AclTables,
+    saved_at: Index,
 ) -> Result<Option<TokenChanges>, ClusterError> {
     if restored.list(AclKind::Token).next().is_none() {
         return Ok(None);
@@ -37,7 +41,8 @@ pub(crate) async fn keep(
         Err(ClusterError::Denied(Denial::Disabled)) => return Ok(None),
         tables => tables?,
     };
-    // The rows of another cluster's backup keep a secondary from following its primary.
+    // Once it has restored another cluster's rows, a secondary no longer follows its primary, so
+    // it cannot count on copying tokens back.
     let is_related = present.origin() == restored.origin();
     let source = if is_related {
         token_source(cluster, caller).await
@@ -61,16 +66,18 @@ pub(crate) async fn keep(
     let mut missing = Some(Vec::new());
     if !wanted.is_empty() {
         missing = await_reports(cluster, access, caller, &wanted, &mut usage.of_agents).await?;
-        // This adds the tokens with which other datacenters copy.
+        // The leader's full list adds the tokens that other datacenters use to copy from this one.
         match cluster.signal(Signal::Tokens, caller.clone()).await {
             Ok(SignalOutcome::Tokens(tokens)) => usage.of_agents.extend(tokens),
             Ok(_) | Err(ClusterError::UnknownRequest) => {}
             Err(error) => return Err(error),
         }
-        // An agent may have reported a token that is newer than the wait.
+        // Read the tables again: an agent may have reported a token created during the wait.
         present = read_tables(cluster, caller).await?;
         usage.copied = copied(&present);
     }
+
+    // Tokens that will be copied from the primary again do not count as lost.
     let mut lost = at_risk(&present, restored, &usage);
     let returning = usage
         .copied
@@ -88,18 +95,20 @@ pub(crate) async fn keep(
     Ok(Some(changes))
 }
 
-/// A client that has not asked for the report of a restore learns these only from the log.
+/// Logs the token problems of a restore. A client that did not ask for the restore's report can
+/// learn of them only from the log.
 pub(crate) fn log_warnings(changes: &TokenChanges) {
     const NAMED_MAX: usize = 20;
     if !changes.unreported_agents.is_empty() {
-        let nodes = changes
+        let nodes: Vec<_> = changes
             .unreported_agents
             .iter()
             .take(NAMED_MAX)
-            .map(|agent| &*agent.node);
+            .map(|agent| &*agent.node)
+            .collect();
         tracing::warn!(
             count = changes.unreported_agents.len(),
-            nodes = Vec::from_iter(nodes).join(", "),
+            nodes = nodes.join(", "),
             "agents did not report their tokens before a restore: check that their tokens work"
         );
     }
@@ -122,14 +131,16 @@ async fn read_tables(cluster: &dyn Cluster, caller: &Caller) -> Result<AclTables
         let rows = cluster
             .read(query::acl(AclQuery::List(kind)), Read::of(caller))
             .await?;
-        rows.iter()
-            .for_each(|row| tables.put(Arc::new(row.clone())));
+        for row in rows.iter() {
+            tables.put(Arc::new(row.clone()));
+        }
     }
     Ok(tables)
 }
 
-/// Adds fingerprints to `reported` until it has all `wanted` ones, or all agents have reported.
-/// Returns the agents that have not; none if the servers cannot tell.
+/// Adds token fingerprints to `reported` until it contains all `wanted` ones, all agents have
+/// reported, or the time is up. Returns the agents that have not reported, or `None` if the servers
+/// cannot tell.
 async fn await_reports(
     cluster: &dyn Cluster,
     access: &AgentAccess,
@@ -144,7 +155,7 @@ async fn await_reports(
         }
         outcome => outcome?,
     };
-    // An agent without gossip gets no event.
+    // Wake this agent's own reporter directly, since without gossip it would receive no event.
     access.report_request.notify_one();
     let mut until = Instant::now() + TOKEN_REPORT_WAIT_MAX;
     let mut first_term = Some(cluster.status().term);
@@ -154,13 +165,12 @@ async fn await_reports(
         else {
             return Ok(None);
         };
-        // A new leader lacks the last reports of agents that are cut off, so they add up here.
+        // Accumulate the reports, as a new leader lacks those of agents that are now unreachable.
         reported.extend(reports.tokens);
-        // It also needs the whole time again, but elections must not hold a restore up for ever.
-        if first_term
-            .take_if(|term| *term != cluster.status().term)
-            .is_some()
-        {
+        // A new leader needs the full waiting time again. The deadline is extended only once, so
+        // that repeated elections cannot delay a restore forever.
+        if first_term.is_some_and(|term| term != cluster.status().term) {
+            first_term = None;
             until = Instant::now() + TOKEN_REPORT_WAIT_MAX;
         }
         if reports.missing.is_empty() || wanted.is_subset(reported) || Instant::now() >= until {
@@ -177,7 +187,7 @@ async fn await_reports(
     }
 }
 
-/// The primary datacenter, as a secondary knows it.
+/// The primary datacenter from which a secondary copies its global tokens.
 struct TokenSource {
     datacenter: String,
     /// The accessors of the global tokens that the secondary keeps although the primary lacks them.
@@ -185,7 +195,7 @@ struct TokenSource {
 }
 
 impl TokenSource {
-    /// The accessors of the tokens that it has too.
+    /// Returns the accessors of the global tokens in `present` that the primary also has.
     fn tokens(&self, present: &AclTables) -> BTreeSet<String> {
         let global = present.list(AclKind::Token).filter(|row| row.is_global());
         global
@@ -195,7 +205,8 @@ impl TokenSource {
     }
 }
 
-/// None if this datacenter copies no tokens, or it is not known which ones return.
+/// Returns `None` if this datacenter does not copy tokens, or if it is unknown which tokens would
+/// be copied back after a restore.
 async fn token_source(cluster: &dyn Cluster, caller: &Caller) -> Option<TokenSource> {
     let status = match cluster.call(ServerCall::Replication, caller.clone()).await {
         Ok(CallOutcome::Replication(status)) if status.last_success_ms > 0 => status,
@@ -203,8 +214,10 @@ async fn token_source(cluster: &dyn Cluster, caller: &Caller) -> Option<TokenSou
     };
     let call = ServerCall::Copies(Box::new(CopyCall::Differences));
     let differences = match cluster.call(call, caller.clone()).await {
-        Ok(CallOutcome::Copies(CopyOutcome::Differences(all))) if all.count == all.rows.len() => {
-            all
+        Ok(CallOutcome::Copies(CopyOutcome::Differences(list)))
+            if list.count == list.rows.len() =>
+        {
+            list
         }
         _ => return None,
     };

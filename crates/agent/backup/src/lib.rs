@@ -1,5 +1,5 @@
-//! Backups and restores: between archives and the cluster. `tribune-archive` knows the files, and
-//! the state knows what a restore changes.
+//! Backups and restores, which move data between archives and the cluster. The file format is in
+//! `tribune-archive`, and the rules for what a restore changes are in `tribune-state`.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -29,10 +29,11 @@ use tribune_state::{Caller, Source};
 
 use self::retention::BackupName;
 
-/// The bytes of an archive. After an error it is incomplete.
+/// A stream of the bytes of an archive. If the stream yields an error, the archive is incomplete.
 type ArchiveParts = BoxStream<'static, io::Result<Bytes>>;
 
-/// Compresses one part after the other, on the threads for long work.
+/// Turns an export into a stream of archive bytes. The parts are compressed one at a time on
+/// `long_work`, the runtime for long computations.
 pub fn archive(export: Export, long_work: Handle) -> io::Result<ArchiveParts> {
     let ExportHead {
         index,
@@ -61,10 +62,8 @@ pub fn archive(export: Export, long_work: Handle) -> io::Result<ArchiveParts> {
                     None => return Ok(Some((writer.finish()?.into(), None))),
                 }
             }
-            Ok(Some((
-                std::mem::take(writer.output()).into(),
-                Some((writer, rows)),
-            )))
+            let compressed = std::mem::take(writer.output());
+            Ok(Some((compressed.into(), Some((writer, rows)))))
         };
         let (done, next) = oneshot::channel();
         long_work.spawn(boxed(async move { drop(done.send(compress.await)) }));

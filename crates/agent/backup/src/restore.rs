@@ -1,7 +1,7 @@
-//! A restore has two halves. First this agent reads and checks the whole archive, and keeps its
-//! rows in temporary files. Only then does it write them to the log.
+//! A restore has two phases. First this agent reads and checks the whole archive, and keeps its
+//! rows in temporary files. Only then does it write them to the Raft log.
 //!
-//! Invariant: the files have no name, so that nothing is left of them after a crash.
+//! Invariant: the temporary files have no name, so that a crash leaves nothing behind.
 
 use std::io::{self, BufWriter, Read, Seek as _, Write as _};
 use std::path::Path;
@@ -25,13 +25,14 @@ use tribune_state::{Caller, Command, Index, Outcome, Refusal, query};
 
 use crate::{before_restore, kept_tokens};
 
-/// The bytes of one entry. Other writes pass between two of them.
+/// The most bytes of rows in one log entry. Other writes can proceed between two such entries.
 const PART_BYTES: usize = 256 << 10;
-/// So many bytes of each rank need no file.
+/// Rows are buffered by rank, which is the order in which they are restored. Up to this many bytes
+/// per rank stay in memory instead of going to a temporary file.
 const MEMORY_BYTES_MAX: usize = 2 << 20;
-/// How long one entry is repeated while the cluster has no leader or is overloaded.
+/// How long one log entry is retried while the cluster has no leader or is overloaded.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
-/// How long the level may take to rise after the last server is upgraded.
+/// How long the cluster's format level may take to rise after the last server is upgraded.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const EARLIER_VERSION: &str = "a server runs an older version, which cannot restore: upgrade it";
@@ -40,28 +41,29 @@ const EARLIER_VERSION: &str = "a server runs an older version, which cannot rest
 pub struct CheckedArchive {
     pub report: RestoreReport,
     scope: RestoreScope,
-    /// True if it has rows that only servers with access control can read.
+    /// True if the archive contains rows that only servers with access control can read.
     has_acl: bool,
-    /// True if it says which of its writes other datacenters have copied.
+    /// True if the archive records which of its writes other datacenters have copied.
     has_lineage: bool,
-    /// The level that all servers need for its other rows, if they need one.
+    /// The format level that all servers must support to read the archive's non-ACL rows, if any.
     level: Option<Level>,
-    /// The tokens, policies and so on. They are sent last, with the tokens that must stay.
+    /// The archive's ACL rows. They are sent last, along with the tokens that must survive.
     acl: AclTables,
     rows: Box<dyn Read + Send>,
-    /// Refuses to replace the data of a cluster that serves.
+    /// If true, the restore fails unless the cluster is in standby.
     pub needs_standby: bool,
 }
 
 /// Why a restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The cluster could not take the restore now. The same archive may succeed later.
+    /// The cluster could not accept the restore now. The same archive may succeed later.
     #[error("{0}. Nothing was changed")]
     Unchanged(String),
-    /// The rows do not fit together, so the same archive would fail again.
+    /// The archive's rows are inconsistent, so the same archive would fail again.
     #[error("{0}. Nothing was changed")]
     Refused(String),
+    /// The final step may or may not have been applied.
     #[error(
         "{0}. The cluster has either its old data or that of the snapshot: compare them with \
          `tribune snapshot diff`"
@@ -70,18 +72,22 @@ pub enum RestoreError {
 }
 
 impl CheckedArchive {
-    /// Reads an archive; of its rows, those in the scope. This blocks.
+    /// Reads and checks an archive, and keeps the rows that are within `scope`. Temporary files go
+    /// into `directory`. This function blocks.
     pub fn read(
         input: &mut dyn Read,
         mut scope: RestoreScope,
-        folder: &Path,
+        directory: &Path,
         datacenter: &str,
     ) -> io::Result<Self> {
         let unwritable = |error: io::Error| {
-            let folder = folder.display();
-            io::Error::other(format!("cannot unpack the snapshot in {folder}: {error}"))
+            let directory = directory.display();
+            io::Error::other(format!(
+                "cannot unpack the snapshot in {directory}: {error}"
+            ))
         };
-        let new = || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, folder));
+        let new_file =
+            || BufWriter::new(tempfile::spooled_tempfile_in(MEMORY_BYTES_MAX, directory));
         let mut ranks = SortedMap::new();
         let mut bytes = Vec::new();
         let mut count = 0;
@@ -93,32 +99,26 @@ impl CheckedArchive {
         let mut has_lineage = false;
         let contents = tribune_archive::read(input, &mut |row| {
             origin.add(&row);
-            match (&scope, &row) {
-                (RestoreScope::Keys(prefix), Row::Key(row)) if row.key().starts_with(&prefix.0) => {
-                }
-                (RestoreScope::Acl(_), row) if row.is_acl() => {}
-                (RestoreScope::All(_), _) => {}
-                _ => return Ok(()),
+            if !is_in_scope(&row, &scope) {
+                return Ok(());
             }
             has_acl |= row.is_secret();
             has_lineage |= matches!(row, Row::Lineage(_));
-            level = level.max(match row {
-                Row::History(_) => Some(LEVEL_HISTORY),
-                Row::Prepared(_) => Some(LEVEL_QUERIES),
-                Row::Entry(_) | Row::MeshCa(_) => Some(LEVEL_MESH),
-                Row::Lineage(_) => Some(LEVEL_COPIES),
-                _ => None,
-            });
+            level = level.max(required_level(&row));
             if let Row::Acl(row) = row {
-                unusable += u64::from(!add_acl_row(&mut acl, row)?);
+                let is_usable = add_acl_row(&mut acl, row)?;
+                if !is_usable {
+                    unusable += 1;
+                }
                 return Ok(());
             }
             count += 1;
             row.put(&mut bytes);
-            let file = ranks.entry(row.rank()).or_insert_with(new);
+            let file = ranks.entry(row.rank()).or_insert_with(new_file);
             file.write_all(bytes.drain(..).as_slice())
                 .map_err(unwritable)
         })?;
+
         let mut rows: Box<dyn Read + Send> = Box::new(io::empty());
         for file in ranks.into_values() {
             let mut file = file
@@ -127,6 +127,7 @@ impl CheckedArchive {
             file.rewind()?;
             rows = Box::new(rows.chain(file));
         }
+
         let mut report = contents.report;
         report.other_datacenter = origin.other_than(datacenter);
         if unusable > 0 {
@@ -156,7 +157,8 @@ impl CheckedArchive {
         })
     }
 
-    /// Treats a whole backup as complete up to this index, so that later indexes are above it.
+    /// Raises the index of a full backup to at least `lowest`, so that all indexes after the
+    /// restore are above that value.
     ///
     /// # Errors
     /// If other datacenters may have copied writes after the backup's own index. They would then
@@ -166,15 +168,15 @@ impl CheckedArchive {
             return Ok(());
         };
         if self.has_lineage && lowest > *index {
-            let why = "the parameter above is not for a backup of a datacenter that shares rows \
-                       with others";
-            return Err(RestoreError::Unchanged(why.to_owned()));
+            let reason = "the parameter above is not for a backup of a datacenter that shares \
+                          rows with others";
+            return Err(RestoreError::Unchanged(reason.to_owned()));
         }
         *index = lowest.max(*index);
         Ok(())
     }
 
-    /// What a restore would do now.
+    /// Reports what a restore would do now, without changing any data.
     pub fn dry_run<'a>(
         mut self,
         cluster: &'a dyn Cluster,
@@ -182,14 +184,15 @@ impl CheckedArchive {
         caller: &'a Caller,
     ) -> BoxFuture<'a, Result<RestoreReport, ClusterError>> {
         Box::pin(async move {
-            let restored = (&mut self.acl, Index(self.report.index));
-            self.report.tokens = kept_tokens::keep(cluster, access, caller, restored).await?;
+            let saved_at = Index(self.report.index);
+            self.report.tokens =
+                kept_tokens::keep(cluster, access, caller, &mut self.acl, saved_at).await?;
             Ok(self.report)
         })
     }
 
-    /// Writes the rows to the log, and puts them in place. With `saves`, a server first saves the
-    /// current data.
+    /// Writes the rows to the log, and then replaces the cluster's data with them. If `saves` is
+    /// true, a server first saves a backup of the current data.
     pub fn restore<'a>(
         self,
         cluster: &'a dyn Cluster,
@@ -210,7 +213,7 @@ impl CheckedArchive {
         let id = random_u64();
         let caller = &options.caller;
         if self.has_acl {
-            // The leader refuses this unless all servers can read such rows.
+            // This write is a probe: the leader refuses it unless all servers can read ACL rows.
             write(cluster, options, Command::Acl(AclCommand::RemoveExpired)).await?;
         }
         if let Some(level) = self.level {
@@ -219,19 +222,22 @@ impl CheckedArchive {
         if saves {
             self.report.previous = before_restore::request(cluster, caller, id).await?;
         }
+
         let send = async {
-            let offset = send_parts(cluster, options, (id, 0), self.rows).await?;
-            let restored = (&mut self.acl, Index(self.report.index));
-            let kept = kept_tokens::keep(cluster, access, caller, restored).await;
-            self.report.tokens = kept.map_err(|why| RestoreError::Unchanged(why.to_string()))?;
+            let offset = send_parts(cluster, options, id, 0, self.rows).await?;
+
+            let saved_at = Index(self.report.index);
+            let kept = kept_tokens::keep(cluster, access, caller, &mut self.acl, saved_at).await;
+            self.report.tokens =
+                kept.map_err(|error| RestoreError::Unchanged(error.to_string()))?;
             let mut rows = Vec::new();
-            self.acl
-                .all()
-                .for_each(|row| Row::Acl(row.clone()).put(&mut rows));
+            for row in self.acl.all() {
+                Row::Acl(row.clone()).put(&mut rows);
+            }
             let rows = Box::new(io::Cursor::new(rows));
-            let bytes = send_parts(cluster, options, (id, offset), rows).await?;
+            let bytes = send_parts(cluster, options, id, offset, rows).await?;
             if self.needs_standby {
-                // The end of standby cancels a staged restore, so no later change can be missed.
+                // Checking once is enough: leaving standby later cancels the staged restore.
                 require_standby(cluster, caller).await?;
             }
             Ok(bytes)
@@ -246,32 +252,54 @@ impl CheckedArchive {
                 write(cluster, options, Command::Backup(finish)).await?
             }
             Err(error) => {
-                // If this fails too, the leader does it later.
+                // If the cancellation fails too, the leader discards the staged parts later.
                 let cancel = Command::Backup(BackupCommand::Cancel { id });
                 let _ = cluster.propose(cancel, options.clone()).await;
                 // `Finish` was never sent, so the data is unchanged whatever became of the parts.
                 return Err(match error {
-                    RestoreError::Unknown(why) => RestoreError::Unchanged(why),
+                    RestoreError::Unknown(reason) => RestoreError::Unchanged(reason),
                     error => error,
                 });
             }
         }
-        self.report
-            .tokens
-            .iter()
-            .for_each(kept_tokens::log_warnings);
-        // The restore has succeeded, even if the caller may not read the mode.
+
+        if let Some(changes) = &self.report.tokens {
+            kept_tokens::log_warnings(changes);
+        }
+        // Ignore errors here: the restore has succeeded, even if the caller may not read the mode.
         self.report.is_in_standby =
             !self.needs_standby && is_in_standby(cluster, caller).await.unwrap_or(false);
         Ok(self.report)
     }
 }
 
-/// False for an auth method that allows no login.
+fn is_in_scope(row: &Row, scope: &RestoreScope) -> bool {
+    match scope {
+        RestoreScope::All(_) => true,
+        RestoreScope::Acl(_) => row.is_acl(),
+        RestoreScope::Keys(prefix) => {
+            matches!(row, Row::Key(row) if row.key().starts_with(&prefix.0))
+        }
+    }
+}
+
+/// Returns the format level that a server must support to read this row, if it needs one.
+fn required_level(row: &Row) -> Option<Level> {
+    match row {
+        Row::History(_) => Some(LEVEL_HISTORY),
+        Row::Prepared(_) => Some(LEVEL_QUERIES),
+        Row::Entry(_) | Row::MeshCa(_) => Some(LEVEL_MESH),
+        Row::Lineage(_) => Some(LEVEL_COPIES),
+        _ => None,
+    }
+}
+
+/// Validates an ACL row and adds it to `tables`. Returns false if the row is an auth method with
+/// which nobody can log in.
 fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool> {
-    let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
+    let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
     let compiled = tribune_config::policy::compile(Arc::make_mut(&mut row));
-    compiled.map_err(|why| invalid(format!("policy {:?}: {why}", row.name)))?;
+    compiled.map_err(|error| invalid(format!("policy {:?}: {error}", row.name)))?;
     if tables.rival(&row).is_some() {
         return Err(invalid(format!(
             "two of its rows have the name or secret of {:?}",
@@ -280,12 +308,11 @@ fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool>
     }
     tables.put(row.clone());
     if row.kind() == AclKind::Method
-        && let Err(why) = tribune_auth::login::Method::of(&row)
+        && let Err(error) = tribune_auth::login::Method::of(&row)
     {
-        let why = why.to_string();
         tracing::warn!(
             method = row.name,
-            why,
+            why = error.to_string(),
             "nobody can log in with this auth method"
         );
         return Ok(false);
@@ -299,20 +326,18 @@ async fn require_standby(cluster: &dyn Cluster, caller: &Caller) -> Result<(), R
         Ok(false) => Err(RestoreError::Unchanged(
             "the cluster is not in standby".to_owned(),
         )),
-        Err(why) => Err(RestoreError::Unchanged(why.to_string())),
+        Err(error) => Err(RestoreError::Unchanged(error.to_string())),
     }
 }
 
 async fn is_in_standby(cluster: &dyn Cluster, caller: &Caller) -> Result<bool, ClusterError> {
-    Ok(
-        match cluster.call(ServerCall::Mode(None), caller.clone()).await? {
-            CallOutcome::Mode(report) => report.has_leader && report.mode != Mode::Serving,
-            _ => false,
-        },
-    )
+    match cluster.call(ServerCall::Mode(None), caller.clone()).await? {
+        CallOutcome::Mode(report) => Ok(report.has_leader && report.mode != Mode::Serving),
+        _ => Ok(false),
+    }
 }
 
-/// Waits until all servers can read the rows of a level.
+/// Waits until all servers support the given format level.
 async fn await_level(
     cluster: &dyn Cluster,
     caller: &Caller,
@@ -320,23 +345,26 @@ async fn await_level(
 ) -> Result<(), RestoreError> {
     let began = Instant::now();
     loop {
-        let (why, time_max) = match cluster.read(query::system(), ReadOptions::of(caller)).await {
-            Ok(info) if info.servers.iter().all(|it| it.level >= level) => return Ok(()),
+        let (reason, time_max) = match cluster.read(query::system(), ReadOptions::of(caller)).await
+        {
+            Ok(info) if info.servers.iter().all(|server| server.level >= level) => return Ok(()),
             Ok(_) => (EARLIER_VERSION.to_owned(), LEVEL_TIME_MAX),
-            Err(why) => (why.to_string(), RETRY_TIME_MAX),
+            Err(error) => (error.to_string(), RETRY_TIME_MAX),
         };
         if began.elapsed() >= time_max {
-            return Err(RestoreError::Unchanged(why));
+            return Err(RestoreError::Unchanged(reason));
         }
         sleep(RETRY_PAUSE).await;
     }
 }
 
-/// Returns the offset after these rows.
+/// Writes `rows` to the log in parts, starting at byte `offset` of the restore with this `id`.
+/// Returns the offset after the last part.
 async fn send_parts(
     cluster: &dyn Cluster,
     options: &Write,
-    (id, mut offset): (u64, u64),
+    id: u64,
+    mut offset: u64,
     mut rows: Box<dyn Read + Send>,
 ) -> Result<u64, RestoreError> {
     loop {
@@ -364,6 +392,7 @@ async fn send_parts(
     }
 }
 
+/// Proposes one command of a restore, and retries it while the failure may be temporary.
 async fn write(
     cluster: &dyn Cluster,
     options: &Write,
@@ -372,26 +401,30 @@ async fn write(
     use ClusterError::{LeadershipLost, NoLeader, Overloaded, RateLimited};
     let began = Instant::now();
     loop {
-        let why = match cluster.propose(command.clone(), options.clone()).await {
-            Ok(Outcome::Refused(why @ Refusal::Level { .. }))
+        let reason = match cluster.propose(command.clone(), options.clone()).await {
+            Ok(Outcome::Refused(refusal @ Refusal::Level { .. }))
                 if began.elapsed() < LEVEL_TIME_MAX =>
             {
-                why.to_string()
+                refusal.to_string()
             }
             Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => {
                 return Err(RestoreError::Unchanged(EARLIER_VERSION.to_owned()));
             }
-            Ok(Outcome::Refused(why @ Refusal::ResultUnknown)) => why.to_string(),
-            Ok(Outcome::Refused(Refusal::Restore(why))) if !is_interruption(&why) => {
-                return Err(RestoreError::Refused(why));
+            Ok(Outcome::Refused(refusal @ Refusal::ResultUnknown)) => refusal.to_string(),
+            Ok(Outcome::Refused(Refusal::Restore(reason))) if !is_interruption(&reason) => {
+                return Err(RestoreError::Refused(reason));
             }
-            Ok(Outcome::Refused(why)) => return Err(RestoreError::Unchanged(why.to_string())),
+            Ok(Outcome::Refused(refusal)) => {
+                return Err(RestoreError::Unchanged(refusal.to_string()));
+            }
             Ok(_) => return Ok(()),
-            Err(why @ (NoLeader | LeadershipLost | Overloaded | RateLimited)) => why.to_string(),
-            Err(why) => return Err(RestoreError::Unknown(why.to_string())),
+            Err(error @ (NoLeader | LeadershipLost | Overloaded | RateLimited)) => {
+                error.to_string()
+            }
+            Err(error) => return Err(RestoreError::Unknown(error.to_string())),
         };
         if began.elapsed() >= RETRY_TIME_MAX {
-            return Err(RestoreError::Unknown(why));
+            return Err(RestoreError::Unknown(reason));
         }
         sleep(RETRY_PAUSE).await;
     }

@@ -1,6 +1,6 @@
-//! A restore takes the services and checks of running agents back in time. So the agent that made
-//! it sends an event, and each agent registers its own again. One that misses the event does so at
-//! its next full sync.
+//! A restore rolls back the services and checks of running agents. The agent that ran the restore
+//! therefore sends a gossip event, on which each agent registers its own services and checks again.
+//! An agent that misses the event does so at its next full sync.
 
 use std::time::Duration;
 
@@ -10,26 +10,27 @@ use tribune_base::task::boxed;
 use tribune_local_services::Local;
 use tribune_membership::LanPool;
 
-/// It has no payload, unlike the events of users.
+/// The name of the gossip event that announces a restore. Unlike a user's event, it has no payload.
 pub const EVENT: &str = "tribune:restored";
-/// The time for all servers to apply the restore.
+/// The delay before an agent syncs, which gives all servers time to apply the restore.
 const DELAY: Duration = Duration::from_secs(2);
-/// The agents of a large pool must not all ask the servers at once.
+/// Syncs are spread over this much time per agent, so that a large pool does not flood the servers.
 const SPREAD_MS_PER_AGENT: u64 = 5;
 
 pub async fn announce(pool: &LanPool, local: Option<Local>) {
-    // It fails only after this agent has left.
+    // Sending fails only if this agent has left the pool.
     let _ = pool.send_event(EVENT.to_owned(), Vec::new()).await;
     begin(pool, local);
 }
 
+/// Schedules a sync of this agent's services and checks after a random delay.
 pub fn begin(pool: &LanPool, local: Option<Local>) {
     let Some(local) = local else { return };
     let agents = pool.watch().borrow().len().max(1) as u64;
     let delay = DELAY + Duration::from_millis(random_u64() % (agents * SPREAD_MS_PER_AGENT));
     tokio::spawn(boxed(async move {
         tokio::time::sleep(delay).await;
-        // The log has the error.
+        // A failed sync is logged by the task that runs it.
         let _ = local.request(Request::SyncNow).await;
     }));
 }

@@ -1,6 +1,6 @@
-//! Names scheduled backups, and deletes the old ones by these names.
+//! Chooses the file names of scheduled backups, and deletes old backups by those names.
 //!
-//! Invariant: it deletes only backups of this cluster, and none because of a date alone.
+//! Invariant: only backups of this cluster are deleted, and never because of a file's date alone.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const COMPLETE: &str = ".snap";
 
 #[derive(Clone)]
 pub(super) struct BackupName {
-    /// What the names of all backups of this cluster begin with.
+    /// The prefix shared by the file names of all backups of this cluster.
     pub prefix: String,
     pub file: String,
 }
@@ -31,7 +31,7 @@ impl BackupName {
         }
     }
 
-    /// The index in the name of another backup of this cluster.
+    /// Returns the index in a file name, or `None` if the file is not a backup of this cluster.
     fn index_of(&self, file: &str) -> Option<u64> {
         let (_, index) = file
             .strip_prefix(&self.prefix)?
@@ -65,20 +65,21 @@ pub(super) fn delete_old(
         let by_date = path.metadata()?.modified()?.elapsed().unwrap_or_default();
         let estimated_age = config.interval.saturating_mul(newer_count);
         let by_running_time = running_age(clock, *index, estimated_age);
-        // A wrong clock can make the date too old, but not the running time.
+        // Use the lower age: a wrong clock can inflate the age by date, but not the running time.
         let age = by_date.min(by_running_time);
         let is_old = !config.keep_for.is_zero() && age > config.keep_for;
-        if is_old || (config.keep > 0 && newer_count >= config.keep) {
+        let is_surplus = config.keep > 0 && newer_count >= config.keep;
+        if is_old || is_surplus {
             fs::remove_file(path)?;
         }
     }
     Ok(())
 }
 
-/// The time that the cluster has run since the backup with this index. If the backup is older than
-/// the cluster's age clock, the estimate from the number of newer backups stands in.
+/// Returns how long the cluster has run since the backup with this index. If the cluster's age
+/// clock does not reach back that far, the result is `estimated_age`.
 fn running_age(clock: Option<&AgeClock>, index: u64, estimated_age: Duration) -> Duration {
-    // The backup was made before the entry that follows its last, so it is at least that old.
+    // The backup predates the next log entry, so it is at least as old as that entry.
     let next_entry = Index(index.saturating_add(1));
     match clock {
         Some(clock) if clock.covers(next_entry) => Duration::from_millis(clock.age_ms(next_entry)),

@@ -1,5 +1,5 @@
-//! Scheduled backups. Every server runs this, and the one that leads makes them. The time of the
-//! last one is in the state, so that the next leader goes on where this one stopped.
+//! Scheduled backups. Every server runs this task, but only the leader makes backups. The time of
+//! the last backup is replicated, so that the next leader continues the schedule.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use tribune_state::backup::{BackupCommand, Schedule};
 use tribune_state::{Command, Outcome};
 
 use super::{destination, save};
+
 type Configs = watch::Receiver<Arc<RuntimeConfig>>;
 
 /// How often a server checks whether it leads, and whether a backup is due.
@@ -26,7 +27,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How often the log says that backups are late.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Runs until it is dropped.
+/// Makes scheduled backups, reports their metrics, and warns when they are late. Never returns.
 pub async fn run(server: Server, configs: Configs, registry: Registry, long_work: Handle) {
     let measured = server.clone();
     registry.compute(move |gauges| {
@@ -40,11 +41,12 @@ pub async fn run(server: Server, configs: Configs, registry: Registry, long_work
                 value,
             })
         };
-        let seconds = schedule
-            .last
-            .as_ref()
-            .map_or(0, |_| schedule.since_ms / 1000);
-        put("backup.last_success", count_as_f64(seconds));
+        let last_success_s = if schedule.last.is_some() {
+            schedule.since_ms / 1000
+        } else {
+            0
+        };
+        put("backup.last_success", count_as_f64(last_success_s));
         put(
             "backup.age",
             count_as_f64(wall_ms().saturating_sub(schedule.since_ms) / 1000),
@@ -68,8 +70,8 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
     let mut known = None::<BackupConfig>;
     let mut not_before = Instant::now();
     loop {
-        let all = configs.borrow().clone();
-        let config = &all.backup;
+        let runtime_config = configs.borrow().clone();
+        let config = &runtime_config.backup;
         if known.as_ref() != Some(config) {
             destination::prepare(config).await;
             known = Some(config.clone());
@@ -77,11 +79,13 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
         }
         let last = server.view().backup_schedule();
         let interval_ms = whole_ms(config.interval);
-        // Only "0s" ends a schedule. A leader that merely lacks the block says that it is late.
+        // Only an interval of "0s" removes the schedule. A leader that merely lacks the `backup`
+        // block leaves the schedule in place, and warns that the backup is late.
         if !needs_timer(config, interval_ms == 0 && leads_schedule(server)) {
             await_change(configs, config, &mut leader_changes).await;
             continue;
         }
+
         let is_due = last
             .as_ref()
             .is_none_or(|last| last.is_due(wall_ms(), interval_ms));
@@ -94,14 +98,14 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
         } else if is_due {
             let began = Instant::now();
             let next = tokio::select! {
-                next = attempt(server, &all, long_work, last.as_deref()) => next,
-                () = config_changed(configs, config) => continue,
-            };
+            next = attempt(server, &runtime_config, long_work, last.as_deref()) => next,
+                            () = config_changed(configs, config) => continue,
+                        };
             if !next.error.is_empty() {
                 let new = || registry.counter("backup.failed", Vec::new());
                 failures.get_or_insert_with(new).incr();
             }
-            // The cluster may fail to record the result.
+            // Also remember the pause locally, in case the cluster fails to record the result.
             let pause_max = if next.error.is_empty() {
                 Duration::MAX
             } else {
@@ -117,6 +121,7 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
                 })
             })
         };
+
         if next != last {
             let command = Command::Backup(BackupCommand::Schedule(next));
             let error = match server.propose(command, Write::of_server()).await {
@@ -135,18 +140,18 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
 }
 
 async fn config_changed(configs: &Configs, config: &BackupConfig) {
-    if configs
-        .clone()
-        .wait_for(|it| it.backup != *config)
+    let mut configs = configs.clone();
+    let is_closed = configs
+        .wait_for(|current| current.backup != *config)
         .await
-        .is_err()
-    {
+        .is_err();
+    if is_closed {
         std::future::pending().await
     }
 }
 
-/// Only the leader writes the schedule. So a server whose backups are off has nothing to do until
-/// its configuration or the leader changes.
+/// Waits until the backup configuration or the leader changes. Only the leader writes the schedule,
+/// so until then a server whose backups are disabled has nothing to do.
 async fn await_change(
     configs: &Configs,
     config: &BackupConfig,
@@ -162,21 +167,23 @@ fn leads_schedule(server: &Server) -> bool {
     server.status().is_leader && server.view().backup_schedule().is_some()
 }
 
-/// False while backups are off, unless this server must attend to a schedule from before.
+/// Returns false while backups are disabled, unless this server must handle an earlier schedule.
 fn needs_timer(config: &BackupConfig, has_earlier_schedule: bool) -> bool {
     is_on(config) || has_earlier_schedule
 }
 
-/// Without a first backup none is late, for example if only the leader lacks the block.
+/// Warns if this server has backups enabled but none was ever recorded, for example because only
+/// the leader lacks the `backup` block. Without a first backup, no backup would ever count as late.
 async fn warn_if_none(server: &Server, configs: &Configs) {
     loop {
         let config = configs.borrow().backup.clone();
         let change = config_changed(configs, &config);
         if !is_on(&config) {
             change.await;
-        } else if timeout(WARNING_INTERVAL, change).await.is_err()
-            && server.view().backup_schedule().is_none()
-        {
+            continue;
+        }
+        let has_timed_out = timeout(WARNING_INTERVAL, change).await.is_err();
+        if has_timed_out && server.view().backup_schedule().is_none() {
             tracing::warn!("no backup is recorded: give all servers a `backup` block");
         }
     }
@@ -186,14 +193,14 @@ fn is_on(config: &BackupConfig) -> bool {
     (config.directory.is_some() || !config.command.is_empty()) && !config.interval.is_zero()
 }
 
-/// Makes one backup, and returns how the schedule stands after it.
+/// Tries to make one backup, and returns the schedule updated with the result.
 async fn attempt(
     server: &Server,
-    all: &RuntimeConfig,
+    runtime_config: &RuntimeConfig,
     long_work: &Handle,
     last: Option<&Schedule>,
 ) -> Schedule {
-    let config = &all.backup;
+    let config = &runtime_config.backup;
     let interval_ms = whole_ms(config.interval);
     let since_ms = wall_ms();
     let first = Schedule {
@@ -209,7 +216,7 @@ async fn attempt(
         Ok(name) => {
             tracing::info!(name, "saved a backup");
             Schedule {
-                last: Some((all.node.name.clone(), name)),
+                last: Some((runtime_config.node.name.clone(), name)),
                 ..first
             }
         }
@@ -240,11 +247,11 @@ async fn warn_if_late(server: &Server, configs: &Configs) {
             .view()
             .backup_schedule()
             .filter(|schedule| schedule.is_late(wall_ms()));
-        let late = late.filter(|_| server.status().is_leader);
-        // A server that has just begun to lead gets a moment to make one.
-        if std::mem::replace(&mut was_late, late.is_some())
-            && let Some(schedule) = late
-        {
+        let is_late = late.is_some() && server.status().is_leader;
+        // Warn only at the second check in a row, so that a new leader has time to make a backup.
+        let is_still_late = was_late && is_late;
+        was_late = is_late;
+        if is_still_late && let Some(schedule) = late {
             tracing::warn!(
                 last = schedule.last.as_ref().map(|(_, name)| name),
                 error = schedule.error,

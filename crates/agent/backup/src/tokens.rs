@@ -13,14 +13,15 @@ use tribune_ordering::Order as _;
 use tribune_state::backup::tokens::fingerprint;
 use tribune_watch::Watching;
 
-/// How soon the leader learns of a new token, and a new leader of all.
+/// How often the agent checks whether its tokens or the leader have changed, and reports if so.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a refusal by servers of an earlier version, or one that lasts.
+/// The longer pause between reports, used once the servers have kept refusing them.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// A refusal may be over at any moment during this time, for example while a cluster is recovered.
+/// For this long, a refused report is retried quickly, since the refusal may stop at any moment,
+/// for example while a cluster is being recovered.
 const RECOVERY_TIME: Duration = Duration::from_secs(3600);
 
-/// Never returns.
+/// Keeps the leader informed of the fingerprints of this agent's tokens. Never returns.
 pub async fn report(
     configs: watch::Receiver<Arc<RuntimeConfig>>,
     access: Arc<AgentAccess>,
@@ -31,32 +32,38 @@ pub async fn report(
     let mut accepted_at = Instant::now();
     loop {
         let config = configs.borrow().clone();
-        let tokens = own_tokens(&config, &access, &local).await;
+        let tokens = used_token_fingerprints(&config, &access, &local).await;
         let term = cluster.status().term;
         let mut pause = CHECK_INTERVAL;
-        // The next leader may be that of a new cluster, with the same term.
-        reported.take_if(|_| !cluster.contact().known_leader);
-        if reported.replace((tokens.clone(), term)) != reported {
+        // Report again after losing the leader: the next one may belong to a new cluster that
+        // happens to have the same term.
+        if reported.is_some() && !cluster.contact().known_leader {
+            reported = None;
+        }
+        let current = Some((tokens.clone(), term));
+        if reported != current {
+            reported = current;
             let signal = Signal::ReportTokens(config.node.name.as_str().into(), tokens);
-            if let Err(why) = cluster.signal(signal, access.agent_token()).await {
+            if let Err(error) = cluster.signal(signal, access.agent_token()).await {
                 reported = None;
-                pause = retry_pause(&why, accepted_at.elapsed());
+                pause = retry_pause(&error, accepted_at.elapsed());
             }
         }
         if reported.is_some() {
             accepted_at = Instant::now();
         }
-        if timeout(pause, access.report_request.notified())
+
+        let is_requested = timeout(pause, access.report_request.notified())
             .await
-            .is_ok()
-        {
+            .is_ok();
+        if is_requested {
             reported = None;
         }
     }
 }
 
-fn retry_pause(why: &ClusterError, failing_for: Duration) -> Duration {
-    let is_old_server = *why == ClusterError::UnknownRequest;
+fn retry_pause(error: &ClusterError, failing_for: Duration) -> Duration {
+    let is_old_server = *error == ClusterError::UnknownRequest;
     let grace = if is_old_server {
         RETRY_INTERVAL
     } else {
@@ -69,7 +76,11 @@ fn retry_pause(why: &ClusterError, failing_for: Duration) -> Duration {
     }
 }
 
-async fn own_tokens(config: &RuntimeConfig, access: &AgentAccess, local: &Local) -> Vec<u64> {
+async fn used_token_fingerprints(
+    config: &RuntimeConfig,
+    access: &AgentAccess,
+    local: &Local,
+) -> Vec<u64> {
     let tokens = access.tokens.borrow().clone();
     let mut callers = vec![tokens.default, tokens.agent, tokens.files, tokens.dns];
     callers.extend(

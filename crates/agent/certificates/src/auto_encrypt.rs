@@ -1,5 +1,6 @@
-//! A client agent gets its certificate from the servers. It asks for a new one, with a new key, at
-//! half of its life, while it is not valid, when another root signs, and when a server refuses it.
+//! With `auto_encrypt`, a client agent gets its certificate from the servers. It requests a new
+//! one, with a new key, when half of the lifetime has passed, while the certificate is not valid,
+//! when the CA's active root changes, and when a server refuses the certificate.
 //!
 //! Invariants: the key never leaves the agent. A certificate that is valid by the agent's clock is
 //! never replaced by one that is not.
@@ -30,16 +31,17 @@ use tribune_state::{Caller, Index, Source, query};
 
 use super::expiry;
 
-/// In the data directory, with the key.
+/// The file in the data directory that holds the certificate and its private key.
 const FILE: &str = "agent-certificate.pem";
-/// The wait after a failure doubles between these.
+/// The delay after a failed request starts at this value, and doubles up to `RETRY_DELAY_MAX`.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
-/// Shorter waits are usual while a cluster starts.
+/// Failures are logged only once the retry delay exceeds this, since a few failures are normal
+/// while a cluster starts.
 const SILENT_DELAY_MAX: Duration = Duration::from_secs(1);
-/// With a wrong clock every certificate looks due, so two renewals are at least this far apart.
+/// The minimum time between two renewals. With a wrong clock, every certificate would look due.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(10);
-/// The longest wait of one request for the roots.
+/// The longest wait of one blocking query for the CA roots.
 const ROOTS_WAIT_MAX: Duration = Duration::from_secs(600);
 
 pub struct AutoEncrypt {
@@ -51,36 +53,42 @@ pub struct AutoEncrypt {
     pub own: Arc<OwnCertificate>,
 }
 
-/// A warning if the servers will refuse this agent's request. Consul's servers sign such names.
+/// Returns a warning if the servers will refuse to sign the names in `auto_encrypt.dns_san`. Such
+/// names may come from a Consul configuration, since Consul's servers do sign them.
 pub fn refused_names(config: &RuntimeConfig) -> Option<String> {
     let names = config.security.certificate_names.iter();
     let refused: Vec<_> = names
         .filter(|name| !built_in::may_be_of_client(name))
         .collect();
-    (tribune_auth::agent_tokens::has_auto_encrypt(config) && !refused.is_empty()).then(|| {
-        format!(
-            "this agent will get no certificate, since the servers sign only plain DNS names \
-             without a wildcard or the label `server`: remove {refused:?} from auto_encrypt.dns_san"
-        )
-    })
+    if !tribune_auth::agent_tokens::has_auto_encrypt(config) || refused.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "this agent will get no certificate, since the servers sign only plain DNS names \
+         without a wildcard or the label `server`: remove {refused:?} from auto_encrypt.dns_san"
+    ))
 }
 
 impl AutoEncrypt {
-    /// Never returns.
+    /// Returns the task that keeps the agent's certificate renewed. The task never finishes.
     pub fn run(self) -> Task {
         Box::pin(self.keep_renewing())
     }
 
     async fn keep_renewing(self) {
-        if let Some(why) = refused_names(&self.config) {
-            tracing::error!("{why}");
+        if let Some(warning) = refused_names(&self.config) {
+            tracing::error!("{warning}");
         }
         let saved = self.file().and_then(|file| private_file::read(&file).ok()?);
         let saved = saved.and_then(|pem| parse(&pem)).filter(|(_, info)| {
             info.not_after_s > now_s() && built_in::is_of_node(info, &self.config.node.name)
         });
-        // The configuration may have other names now, so the saved one only bridges the start.
-        self.own.0.send_replace(saved.map(|(own, _)| own));
+        // The saved certificate is used only until a new one arrives, because the configured names
+        // may have changed since it was issued.
+        self.own
+            .0
+            .send_replace(saved.map(|(certificate, _)| certificate));
+
         let mut early = EarlyCertificate::default();
         let mut has_warned = false;
         loop {
@@ -99,33 +107,35 @@ impl AutoEncrypt {
                 continue;
             };
             tokio::select! {
-                () = await_due(&used.info) => {}
-                () = self.other_root(&used.info.issuer) => {}
-                () = self.port.certificate_refused.notified() => {}
-                () = self.token_lost() => {}
-            }
-            // All agents learn of a new root at once, and a refusal may have another cause.
+                            () = await_due(&used.info) => {}
+            () = self.await_new_root(&used.info.issuer) => {}
+                            () = self.port.certificate_refused.notified() => {}
+            () = self.await_token_loss() => {}
+                        }
+            // Pause for a random time: all agents learn of a new root at once, and a refusal may
+            // have a cause that a new certificate does not fix.
             let [random] = random_bytes();
             sleep(SILENT_DELAY_MAX.mul_f64(1.0 + f64::from(random) / 256.0)).await;
         }
     }
 
-    /// Returns with a new certificate.
+    /// Requests a new certificate, and retries until the agent has one.
     async fn renew(&self, early: &mut EarlyCertificate<String>) {
         let mut delay = RETRY_DELAY_MIN;
         let mut reported = String::new();
-        while let Err(why) = self.request(early).await {
-            if delay > SILENT_DELAY_MAX && reported != why.reason() {
-                // A certificate that is not renewed expires, whatever the reason is.
-                if why.is_cluster_not_ready() && self.own.0.borrow().is_none() {
+        while let Err(error) = self.request(early).await {
+            if delay > SILENT_DELAY_MAX && reported != error.reason() {
+                // Waiting for the first certificate is normal. A failed renewal is always a
+                // warning, because the current certificate will expire whatever the cause is.
+                if error.is_cluster_not_ready() && self.own.0.borrow().is_none() {
                     tracing::info!(
                         "this agent waits for its first certificate: {}",
-                        why.reason()
+                        error.reason()
                     );
                 } else {
-                    tracing::warn!("this agent cannot get a certificate and will retry: {why}");
+                    tracing::warn!("this agent cannot get a certificate and will retry: {error}");
                 }
-                why.reason().clone_into(&mut reported);
+                error.reason().clone_into(&mut reported);
             }
             sleep(delay).await;
             delay = RETRY_DELAY_MAX.min(delay * 2);
@@ -139,7 +149,7 @@ impl AutoEncrypt {
 
     async fn request(&self, early: &mut EarlyCertificate<String>) -> Result<(), NoCertificate> {
         let (key, signing_request) =
-            built_in::new_key().map_err(|why| NoCertificate::Other(why.to_string()))?;
+            built_in::new_key().map_err(|error| NoCertificate::Other(error.to_string()))?;
         let node = &self.config.node;
         let security = &self.config.security;
         let token = Caller::from(&*self.config.settings.get::<String>("auto_encrypt.token"));
@@ -156,6 +166,7 @@ impl AutoEncrypt {
                 .flat_map(|ip| ip.parse())
                 .collect(),
         };
+
         let pem = self.agent.request_certificate(&request).await? + &key;
         let damaged = || NoCertificate::Other("a server sent a damaged certificate".to_owned());
         let (_, info) = parse(pem.as_bytes()).ok_or_else(damaged)?;
@@ -166,9 +177,10 @@ impl AutoEncrypt {
                 now_s(),
                 self.has_valid_certificate(),
             )
-            .map_err(|why| NoCertificate::Other(why.to_string()))?;
-        let (own, _) = parse(pem.as_bytes()).ok_or_else(damaged)?;
-        self.own.0.send_replace(Some(own));
+            .map_err(|error| NoCertificate::Other(error.to_string()))?;
+        let (certificate, _) = parse(pem.as_bytes()).ok_or_else(damaged)?;
+        self.own.0.send_replace(Some(certificate));
+
         let Some(file) = self.file() else {
             return Ok(());
         };
@@ -182,23 +194,23 @@ impl AutoEncrypt {
         Ok(())
     }
 
-    /// Returns once the servers do not know the agent's token, as after a loss of their data. The
-    /// request for a certificate may create it again.
-    async fn token_lost(&self) {
+    /// Waits until the servers no longer know the agent's token, for example after they have lost
+    /// their data. Requesting a certificate may then create the token again.
+    async fn await_token_loss(&self) {
         loop {
             sleep(RETRY_DELAY_MAX).await;
             let rights = self
                 .agent
                 .rights(self.access.agent_token(), Consistency::Stale)
                 .await;
-            if matches!(rights, Err(ClusterError::Denied(why)) if why.is_unknown_token()) {
+            if matches!(rights, Err(ClusterError::Denied(denial)) if denial.is_unknown_token()) {
                 return;
             }
         }
     }
 
-    /// Returns once a root with another name signs.
-    async fn other_root(&self, issuer: &str) {
+    /// Waits until the subject of the CA's active root differs from `issuer`.
+    async fn await_new_root(&self, issuer: &str) {
         let cluster: &dyn Cluster = &self.agent;
         let mut index = Index(0);
         loop {
@@ -227,18 +239,16 @@ impl AutoEncrypt {
     }
 
     fn file(&self) -> Option<PathBuf> {
-        Some(
-            self.config
-                .role
-                .data_dir
-                .as_ref()
-                .filter(|_| !self.config.dev)?
-                .join(FILE),
-        )
+        if self.config.dev {
+            return None;
+        }
+        let data_dir = self.config.role.data_dir.as_ref()?;
+        Some(data_dir.join(FILE))
     }
 }
 
-/// Returns when the clock is outside the first half of the certificate's life.
+/// Waits until the certificate is due for renewal, which is whenever the clock is outside the first
+/// half of its lifetime.
 async fn await_due(certificate: &CertificateInfo) {
     let renew_at_s = built_in::renew_at_s(certificate.not_before_s, certificate.not_after_s);
     let half_s = u64::try_from(certificate.not_after_s - renew_at_s).unwrap_or_default();
@@ -251,15 +261,11 @@ async fn await_due(certificate: &CertificateInfo) {
     sleep_during(to_ms(certificate.not_before_s)..to_ms(renew_at_s)).await;
 }
 
-/// A certificate with its key.
+/// Parses PEM data that contains a certificate chain and its private key.
 fn parse(pem: &[u8]) -> Option<(Arc<CertifiedKey>, CertificateInfo)> {
     let chain: Vec<_> = CertificateDer::pem_slice_iter(pem).flatten().collect();
     let key = PrivateKeyDer::from_pem_slice(pem).ok()?;
     let info = CertificateInfo::parse(chain.first()?)?;
-    Some((
-        CertifiedKey::from_der(chain, key, &default_provider())
-            .ok()?
-            .into(),
-        info,
-    ))
+    let certified = CertifiedKey::from_der(chain, key, &default_provider()).ok()?;
+    Some((certified.into(), info))
 }

@@ -1,5 +1,5 @@
-//! Lists the certificates that an agent uses, and warns before one of them ends: in the log, and by
-//! a tag in the gossip pool, from which the leader writes a note into the health of the node.
+//! Lists the certificates that an agent uses, and warns before one of them expires. The warning
+//! goes to the log and into a gossip tag, from which the leader adds a note to the node's health.
 
 use std::collections::HashSet;
 use std::fs;
@@ -21,34 +21,36 @@ use tribune_pki::{CertificateInfo, OwnCertificate, built_in};
 use super::AgentTls;
 
 const DAY_S: i64 = 24 * 3600;
-/// Most programs renew a certificate earlier.
+/// Warnings start this many days before expiry. Most renewal tools have acted by then.
 const WARNING_DAYS: i64 = 30;
-/// More CAs are a collection, such as that of the system, of which most are never used.
+/// More CAs than this indicate a bundle such as the system's, most of which is never used. Only the
+/// issuers of the agent's own certificates are then listed.
 const LISTED_CAS_MAX: usize = 16;
-/// The clock may be set, and the machine may be suspended.
+/// Expiry is polled instead of timed, because the clock may be changed or the machine suspended.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Of a certificate that the agent renews itself.
+/// The `usage` of a certificate that the agent renews by itself.
 const AUTOMATIC: &str = "auto_encrypt";
-/// Of a certificate whose file a gateway reads again by itself.
+/// The `usage` of an ingress gateway's certificate, whose file is read again when it changes.
 pub const INGRESS_GATEWAY: &str = "ingress gateway";
-/// The same for a front door.
+/// The `usage` of a front door's certificate, whose file is read again when it changes.
 pub const FRONT_DOOR: &str = "front door";
-/// The use of the certificates for connections between agents.
+/// The `usage` of the certificates for connections between agents.
 pub(super) const INTERNAL_RPC: &str = "internal_rpc";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UsedCertificate {
-    /// The block of the configuration, such as `https`.
+    /// What the certificate is used for, usually the name of a configuration block such as `https`.
     pub usage: &'static str,
-    /// True if the agent trusts it, false if it shows it.
+    /// True if the agent trusts this certificate as a CA, false if it presents it to peers.
     pub is_ca: bool,
-    /// Empty if servers have signed it.
+    /// The path of the certificate's file. Empty for a certificate from `auto_encrypt`.
     pub file: String,
     pub info: CertificateInfo,
 }
 
 impl UsedCertificate {
-    /// The days until its end, rounded up, if somebody should look; 0 after it.
+    /// Returns the days until expiry, rounded up, or 0 once the certificate has expired. Returns
+    /// `None` if it is too early for a warning.
     pub fn warning_days(&self, now_s: i64) -> Option<i64> {
         let CertificateInfo {
             not_before_s,
@@ -56,7 +58,7 @@ impl UsedCertificate {
             ..
         } = self.info;
         let warning_s = match self.usage {
-            // Only if its renewal has failed for long.
+            // The agent renews this certificate itself, so warn only if that has long been failing.
             AUTOMATIC => (not_after_s - built_in::renew_at_s(not_before_s, not_after_s)) / 2,
             _ => WARNING_DAYS * DAY_S,
         };
@@ -65,20 +67,21 @@ impl UsedCertificate {
     }
 }
 
-/// The certificates in the files of a configuration. Others report a file that cannot be read.
+/// Lists the certificates in the files of a configuration. An unreadable file is skipped here, and
+/// reported by the code that uses it.
 pub(super) fn of_files(config: &RuntimeConfig) -> Vec<UsedCertificate> {
     let mut all = of_block(INTERNAL_RPC, &(&config.rpc_tls.files).into());
     if !config.network.https.is_empty() {
-        let of_https = of_block("https", &(&config.https).into());
+        let https = of_block("https", &(&config.https).into());
         all.extend(
-            of_https
+            https
                 .into_iter()
                 .filter(|used| !used.is_ca || config.https.verify_incoming),
         );
     }
     if !config.network.grpc_tls.is_empty() && config.grpc.tls.cert_file != config.https.cert_file {
-        let of_grpc = of_block("grpc", &(&config.grpc.tls).into());
-        all.extend(of_grpc.into_iter().filter(|used| !used.is_ca));
+        let grpc = of_block("grpc", &(&config.grpc.tls).into());
+        all.extend(grpc.into_iter().filter(|used| !used.is_ca));
     }
     for used in config.balancers().iter().flat_map(of_balancer) {
         if !all.contains(&used) {
@@ -88,48 +91,64 @@ pub(super) fn of_files(config: &RuntimeConfig) -> Vec<UsedCertificate> {
     all
 }
 
-/// The certificates that a balancer reads at its start and at a reload. A front door follows the
-/// ones that it shows by itself, so only its CAs are among these.
+/// Lists the certificates that a load balancer reads at startup and on reload. For a front door
+/// these are only CAs, because it watches the files of the certificates that it presents by itself.
 pub fn of_balancer(config: &BalancerConfig) -> Vec<UsedCertificate> {
-    let path = |file: &String| (!file.is_empty()).then(|| PathBuf::from(file));
-    let mut of_instances = TlsFiles {
-        ca_file: path(&config.balancer().instance_ca_file),
+    let mut instance_files = TlsFiles {
+        ca_file: optional_path(&config.balancer().instance_ca_file),
         ..TlsFiles::default()
     };
-    let mut of_clients = TlsFiles::default();
+    let mut client_files = TlsFiles::default();
     match config {
-        BalancerConfig::Plain(balancer) => of_instances.cert_file = path(&balancer.cert_file),
+        BalancerConfig::Plain(balancer) => {
+            instance_files.cert_file = optional_path(&balancer.cert_file)
+        }
         BalancerConfig::FrontDoor(door) => {
-            of_clients.ca_file = door.settings.tls.client_ca_file.as_ref().and_then(path);
+            client_files.ca_file = door
+                .settings
+                .tls
+                .client_ca_file
+                .as_deref()
+                .and_then(optional_path);
         }
     }
-    [of_instances, of_clients]
-        .iter()
-        .flat_map(|files| of_block("load_balancer", files))
+    let mut certificates = of_block("load_balancer", &instance_files);
+    certificates.extend(of_block("load_balancer", &client_files));
+    certificates
+}
+
+fn optional_path(file: &str) -> Option<PathBuf> {
+    if file.is_empty() {
+        None
+    } else {
+        Some(PathBuf::from(file))
+    }
+}
+
+fn of_file(usage: &'static str, file: &Path, is_ca: bool) -> Vec<UsedCertificate> {
+    // Skip anything but a regular file: a pipe from the shell can be read only once.
+    if !file.is_file() {
+        return Vec::new();
+    }
+    let Ok(pem) = read(file) else {
+        return Vec::new();
+    };
+    CertificateInfo::parse_pem(&pem)
+        .into_iter()
+        .map(|info| UsedCertificate {
+            usage,
+            is_ca,
+            file: file.display().to_string(),
+            info,
+        })
         .collect()
 }
 
 fn of_block(usage: &'static str, files: &TlsFiles) -> Vec<UsedCertificate> {
-    let of_file = |file: &Path, is_ca| {
-        // A pipe of the shell can be read only once.
-        let pem = file
-            .is_file()
-            .then(|| read(file).ok())
-            .flatten()
-            .unwrap_or_default();
-        let file = file.display().to_string();
-        let used = move |info| UsedCertificate {
-            usage,
-            is_ca,
-            file: file.clone(),
-            info,
-        };
-        CertificateInfo::parse_pem(&pem).into_iter().map(used)
-    };
-    let own: Vec<_> = files
+    let presented: Vec<_> = files
         .cert_file
         .iter()
-        .flat_map(|file| of_file(file, false))
+        .flat_map(|file| of_file(usage, file, false))
         .collect();
     let mut ca_files: Vec<PathBuf> = files.ca_file.iter().cloned().collect();
     if let Some(Ok(entries)) = files.ca_path.as_ref().map(fs::read_dir) {
@@ -139,12 +158,16 @@ fn of_block(usage: &'static str, files: &TlsFiles) -> Vec<UsedCertificate> {
     ca_files.dedup();
     let mut cas: Vec<_> = ca_files
         .iter()
-        .flat_map(|file| of_file(file, true))
+        .flat_map(|file| of_file(usage, file, true))
         .collect();
     if cas.len() > LISTED_CAS_MAX {
-        cas.retain(|ca| own.iter().any(|own| own.info.issuer == ca.info.subject));
+        cas.retain(|ca| {
+            presented
+                .iter()
+                .any(|used| used.info.issuer == ca.info.subject)
+        });
     }
-    [own, cas].concat()
+    [presented, cas].concat()
 }
 
 pub(super) fn of_auto_encrypt(own: &OwnCertificate) -> Option<UsedCertificate> {
@@ -157,36 +180,37 @@ pub(super) fn of_auto_encrypt(own: &OwnCertificate) -> Option<UsedCertificate> {
     })
 }
 
-/// The warnings that are in the log: the serial number, and the days before and after the end.
+/// The warnings that have been logged, as a serial number, the days left, and the days overdue.
 type Warned = HashSet<(String, i64, i64)>;
 
-/// Warns once on each of the last days of a certificate, and on each day after them. Returns the
-/// first end of those that need a warning.
+/// Logs one warning per day for each certificate that expires soon or has expired. Returns the
+/// earliest expiry among those certificates, in Unix seconds.
 fn check(certificates: &[UsedCertificate], warned: &mut Warned) -> Option<i64> {
     let now_s = now_s();
     let earlier = std::mem::take(warned);
-    let ending = certificates.iter().filter_map(|used| {
-        let days = used.warning_days(now_s)?;
-        let end_s = used.info.not_after_s;
-        let warning = (
-            used.info.serial.clone(),
-            days,
-            (now_s - end_s).max(0) / DAY_S,
-        );
-        if warned.insert(warning.clone()) && !earlier.contains(&warning) {
-            log(used, days);
+    let mut first_expiry_s: Option<i64> = None;
+    for used in certificates {
+        let Some(days_left) = used.warning_days(now_s) else {
+            continue;
+        };
+        let expiry_s = used.info.not_after_s;
+        let days_overdue = (now_s - expiry_s).max(0) / DAY_S;
+        let warning = (used.info.serial.clone(), days_left, days_overdue);
+        let is_first_in_check = warned.insert(warning.clone());
+        if is_first_in_check && !earlier.contains(&warning) {
+            log(used, days_left);
         }
-        Some(end_s)
-    });
-    ending.min()
+        first_expiry_s = Some(first_expiry_s.map_or(expiry_s, |first_s| first_s.min(expiry_s)));
+    }
+    first_expiry_s
 }
 
-/// The first day on which one of these expires, while that is soon.
+/// Returns the earliest expiry date among the certificates that expire soon or have expired.
 pub fn first_warned_day(certificates: &[UsedCertificate]) -> Option<String> {
-    let ending = certificates
+    let expiring = certificates
         .iter()
         .filter(|used| used.warning_days(now_s()).is_some());
-    ending.map(|used| used.info.not_after_s).min().map(day_of)
+    expiring.map(|used| used.info.not_after_s).min().map(day_of)
 }
 
 fn day_of(time_s: i64) -> String {
@@ -198,7 +222,7 @@ fn day_of(time_s: i64) -> String {
         .to_owned()
 }
 
-/// For a program that is not an agent. Never returns.
+/// Logs expiry warnings for a program that is not an agent. Never returns.
 pub async fn warn_in_log(certificates: Vec<UsedCertificate>) {
     let mut warned = Warned::new();
     loop {
@@ -207,43 +231,41 @@ pub async fn warn_in_log(certificates: Vec<UsedCertificate>) {
     }
 }
 
-/// For files that are read again when they change. Other programs often renew these, so one with a
-/// short life gets no warning before they should have. Never returns.
+/// Logs expiry warnings for the certificates in a store, which reloads files when they change.
+/// Other programs often renew these, so a short-lived one is reported only once its renewal is
+/// overdue. Never returns.
 pub async fn warn_of_store(store: Arc<CertificateStore>, usage: &'static str) {
     let mut warned = Warned::new();
     let mut changes = store.changes();
-    let ending = |FileStatus { path, info, .. }| {
-        let info =
-            info.filter(|info| is_near_end(&(info.not_before_s..info.not_after_s), now_s()))?;
-        Some(UsedCertificate {
-            usage,
-            is_ca: false,
-            file: path.display().to_string(),
-            info,
-        })
-    };
     loop {
-        check(
-            &store
-                .files()
-                .into_iter()
-                .filter_map(ending)
-                .collect::<Vec<_>>(),
-            &mut warned,
-        );
+        let mut expiring = Vec::new();
+        for FileStatus { path, info, .. } in store.files() {
+            if let Some(info) = info
+                && is_near_end(&(info.not_before_s..info.not_after_s), now_s())
+            {
+                expiring.push(UsedCertificate {
+                    usage,
+                    is_ca: false,
+                    file: path.display().to_string(),
+                    info,
+                });
+            }
+        }
+        check(&expiring, &mut warned);
         // The store owns the sender, so the channel stays open.
         let _ = timeout(CHECK_INTERVAL, changes.changed()).await;
     }
 }
 
-/// Never returns. `announce` gets the first day on which a certificate ends, while that is soon.
+/// Logs expiry warnings for an agent's certificates. After each check, `announce` is called with
+/// the earliest expiry date that deserves a warning, if there is one. Never returns.
 pub async fn warn(tls: Arc<AgentTls>, announce: impl Fn(Option<String>) -> Task) {
     let mut warned = Warned::new();
     let mut changes = tls.of_files.subscribe();
     let mut automatic = tls.automatic.0.subscribe();
     loop {
-        let first_end_s = check(&tls.certificates(), &mut warned);
-        announce(first_end_s.map(day_of)).await;
+        let first_expiry_s = check(&tls.certificates(), &mut warned);
+        announce(first_expiry_s.map(day_of)).await;
         tokio::select! {
             () = sleep(CHECK_INTERVAL), if !tls.certificates().is_empty() => {}
             _ = automatic.changed() => {}
@@ -252,12 +274,10 @@ pub async fn warn(tls: Arc<AgentTls>, announce: impl Fn(Option<String>) -> Task)
     }
 }
 
-fn log(
-    UsedCertificate {
+fn log(certificate: &UsedCertificate, days: i64) {
+    let UsedCertificate {
         usage, file, info, ..
-    }: &UsedCertificate,
-    days: i64,
-) {
+    } = certificate;
     let what = match days {
         0 => "has expired".to_owned(),
         1 => "expires within a day".to_owned(),

@@ -1,5 +1,6 @@
-//! The TLS settings of HTTPS, made from the configuration's files.
-//! Invariant: the settings work: a key that does not fit its certificate is refused here.
+//! Builds the TLS settings of an HTTPS listener from the files in the configuration.
+//!
+//! Invariant: the settings are usable. A key that does not match its certificate is refused here.
 //!
 //! Source: Consul 2.1 documentation, "TLS parameters", "Agent configuration reference" `tls`.
 
@@ -15,13 +16,13 @@ use tribune_pki::{ClientVerifier, OwnCertificate};
 
 use super::versions;
 
-/// `name` is the block of the configuration, such as `https`.
+/// Builds the TLS settings of a listener. `name` is its configuration block, such as `https`.
 ///
-/// Without a certificate in its files it shows `automatic`. While there is none, it listens and
-/// refuses every client, as Consul does: a reload may bring one.
+/// If no certificate file is configured, the listener presents `automatic`. While that is missing
+/// too, it refuses every client, as Consul does, since a reload may still supply a certificate.
 ///
 /// # Errors
-/// If a file cannot be read, or the files do not fit together.
+/// If a file cannot be read, or the files do not match each other.
 pub fn server(
     listener: &TlsListener,
     name: &'static str,
@@ -29,14 +30,14 @@ pub fn server(
 ) -> Result<Arc<ServerConfig>, Failure> {
     let provider = Arc::new(tls_provider(listener, name)?);
     let files = TlsFiles::from(listener);
-    let unfit = |error: &dyn Display| format!("TLS for {name}: {error}");
+    let describe = |error: &dyn Display| format!("TLS for {name}: {error}");
     let builder = ServerConfig::builder_with_provider(provider.clone());
     let builder = builder.with_protocol_versions(versions(&listener.version_min));
-    let builder = builder.map_err(|error| unfit(&error))?;
+    let builder = builder.map_err(|error| describe(&error))?;
     let builder = if listener.verify_incoming {
         let roots = roots(&files)?
-            .filter(|it| !it.is_empty())
-            .ok_or_else(|| unfit(&"ca_file and ca_path contain no certificate"))?;
+            .filter(|roots| !roots.is_empty())
+            .ok_or_else(|| describe(&"ca_file and ca_path contain no certificate"))?;
         builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(
             roots,
             provider.signature_verification_algorithms,
@@ -46,7 +47,9 @@ pub fn server(
     };
     let mut config = match identity(&files)? {
         None => builder.with_cert_resolver(automatic.clone()),
-        Some(own) => builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified(&own)?))),
+        Some(identity) => {
+            builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(certified(&identity)?)))
+        }
     };
     config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
     Ok(Arc::new(config))

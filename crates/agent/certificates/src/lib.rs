@@ -1,5 +1,5 @@
-//! The certificates of the running agent: it reads their files, gets and renews those that servers
-//! sign, and warns before any of them ends.
+//! The certificates of the running agent. This crate reads certificate files, obtains and renews
+//! the certificates that servers sign, and warns before any of them expires.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -27,53 +27,53 @@ use self::expiry::UsedCertificate;
 
 #[derive(Debug, Default)]
 pub struct AgentTls {
-    /// For connections between agents.
+    /// The TLS settings for connections between agents.
     pub port: watch::Sender<Arc<PortTls>>,
-    /// The certificate of `auto_encrypt`.
+    /// The certificate that the agent has obtained through `auto_encrypt`, if any.
     pub automatic: Arc<OwnCertificate>,
-    /// The certificates in the files of the configuration.
+    /// The certificates in the files that the configuration refers to.
     of_files: watch::Sender<Vec<UsedCertificate>>,
 }
 
-/// The content of the files, before it counts.
+/// TLS settings that have been read from their files, but are not in use until `AgentTls::replace`.
 pub struct PreparedTls(PortTls, Vec<UsedCertificate>);
 
 impl AgentTls {
-    /// Reads the files.
+    /// Reads the certificate files of a configuration, without using them yet.
     ///
     /// # Errors
-    /// If they are of no use. That is only a warning if the agent has no TLS so far, and need not
-    /// have it: the files may be meant for something else. A server does not give up a good
-    /// certificate for one that others would refuse.
+    /// If the files are unusable. This is only a warning if TLS is optional and not in use so far,
+    /// because the files may be meant for something else. A server also refuses to replace a
+    /// working certificate with one that other servers would reject.
     pub fn prepare(&self, config: &RuntimeConfig) -> Result<PreparedTls, Failure> {
         let is_required = config.rpc_tls.is_required(config.role.server);
-        let port = match self.port_of(config) {
+        let port = match self.load_port_tls(config) {
             Err(error) if !is_required && !self.port.borrow().has_files() => {
                 tracing::warn!(%error, "connections between agents do not use TLS");
                 PortTls::default()
             }
             port => port?,
         };
-        if let Some(why) = port
-            .own_fault()
-            .filter(|_| config.role.server && is_required)
+        if let Some(fault) = port.own_fault()
+            && config.role.server
+            && is_required
         {
             let running = self.port.borrow();
             if running.has_files() && running.own_fault().is_none() {
-                return Err(format!("other servers would refuse this one: {why}").into());
+                return Err(format!("other servers would refuse this one: {fault}").into());
             }
-            tracing::warn!("other servers will refuse this one: {why}");
+            tracing::warn!("other servers will refuse this one: {fault}");
         }
         Ok(PreparedTls(port, expiry::of_files(config)))
     }
 
-    /// Uses them for later connections, and ends those that they forbid.
+    /// Uses the prepared settings for new connections, and closes the connections that they forbid.
     pub fn replace(&self, PreparedTls(port, certificates): PreparedTls) {
         self.port.send_replace(port.into());
         self.of_files.send_replace(certificates);
     }
 
-    /// Every certificate that this agent shows or trusts.
+    /// Returns every certificate that this agent presents or trusts.
     pub fn certificates(&self) -> Vec<UsedCertificate> {
         let automatic = expiry::of_auto_encrypt(&self.automatic);
         self.of_files
@@ -84,8 +84,8 @@ impl AgentTls {
             .collect()
     }
 
-    /// The CAs of connections between agents, in PEM form. This reads their files again, and takes
-    /// nothing but certificates from them.
+    /// Returns the CAs that are trusted for connections between agents, in PEM form. Their files
+    /// are read again, and anything in them that is not a certificate is skipped.
     pub fn configured_cas(&self) -> Vec<String> {
         let used = self.of_files.borrow().clone();
         let cas = used
@@ -104,24 +104,26 @@ impl AgentTls {
             .collect()
     }
 
-    fn port_of(&self, config: &RuntimeConfig) -> Result<PortTls, Failure> {
+    fn load_port_tls(&self, config: &RuntimeConfig) -> Result<PortTls, Failure> {
         let rpc = &config.rpc_tls;
         let security = &config.security;
         let provider = tls_provider(&rpc.files, "internal_rpc")?;
         let files = TlsFiles::from(&rpc.files);
         let gets_certificate = tribune_auth::agent_tokens::has_auto_encrypt(config);
-        let own = match identity(&files)?.filter(|_| !gets_certificate) {
-            Some(identity) => {
-                let own = certified(&identity)?;
-                Arc::new(OwnCertificate(watch::Sender::new(Some(own.into()))))
+        let own = match identity(&files)? {
+            Some(identity) if !gets_certificate => {
+                let key = certified(&identity)?;
+                Arc::new(OwnCertificate(watch::Sender::new(Some(key.into()))))
             }
-            None => self.automatic.clone(),
+            _ => self.automatic.clone(),
         };
         let roots = roots(&files)?;
         if roots.as_ref().is_some_and(RootCertStore::is_empty) {
-            let why = "ca_file and ca_path contain no certificate in PEM form (BEGIN CERTIFICATE)";
-            return Err(format!("TLS for internal_rpc: {why}").into());
+            let reason =
+                "ca_file and ca_path contain no certificate in PEM form (BEGIN CERTIFICATE)";
+            return Err(format!("TLS for internal_rpc: {reason}").into());
         }
+        let signs_certificates = config.role.server && security.signs_certificates;
         Ok(PortTls::new(PortTlsSettings {
             provider: provider.into(),
             versions: versions(&rpc.files.version_min),
@@ -131,61 +133,74 @@ impl AgentTls {
             verifies_incoming: rpc.files.verify_incoming,
             verifies_outgoing: rpc.verify_outgoing,
             verifies_server_name: rpc.verify_server_hostname,
-            has_auto_encrypt: gets_certificate
-                || (config.role.server && security.signs_certificates),
+            has_auto_encrypt: gets_certificate || signs_certificates,
         })?)
     }
 }
 
-/// Tries the certificates for `validate`. Files that cannot be opened may be on another machine.
-/// Returns a warning if the agent may work in spite of a fault.
+/// Tests the configured certificates for `tribune validate`. Returns a warning for a fault that the
+/// agent may survive. An unreadable file is only a warning, as it may exist on another machine.
 ///
 /// # Errors
 /// If the agent would not start, or its peers would refuse it.
 pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failure> {
-    let unreadable = |it: &TlsListener| {
-        let mut paths = [&it.ca_file, &it.ca_path, &it.cert_file, &it.key_file]
-            .into_iter()
-            .flatten();
-        let path = paths.find(|path| !can_read(path))?;
-        Some(format!(
-            "cannot read {path:?} here, so the certificates were not checked"
-        ))
-    };
     let tls = AgentTls::default();
     let rpc = &config.rpc_tls;
     let is_server = config.role.server;
     let has_https = !config.network.https.is_empty();
-    let of_https = unreadable(&config.https).filter(|_| has_https);
-    if has_https && of_https.is_none() {
-        https::server(&config.https, "https", &tls.automatic)?;
+    let mut https_warning = None;
+    if has_https {
+        https_warning = unreadable_file_warning(&config.https);
+        if https_warning.is_none() {
+            https::server(&config.https, "https", &tls.automatic)?;
+        }
     }
+
     if !rpc.is_required(is_server) {
-        // The files may be meant for HTTPS alone.
-        let fault = tls
-            .port_of(config)
-            .ok()
-            .filter(|_| is_server)
-            .and_then(|it| trial(&it, true));
-        return Ok(of_https
-            .or(fault.map(|why| format!("servers will not use TLS with each other: {why}"))));
+        // A fault is only a warning here, because the files may be meant for HTTPS alone.
+        let fault = match tls.load_port_tls(config) {
+            Ok(port) if is_server => trial(&port, true),
+            _ => None,
+        };
+        let rpc_warning =
+            fault.map(|fault| format!("servers will not use TLS with each other: {fault}"));
+        return Ok(https_warning.or(rpc_warning));
     }
-    if let Some(warning) = unreadable(&rpc.files) {
+    if let Some(warning) = unreadable_file_warning(&rpc.files) {
         return Ok(Some(warning));
     }
-    // A client agent cannot know which CAs its servers trust.
+
     let is_single = config.role.bootstrap || config.role.bootstrap_expect == 1;
     let has_peers = !is_single || config.join.agents.len() > 1;
-    let port = tls.port_of(config)?;
-    match trial(&port, is_server).or_else(|| port.own_fault().filter(|_| is_server)) {
-        Some(why) if is_server && has_peers => Err(why.into()),
-        warning => Ok(warning.or(of_https)),
+    let port = tls.load_port_tls(config)?;
+    let mut fault = trial(&port, is_server);
+    if fault.is_none() && is_server {
+        fault = port.own_fault();
+    }
+    // A client agent only gets a warning, since it cannot know which CAs its servers trust.
+    match fault {
+        Some(fault) if is_server && has_peers => Err(fault.into()),
+        warning => Ok(warning.or(https_warning)),
     }
 }
 
-/// There are no versions below 1.2, whatever the configuration allows.
-fn versions(least: &str) -> &'static [&'static SupportedProtocolVersion] {
-    match least {
+fn unreadable_file_warning(listener: &TlsListener) -> Option<String> {
+    let paths = [
+        &listener.ca_file,
+        &listener.ca_path,
+        &listener.cert_file,
+        &listener.key_file,
+    ];
+    let path = paths.into_iter().flatten().find(|path| !can_read(path))?;
+    Some(format!(
+        "cannot read {path:?} here, so the certificates were not checked"
+    ))
+}
+
+/// Returns the TLS versions from `minimum` upwards. Versions below 1.2 are never offered, whatever
+/// the configuration allows.
+fn versions(minimum: &str) -> &'static [&'static SupportedProtocolVersion] {
+    match minimum {
         "TLSv1_3" | "tls13" => NEWEST,
         _ => ALL_VERSIONS,
     }

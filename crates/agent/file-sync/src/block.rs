@@ -1,11 +1,10 @@
-//! Runs one `sync` block: it waits for changes, and does the steps that the updater asks for.
+//! Runs one `sync` block: waits for changes, and carries out the steps that the `Updater` asks for.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ring::digest::{Context, SHA256};
 use tokio::time::{Instant, sleep_until, timeout};
 use tribune_agent_core::sync::{HeldKeys, LostKey, Step, Updater};
@@ -20,38 +19,38 @@ use crate::owner::Owner;
 use crate::settings::SyncSettings;
 use crate::{commands, render_process, template};
 
-/// Without a change, the files are compared again after this time: somebody may have edited them,
-/// or the template.
+/// Even if no input changes, the files are compared again after this time, because somebody may
+/// have edited them or the template.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Block {
     settings: Arc<SyncSettings>,
     inputs: Inputs,
     updater: Updater,
-    /// No update begins before this time; none before the first.
+    /// The earliest time for the next update. `None` until the first update has run.
     next_at: Option<Instant>,
     last_error: UpdateError,
 }
 
-/// The files for the newest data.
+/// The files that should exist according to the newest data.
 struct Wanted {
     version: KeysVersion,
     keys: HeldKeys,
     files: Files,
 }
 
-/// An update before its check.
+/// An update that has been prepared, but not yet checked or applied.
 struct Staged {
     folder: Folder,
-    /// None if the files are right already.
+    /// The changes to apply, or `None` if the files are already up to date.
     changes: Option<Changes>,
-    /// The copy of the new files for the check.
+    /// The path of the copy of the new files on which the check command runs.
     copy: PathBuf,
 }
 
 impl Block {
     pub fn new(settings: SyncSettings, fetch: Fetch) -> Block {
-        let (folder, name) = place(&settings);
+        let (folder, name) = split_destination(&settings);
         let owes_reload = has_staging(folder, &tag(name));
         let name = settings.destination().to_string_lossy().into_owned();
         let updater = Updater::new(name, settings.prefix_text().to_owned(), owes_reload);
@@ -69,18 +68,20 @@ impl Block {
         self.updater.status()
     }
 
-    /// The error of the status, for a log that others may read.
+    /// Returns the last error without any output that could reveal values, so that it can be
+    /// logged.
     pub fn error_without_values(&self) -> String {
         match &self.last_error {
             UpdateError { cause, output, .. } if output.is_empty() => cause.clone(),
-            // Nothing reports a template without keys, and it has no values.
+            // A template without a prefix has no key values to reveal, and no report shows its
+            // error, so the log gets the details.
             error if self.settings.prefix.is_none() => error.to_string(),
             UpdateError { cause, .. } => format!("{cause}; `tribune kv applied` shows the details"),
         }
     }
 
-    /// Waits for the next change, and applies it. The status then says how that went. True if it
-    /// has other files or an error other than before.
+    /// Waits for the next change and applies it; `status` then shows the result. Returns true if
+    /// the error has changed, or if the update succeeded and the files have changed.
     pub fn update(&mut self) -> BoxFuture<'_, bool> {
         Box::pin(self.wait_and_apply())
     }
@@ -100,17 +101,19 @@ impl Block {
         }
         self.next_at = Some(Instant::now() + self.settings.interval.to_std());
         let SyncStatus { hash, error, .. } = self.status();
-        *error != before.error || error.is_empty() && *hash != before.hash
+        if *error != before.error {
+            return true;
+        }
+        error.is_empty() && *hash != before.hash
     }
 
-    /// Rolls back an interrupted update without waiting for a server. The program may have started
-    /// with mixed files, so it is told. The first update repeats both, and reports their errors.
+    /// Rolls back an interrupted update without waiting for a server, and then reloads the program,
+    /// which may have started with a mix of old and new files. Errors are ignored here, because the
+    /// first update repeats both steps and reports them.
     async fn recover(&mut self) {
         let settings = self.settings.clone();
-        if blocking(move || Ok(open(&settings)?.was_rolled_back))
-            .await
-            .unwrap_or(false)
-        {
+        let was_rolled_back = blocking(move || Ok(open(&settings)?.was_rolled_back)).await;
+        if was_rolled_back.unwrap_or(false) {
             let _ = commands::reload(&self.settings).await;
         }
     }
@@ -120,6 +123,8 @@ impl Block {
         self.last_error = error;
     }
 
+    /// Waits until all inputs have been read, and computes the files from them. An error comes with
+    /// the version of the keys to blame for it, or with `None` if it may be temporary.
     async fn wanted(&mut self) -> Result<Wanted, (Option<KeysVersion>, UpdateError)> {
         loop {
             if let Some(error) = self.inputs.error(&BTreeSet::new()) {
@@ -129,6 +134,7 @@ impl Block {
                 self.inputs.changed().await;
                 continue;
             }
+
             let keys = self
                 .inputs
                 .keys
@@ -137,7 +143,8 @@ impl Block {
                 .cloned()
                 .unwrap_or_default();
             let held = keys.held();
-            let (Some(path), (_, Some(name))) = (&self.settings.template, place(&self.settings))
+            let (Some(path), (_, Some(name))) =
+                (&self.settings.template, split_destination(&self.settings))
             else {
                 return Ok(Wanted {
                     version: keys.version,
@@ -145,10 +152,14 @@ impl Block {
                     files: keys.values,
                 });
             };
+
             let prefix = self.settings.prefix.clone();
             let services = self.inputs.services.clone();
-            let text = |(name, it): (String, Bytes)| (name, String::from_utf8(it.into()).ok());
-            let values = keys.values.into_iter().map(text).collect_map();
+            let values = keys
+                .values
+                .into_iter()
+                .map(|(name, value)| (name, String::from_utf8(value.into()).ok()))
+                .collect_map();
             let job = template::Job {
                 path: path.clone(),
                 prefix,
@@ -156,18 +167,18 @@ impl Block {
                 services,
             };
             let failed = |output| {
-                (
-                    Some(keys.version.clone()),
-                    UpdateError {
-                        output,
-                        .."the template failed".to_owned().into()
-                    },
-                )
+                let error = UpdateError {
+                    output,
+                    ..UpdateError::from("the template failed".to_owned())
+                };
+                (Some(keys.version.clone()), error)
             };
             let (output, used) = render_process::render(&job).await.map_err(failed)?;
+
             let followed = self.inputs.followed_services();
             if !used.is_subset(&followed) {
-                // With more data, the template may ask for the others again.
+                // Keep following the old services too: once the template has the data of the new
+                // ones, it may ask for the old ones again.
                 self.inputs.follow_services(&(&used | &followed));
                 continue;
             }
@@ -193,26 +204,34 @@ impl Block {
                 .begin(wanted.version.clone(), hash(&wanted.files)),
         );
         let mut staged: Option<Arc<Staged>> = None;
-        while let Some(now) = step {
+        while let Some(current) = step {
             let settings = self.settings.clone();
             let wanted = wanted.clone();
             let owes_reload = self.updater.owes_reload();
-            let result = match (now, staged.clone()) {
+            // For the staging step, `Ok` says whether any file has to change.
+            let result = match (current, staged.clone()) {
                 (Step::Check, Some(staged)) => commands::check(&settings, &staged.copy)
                     .await
                     .map(|()| true),
                 (Step::Rename, Some(staged)) => blocking(move || staged.apply()).await,
                 (Step::Reload, _) => commands::reload(&settings).await.map(|()| true),
-                _ => blocking(move || Staged::new(&settings, &wanted, owes_reload))
-                    .await
-                    .map(|new| staged.insert(Arc::new(new)).changes.is_some()),
+                _ => match blocking(move || Staged::new(&settings, &wanted, owes_reload)).await {
+                    Ok(new) => {
+                        let has_changes = new.changes.is_some();
+                        staged = Some(Arc::new(new));
+                        Ok(has_changes)
+                    }
+                    Err(error) => Err(error),
+                },
             };
-            step = self
-                .updater
-                .next(now, result.as_ref().copied().map_err(ToString::to_string));
+            step = self.updater.next(
+                current,
+                result.as_ref().copied().map_err(ToString::to_string),
+            );
             match result {
-                Err(error) if error.may_pass => self.fail(None, error),
-                result => self.last_error = result.err().unwrap_or_default(),
+                Err(error) if error.is_transient => self.fail(None, error),
+                Err(error) => self.last_error = error,
+                Ok(_) => self.last_error = UpdateError::default(),
             }
         }
         if let Some(staged) = staged {
@@ -233,33 +252,35 @@ impl Staged {
             changes: None,
             copy: PathBuf::new(),
         };
-        staged
-            .prepare(settings, wanted)
-            .inspect_err(|_| staged.clean_up(owes_reload))?;
+        if let Err(error) = staged.prepare(settings, wanted) {
+            staged.clean_up(owes_reload);
+            return Err(error);
+        }
         Ok(staged)
     }
 
     fn prepare(&mut self, settings: &SyncSettings, wanted: &Wanted) -> Result<(), UpdateError> {
         let folder = &mut self.folder;
-        let (path, name) = place(settings);
+        let (path, name) = split_destination(settings);
         let ledger = Ledger::read(folder, settings.prefix_text())?;
         let keys = ledger
             .keys
             .replaced_by(wanted.keys.clone())
-            .map_err(|why| match why {
+            .map_err(|lost| match lost {
                 LostKey::Unconfirmed(_) => UpdateError {
-                    may_pass: true,
-                    ..why.to_string().into()
+                    is_transient: true,
+                    ..lost.to_string().into()
                 },
                 LostKey::Lost(_) => {
                     let ledger = path.join(Ledger::name(folder));
                     format!(
-                        "{why}. The files stay until then, or until you delete {}",
+                        "{lost}. The files stay until then, or until you delete {}",
                         ledger.display()
                     )
                     .into()
                 }
             })?;
+
         let old = if name.is_some() {
             &BTreeSet::new()
         } else {
@@ -271,16 +292,21 @@ impl Staged {
         if changes.is_empty() {
             return Ok(());
         }
-        // Another process may have changed the files until now.
-        if folder.lock()? {
+
+        // Until the directory is locked, another process may change the files, so compare again.
+        let is_newly_locked = folder.lock()?;
+        if is_newly_locked {
             return self.prepare(settings, wanted);
         }
         if !has_other_files {
+            // Only the ledger changes, which needs no check and no reload.
             return Ok(folder.apply(&changes)?);
         }
         if !settings.check.is_empty() {
             self.copy = folder.stage_copy(&wanted.files)?;
-            self.copy.extend(name);
+            if let Some(name) = name {
+                self.copy.push(name);
+            }
         }
         self.changes = Some(changes);
         Ok(())
@@ -288,13 +314,14 @@ impl Staged {
 
     fn apply(&self) -> Result<bool, UpdateError> {
         self.folder.drop_copy();
-        self.changes
-            .iter()
-            .try_for_each(|changes| self.folder.apply(changes))?;
+        if let Some(changes) = &self.changes {
+            self.folder.apply(changes)?;
+        }
         Ok(true)
     }
 
-    /// While the staging directory exists, the next process knows that a reload is missing.
+    /// Removes the update's temporary files. If a reload is still owed, the staging directory
+    /// stays, so that the next process knows about that reload.
     fn clean_up(&self, owes_reload: bool) {
         if owes_reload {
             self.folder.drop_copy()
@@ -305,22 +332,19 @@ impl Staged {
 }
 
 fn open(settings: &SyncSettings) -> Result<Folder, UpdateError> {
-    let (path, name) = place(settings);
+    let (path, name) = split_destination(settings);
     let mode = settings.mode_bits()?;
     let owner = Owner::find(&settings.owner)?;
-    Ok(Folder::open(
-        path,
-        &tag(name),
-        Permissions {
-            mode,
-            owner,
-            default_mode: Some(0o644),
-        },
-    )?)
+    let permissions = Permissions {
+        mode,
+        owner,
+        default_mode: Some(0o644),
+    };
+    Ok(Folder::open(path, &tag(name), permissions)?)
 }
 
-/// The folder of a block, and the name of its file if it has a template.
-fn place(settings: &SyncSettings) -> (&Path, Option<&str>) {
+/// Returns the directory that a block writes to and, if it has a template, the output file's name.
+fn split_destination(settings: &SyncSettings) -> (&Path, Option<&str>) {
     let Some(file) = &settings.file else {
         return (settings.destination(), None);
     };
@@ -333,11 +357,12 @@ fn place(settings: &SyncSettings) -> (&Path, Option<&str>) {
     )
 }
 
+/// Returns the suffix that keeps a template's hidden files apart from those of other blocks.
 fn tag(name: Option<&str>) -> String {
     name.map(|name| format!("-{name}")).unwrap_or_default()
 }
 
-/// The SHA-256 of names with their contents, in hexadecimal digits.
+/// Returns the SHA-256 hash of the files' names and contents, in hexadecimal.
 pub fn hash(files: &Files) -> String {
     let mut context = Context::new(&SHA256);
     for part in files

@@ -1,4 +1,4 @@
-//! Runs the check command, and tells a program of new files.
+//! Runs a block's check command, and notifies a program of new files by a signal or a command.
 
 use std::path::Path;
 use std::time::Duration;
@@ -21,15 +21,15 @@ const SIGNALS: [(&str, Signal); 7] = [
     ("WINCH", Signal::WINCH),
 ];
 
-/// A name that is not one of the signals that a program can be sent.
+/// The error for a signal name that Tribune does not support.
 #[derive(Debug, thiserror::Error)]
 #[error("signal {0:?} is not one of {known}", known = SIGNALS.map(|(name, _)| name).join(", "))]
 pub struct UnknownSignal(String);
 
-/// The signal with a name such as `HUP` or `SIGHUP`.
+/// Looks up a signal by a name such as `HUP` or `SIGHUP`.
 ///
 /// # Errors
-/// If there is none.
+/// If the name is not that of a supported signal.
 pub fn signal_named(name: &str) -> Result<Signal, UnknownSignal> {
     let upper = name.to_ascii_uppercase();
     let found = SIGNALS
@@ -42,7 +42,7 @@ pub fn signal_named(name: &str) -> Result<Signal, UnknownSignal> {
 
 pub(crate) async fn check(settings: &SyncSettings, new: &Path) -> Result<(), UpdateError> {
     let ran = run(&settings.check, new, settings.timeout.to_std()).await;
-    ran.map_err(|why| why.after("the check"))
+    ran.map_err(|error| error.with_subject("the check"))
 }
 
 pub(crate) async fn reload(settings: &SyncSettings) -> Result<(), UpdateError> {
@@ -55,14 +55,15 @@ pub(crate) async fn reload(settings: &SyncSettings) -> Result<(), UpdateError> {
         settings.timeout.to_std(),
     )
     .await;
-    ran.map_err(|why| why.after("the new files are in place, but the command"))
+    ran.map_err(|error| error.with_subject("the new files are in place, but the command"))
 }
 
-/// A program that does not run needs no signal: it reads the files at its start.
+/// Sends a signal to the process in a PID file. It is not an error if the program is not running,
+/// because it will read the new files when it starts.
 async fn signal(pid_file: &Path, signal: Signal) -> Result<(), UpdateError> {
-    let failed = |why: String| {
+    let failed = |reason: String| {
         UpdateError::from(format!(
-            "cannot signal the process of {}: {why}",
+            "cannot signal the process of {}: {reason}",
             pid_file.display()
         ))
     };
@@ -70,7 +71,8 @@ async fn signal(pid_file: &Path, signal: Signal) -> Result<(), UpdateError> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         text => text.map_err(|error| failed(io_text(&error)))?,
     };
-    // Source: Filesystem Hierarchy Standard 3.0, 3.15.2. `nginx -t` leaves an empty file.
+    // The process id is the first word. The file may be empty, as `nginx -t` leaves it.
+    // Source: Filesystem Hierarchy Standard 3.0, 3.15.2.
     let Some(first) = text
         .trim_start_matches('\u{feff}')
         .split_whitespace()
@@ -82,17 +84,16 @@ async fn signal(pid_file: &Path, signal: Signal) -> Result<(), UpdateError> {
         .parse()
         .ok()
         .filter(|id| *id > 0)
-        .and_then(Pid::from_raw);
-    match kill_process(
-        pid.ok_or_else(|| failed("it has no process id".to_owned()))?,
-        signal,
-    ) {
+        .and_then(Pid::from_raw)
+        .ok_or_else(|| failed("it has no process id".to_owned()))?;
+    match kill_process(pid, signal) {
         Ok(()) | Err(Errno::SRCH) => Ok(()),
         Err(error) => Err(failed(io_text(&error.into()))),
     }
 }
 
-/// The error goes on after "the command".
+/// Runs a command, with `{}` in its arguments replaced by `path`. An error's text lacks a subject,
+/// such as "failed (…)", and the caller adds one with `UpdateError::with_subject`.
 async fn run(words: &[String], path: &Path, timeout: Duration) -> Result<(), UpdateError> {
     let Some((name, arguments)) = words.split_first() else {
         return Ok(());
@@ -107,7 +108,7 @@ async fn run(words: &[String], path: &Path, timeout: Duration) -> Result<(), Upd
         output.extend_from_slice(part);
         output.drain(..output.len().saturating_sub(ERROR_BYTES_MAX));
     };
-    let why = match tribune_subprocess::run(command, &[], timeout, keep_end).await {
+    let cause = match tribune_subprocess::run(command, &[], timeout, keep_end).await {
         Ok(Some(status)) if status.success() => return Ok(()),
         Ok(Some(status)) => format!("failed ({status})"),
         Ok(None) => format!("took more than {timeout:?}"),
@@ -115,6 +116,6 @@ async fn run(words: &[String], path: &Path, timeout: Duration) -> Result<(), Upd
     };
     Err(UpdateError {
         output: String::from_utf8_lossy(&output).trim().to_owned(),
-        ..why.into()
+        ..cause.into()
     })
 }

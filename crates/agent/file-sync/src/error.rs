@@ -1,4 +1,4 @@
-//! Why an update has failed. The part that may contain values is kept apart from the cause.
+//! The error of a failed update. Output that may contain key values is kept apart from the cause.
 
 use std::fmt;
 
@@ -10,14 +10,15 @@ use crate::settings::SettingsError;
 #[derive(Debug, Default)]
 pub(crate) struct UpdateError {
     pub cause: String,
-    /// What a program or a template has said.
+    /// The output of a failed command, or the error message of a template.
     pub output: String,
-    /// True if it is not the fault of this version of the keys.
-    pub may_pass: bool,
+    /// True if the error may go away by itself, so this version of the keys is not to blame.
+    pub is_transient: bool,
 }
 
 impl UpdateError {
-    pub fn after(self, subject: &str) -> UpdateError {
+    /// Puts a subject, such as "the check", in front of the cause.
+    pub fn with_subject(self, subject: &str) -> UpdateError {
         UpdateError {
             cause: format!("{subject} {}", self.cause),
             ..self

@@ -1,5 +1,6 @@
-//! Follows the keys of prefixes and the instances of services, by blocking queries to one agent.
-//! It asks only while its user waits, so a slow user misses values between, but never the last.
+//! Follows key prefixes and the instances of services, using blocking queries to one agent.
+//! Queries run only while the caller waits, so a slow caller may miss intermediate values, but
+//! never the latest one.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -18,22 +19,22 @@ use tribune_ordering::CollectOrdered as _;
 use tribune_sorted::SortedMap;
 use tribune_watch::Fetched;
 
-/// Reads a path with its query from the agent.
+/// A function that sends a GET request for a path and query string to the agent.
 pub type Fetch = Arc<dyn Fn(String) -> BoxFuture<'static, Result<Fetched, Error>> + Send + Sync>;
 
 /// The pause after a failed read.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/');
 
-/// The newest data. A source that has not answered yet is missing.
+/// The newest data of each followed prefix and service. One that has not been read yet is absent.
 pub struct Inputs {
     fetch: Fetch,
     streams: SelectAll<BoxStream<'static, (Source, Result<Data, ReadError>)>>,
     followed: HashMap<Source, AbortHandle>,
     errors: SortedMap<Source, ReadError>,
-    /// By prefix.
+    /// The keys under each followed prefix.
     pub keys: BTreeMap<String, Keys>,
-    /// The answers of the health API, by service.
+    /// The response of the health API for each followed service.
     pub(crate) services: HashMap<String, Value>,
 }
 
@@ -41,7 +42,8 @@ pub struct Inputs {
 #[derive(Clone, Debug, Default)]
 pub struct Keys {
     pub version: KeysVersion,
-    /// By their names after the prefix. Names that end with a slash are folders, and left out.
+    /// The values, by key name without the prefix. Keys that end with a slash stand for
+    /// directories, and are left out.
     pub values: BTreeMap<String, Bytes>,
     origin: Option<KeysOrigin>,
     has_restored_key: bool,
@@ -63,12 +65,13 @@ impl Keys {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadError {
     pub text: String,
-    /// True if the agent has refused the read. Other errors pass.
+    /// True if the agent refused the read. Any other error is assumed to be temporary.
     pub is_refusal: bool,
 }
 
 impl ReadError {
-    /// For [`tribune_api::push::SyncStatus::failed`].
+    /// Returns the value for [`tribune_api::push::SyncStatus::failed`]: an empty version for a
+    /// refusal, and `None` for a temporary error.
     pub fn version(&self) -> Option<KeysVersion> {
         self.is_refusal.then(KeysVersion::default)
     }
@@ -78,6 +81,16 @@ impl ReadError {
 enum Source {
     Keys(String),
     Service(String),
+}
+
+impl Source {
+    /// Returns true for any prefix, and for a service that is in `services`.
+    fn is_needed(&self, services: &BTreeSet<String>) -> bool {
+        match self {
+            Source::Keys(_) => true,
+            Source::Service(name) => services.contains(name),
+        }
+    }
 }
 
 enum Data {
@@ -95,23 +108,25 @@ impl Inputs {
             keys: BTreeMap::new(),
             services: HashMap::new(),
         };
-        prefixes
-            .into_iter()
-            .for_each(|prefix| inputs.follow(Source::Keys(prefix)));
+        for prefix in prefixes {
+            inputs.follow(Source::Keys(prefix));
+        }
         inputs
     }
 
     /// Follows these services from now on, and no others.
     pub(crate) fn follow_services(&mut self, names: &BTreeSet<String>) {
-        let stays = |source: &Source| !matches!(source, Source::Service(it) if !names.contains(it));
-        self.followed
-            .extract_if(|source, _| !stays(source))
-            .for_each(|(_, it)| it.abort());
-        self.errors.retain(|source, _| stays(source));
+        for (_, handle) in self
+            .followed
+            .extract_if(|source, _| !source.is_needed(names))
+        {
+            handle.abort();
+        }
+        self.errors.retain(|source, _| source.is_needed(names));
         self.services.retain(|name, _| names.contains(name));
-        names
-            .iter()
-            .for_each(|name| self.follow(Source::Service(name.clone())));
+        for name in names {
+            self.follow(Source::Service(name.clone()));
+        }
     }
 
     fn follow(&mut self, source: Source) {
@@ -131,7 +146,7 @@ impl Inputs {
         self.streams.push(changes.boxed());
     }
 
-    /// True if every source has answered, or has failed.
+    /// Returns true once every followed prefix and service has either been read or has failed.
     pub fn is_complete(&self) -> bool {
         self.followed.keys().all(|source| {
             self.errors.contains_key(source)
@@ -142,29 +157,29 @@ impl Inputs {
         })
     }
 
-    /// The error of a prefix, or of one of these services, whose last read has failed.
+    /// Returns the error of a prefix, or of one of `services`, whose last read failed. A refusal is
+    /// preferred over a temporary error.
     pub fn error(&self, services: &BTreeSet<String>) -> Option<&ReadError> {
-        let counts =
-            |source: &Source| !matches!(source, Source::Service(it) if !services.contains(it));
-        let errors = self.errors.iter().filter(|(source, _)| counts(source));
+        let errors = self
+            .errors
+            .iter()
+            .filter(|(source, _)| source.is_needed(services));
         errors
             .map(|(_, error)| error)
             .max_by_key(|error| error.is_refusal)
     }
 
-    /// The services that it follows.
     pub(crate) fn followed_services(&self) -> BTreeSet<String> {
-        let name = |source: &Source| {
-            if let Source::Service(it) = source {
-                Some(it.clone())
-            } else {
-                None
-            }
-        };
-        self.followed.keys().filter_map(name).collect()
+        self.followed
+            .keys()
+            .filter_map(|source| match source {
+                Source::Service(name) => Some(name.clone()),
+                Source::Keys(_) => None,
+            })
+            .collect()
     }
 
-    /// Waits until a source has new data or an error. It may be cancelled.
+    /// Waits until a prefix or service has new data or an error. This future is safe to cancel.
     pub fn changed(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(self.take_changes())
     }
@@ -174,19 +189,21 @@ impl Inputs {
             return std::future::pending().await;
         };
         let others = std::iter::from_fn(|| self.streams.next().now_or_never().flatten());
-        let all: Vec<_> = [first]
+        let changes: Vec<_> = [first]
             .into_iter()
             .chain(others.take(self.followed.len()))
             .collect();
-        for (source, result) in all {
+        for (source, result) in changes {
             self.errors.remove(&source);
             match (source, result) {
-                (source, Err(error)) => drop(self.errors.insert(source, error)),
-                (Source::Keys(prefix), Ok(Data::Keys(keys))) => {
-                    drop(self.keys.insert(prefix, keys))
+                (source, Err(error)) => {
+                    self.errors.insert(source, error);
                 }
-                (Source::Service(name), Ok(Data::Service(all))) => {
-                    self.services.insert(name, all);
+                (Source::Keys(prefix), Ok(Data::Keys(keys))) => {
+                    self.keys.insert(prefix, keys);
+                }
+                (Source::Service(name), Ok(Data::Service(instances))) => {
+                    self.services.insert(name, instances);
                 }
                 _ => {}
             }
@@ -197,7 +214,8 @@ impl Inputs {
 struct Reader {
     fetch: Fetch,
     source: Source,
-    /// The parameters that wait for a change of the last answer, or the last error.
+    /// The result of the last read: either the query parameters that make the next read wait for a
+    /// change, or the error.
     last: Option<Result<String, ReadError>>,
 }
 
@@ -211,28 +229,30 @@ impl Reader {
                 Ok((last, data)) => (Ok(last), Ok(data)),
                 Err(error) => (Err(error.clone()), Err(error)),
             };
-            if self.last.replace(last.clone()) != Some(last) {
+            if self.last.as_ref() != Some(&last) {
+                self.last = Some(last);
                 return result;
             }
         }
     }
 
+    /// Reads the source once. Returns the query parameters that wait for a change, and the data.
     async fn read(&self) -> Result<(String, Data), ReadError> {
         let (what, path, name) = match &self.source {
             Source::Keys(prefix) => ("the keys of", "/v1/agent/kv/", prefix),
             Source::Service(name) => ("the service", "/v1/health/service/", name),
         };
-        let failed = |why: &dyn std::fmt::Display, is_refusal| ReadError {
-            text: format!("cannot read {what} {name:?}: {why}"),
+        let failed = |reason: &dyn std::fmt::Display, is_refusal| ReadError {
+            text: format!("cannot read {what} {name:?}: {reason}"),
             is_refusal,
         };
-        let after = self
+        let wait_params = self
             .last
             .as_ref()
             .and_then(|last| last.as_deref().ok())
             .unwrap_or_default();
         let target = format!(
-            "{path}{}?stale&passing{after}",
+            "{path}{}?stale&passing{wait_params}",
             utf8_percent_encode(name, PATH)
         );
         let answer = (self.fetch)(target)
@@ -244,11 +264,12 @@ impl Reader {
             404 => return Err(failed(&"the agent runs an older version", true)),
             status => return Err(failed(&text().trim(), matches!(status, 400 | 403))),
         }
+
         let Source::Keys(prefix) = &self.source else {
-            let all = serde_json::from_slice(&answer.body).map_err(|error| failed(&error, true))?;
-            let all: Vec<Value> = all;
-            // The file would lose its instances.
-            if all.is_empty() && answer.is_filtered {
+            let instances: Vec<Value> =
+                serde_json::from_slice(&answer.body).map_err(|error| failed(&error, true))?;
+            // If ACLs hide every instance, fail instead of rendering a file without instances.
+            if instances.is_empty() && answer.is_filtered {
                 return Err(failed(
                     &"the token may not read its instances or their nodes",
                     true,
@@ -256,9 +277,10 @@ impl Reader {
             }
             return Ok((
                 format!("&index={}", answer.index),
-                Data::Service(all.into()),
+                Data::Service(instances.into()),
             ));
         };
+
         let found = serde_json::from_slice(&answer.body).map_err(|error| failed(&error, true))?;
         let NodeKeysWithOrigin {
             keys:
@@ -269,7 +291,7 @@ impl Reader {
                 },
             origin,
         } = found;
-        let restored = 1..origin.as_ref().map_or(0, |it| it.start_index);
+        let restored = 1..origin.as_ref().map_or(0, |origin| origin.start_index);
         let has_restored_key = keys
             .iter()
             .any(|pair| restored.contains(&pair.create_index));
@@ -277,15 +299,19 @@ impl Reader {
             .into_iter()
             .filter(|pair| !pair.key.ends_with('/'))
             .filter_map(|pair| Some((pair.key.strip_prefix(prefix)?.to_owned(), pair.value.0)));
-        // Another origin is news too, and an unknown one is asked for again soon.
-        let of_origin = match origin.as_ref().map(|it| it.cluster.as_str()) {
+        // The next read should also return if the keys come from another cluster. While the
+        // cluster is unknown, it waits only briefly, so that we learn the cluster soon.
+        let origin_params = match origin.as_ref().map(|origin| origin.cluster.as_str()) {
             None => String::new(),
             Some("") => "&wait=1s".to_owned(),
             Some(cluster) => format!("&cluster={}", utf8_percent_encode(cluster, PATH)),
         };
-        let after = format!("&index={}&steps={steps_index}{of_origin}", version.index);
+        let wait_params = format!(
+            "&index={}&steps={steps_index}{origin_params}",
+            version.index
+        );
         Ok((
-            after,
+            wait_params,
             Data::Keys(Keys {
                 version,
                 values: values.collect_map(),

@@ -1,7 +1,8 @@
-//! Keeps files on a node equal to keys, or to a template over keys and services. An agent runs this
-//! for its `sync` blocks, and `tribune sync` for its flags. Both read through the agent's HTTP API.
-//! `agent-core` decides the order of the steps.
-//! Invariant: no key names a file outside its folder.
+//! Keeps files on a node in sync with KV keys, or with a template rendered from keys and services.
+//! An agent runs this for its `sync` blocks, and `tribune sync` for its flags. Both read through
+//! the agent's HTTP API. The order of an update's steps is decided in `agent-core`.
+//!
+//! Invariant: no key can refer to a file outside the destination directory.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]

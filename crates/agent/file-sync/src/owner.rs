@@ -1,4 +1,4 @@
-//! The owner that a block gives to its files.
+//! The user and group that own the files written by a `sync` block.
 
 use tribune_os::files::Account;
 
@@ -9,7 +9,7 @@ pub struct Owner {
 }
 
 impl Owner {
-    /// Of `user`, `user:group` or `:group`.
+    /// Resolves a setting of the form `user`, `user:group` or `:group` to numeric ids.
     pub(crate) fn find(text: &str) -> Result<Owner, UnknownOwner> {
         let (user, group) = text.split_once(':').unwrap_or((text, ""));
         Ok(Owner {

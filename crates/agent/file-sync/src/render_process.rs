@@ -1,8 +1,8 @@
-//! Renders a template in a process of its own. The template language limits the number of steps,
-//! but not memory or the depth of values, and a template must not be able to stop an agent.
+//! Renders a template in a child process. The template engine limits the number of steps, but not
+//! memory or the nesting of values, and a template must not be able to crash an agent.
 //!
-//! The process is this program with [`RENDER_ARGUMENT`]. It reads a [`Job`] as JSON. It writes one
-//! line of JSON with the error and the services, and then the output.
+//! The child is this program, started with [`RENDER_ARGUMENT`]. It reads a [`Job`] as JSON. It
+//! writes one line of JSON with the error, the services used and the output size, then the output.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
@@ -16,11 +16,12 @@ use tribune_os::process::{limits, program};
 
 use crate::template::{self, Job, Rendered};
 
-/// The only argument of the process.
+/// The command-line argument that starts this program as the child that renders a template.
 pub const RENDER_ARGUMENT: &str = "--render-template";
 const RENDER_BYTES_MAX: u64 = 1024 << 20;
 const RENDER_TIME_MAX: Duration = Duration::from_secs(60);
 
+/// What the child reports before its output: the template's error, and the services that it used.
 type Head = (Option<String>, BTreeSet<String>);
 
 pub(crate) async fn render(job: &Job) -> Result<Rendered, String> {
@@ -41,7 +42,11 @@ pub(crate) async fn render(job: &Job) -> Result<Rendered, String> {
         .map(|end| output.split_to(end + 1));
     match head.and_then(|head| serde_json::from_slice::<(Head, usize)>(&head).ok()) {
         Some(((error, used), bytes)) if status.success() && bytes == output.len() => {
-            Ok((error.map_or(Ok(output), Err), used))
+            let result = match error {
+                Some(error) => Err(error),
+                None => Ok(output),
+            };
+            Ok((result, used))
         }
         _ => Err(format!(
             "{name} needs too much memory, or is nested too deeply ({status})"
@@ -49,17 +54,21 @@ pub(crate) async fn render(job: &Job) -> Result<Rendered, String> {
     }
 }
 
-/// All that the process does.
+/// The entry point of the child process that renders a template.
 pub fn render_main() -> ExitCode {
-    let run = || {
-        limits::confine_memory(RENDER_BYTES_MAX)?;
-        let (result, used) = template::render(serde_json::from_reader(io::stdin().lock())?);
-        let error = result.as_ref().err();
-        let output = result.as_deref().unwrap_or_default();
-        let head = serde_json::to_string(&((error, used), output.len()))?;
-        let mut out = io::stdout().lock();
-        out.write_all(&[head.as_bytes(), b"\n", output].concat())
-            .and_then(|()| out.flush())
-    };
-    run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+    match render_stdin_to_stdout() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(_) => ExitCode::FAILURE,
+    }
+}
+
+fn render_stdin_to_stdout() -> io::Result<()> {
+    limits::confine_memory(RENDER_BYTES_MAX)?;
+    let (result, used) = template::render(serde_json::from_reader(io::stdin().lock())?);
+    let error = result.as_ref().err();
+    let output = result.as_deref().unwrap_or_default();
+    let head = serde_json::to_string(&((error, used), output.len()))?;
+    let mut out = io::stdout().lock();
+    out.write_all(&[head.as_bytes(), b"\n", output].concat())?;
+    out.flush()
 }

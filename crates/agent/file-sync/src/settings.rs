@@ -10,29 +10,30 @@ use tribune_state::Secret;
 
 use crate::commands::{UnknownSignal, signal_named};
 
-/// The longest name of a folder or file, and the longest prefix. Reports have both.
+/// The limit for the destination path and for the prefix, both of which are sent in status reports.
 const NAME_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SyncSettings {
-    /// None for a template without keys.
+    /// The KV prefix to follow. `None` for a template that uses no keys.
     pub prefix: Option<String>,
     pub folder: Option<PathBuf>,
     pub template: Option<PathBuf>,
     pub file: Option<PathBuf>,
-    /// In octal digits. None keeps the mode of a file that exists.
+    /// The mode of the files, in octal digits. If `None`, an existing file keeps its mode.
     pub mode: Option<String>,
-    /// `user`, `user:group` or `:group`.
+    /// The owner of the files, as `user`, `user:group` or `:group`.
     pub owner: String,
-    /// `{}` in an argument stands for the new folder or file.
+    /// The command that validates new files before they are put in place. `{}` in an argument
+    /// stands for the new directory or file.
     pub check: Vec<String>,
     pub command: Vec<String>,
     pub signal: String,
     pub pid_file: Option<PathBuf>,
-    /// For each of the two commands.
+    /// The time limit for `check`, and separately for `command`.
     pub timeout: GoDuration,
-    /// The least time between two updates.
+    /// The minimum time between two updates.
     pub interval: GoDuration,
     pub token: Secret<String>,
 }
@@ -58,8 +59,10 @@ impl Default for SyncSettings {
 }
 
 impl SyncSettings {
+    /// Parses and validates a `sync` block.
+    ///
     /// # Errors
-    /// The first mistake.
+    /// The first mistake found in the block.
     pub fn parse(block: &Value) -> Result<SyncSettings, SettingsError> {
         if block.get("mode").is_some_and(Value::is_number) {
             return Err(SettingsError::UnquotedMode);
@@ -70,35 +73,45 @@ impl SyncSettings {
         if !settings.signal.is_empty() {
             signal_named(&settings.signal)?;
         }
-        settings.mistake().map_or(Ok(()), Err)?;
+        settings.validate()?;
         Ok(settings)
     }
 
-    fn mistake(&self) -> Option<SettingsError> {
-        let lengths = [
-            self.destination().as_os_str().len(),
-            self.prefix_text().len(),
-        ];
-        Some(match (&self.folder, &self.template, &self.file) {
-            (Some(_), None, None) if self.prefix.is_none() => SettingsError::NoPrefix,
-            (Some(_), Some(_), _) | (Some(_), _, Some(_)) | (None, None, _) | (None, _, None) => {
-                SettingsError::NotOneDestination
+    fn validate(&self) -> Result<(), SettingsError> {
+        match (&self.folder, &self.template, &self.file) {
+            (Some(_), None, None) => {
+                if self.prefix.is_none() {
+                    return Err(SettingsError::NoPrefix);
+                }
             }
-            (_, Some(template), Some(file)) if template == file => SettingsError::TemplateIsOutput,
-            (_, _, Some(file)) if file.file_name().and_then(|name| name.to_str()).is_none() => {
-                SettingsError::NoFileName
+            (None, Some(template), Some(file)) => {
+                if template == file {
+                    return Err(SettingsError::TemplateIsOutput);
+                }
+                if file.file_name().and_then(|name| name.to_str()).is_none() {
+                    return Err(SettingsError::NoFileName);
+                }
             }
-            _ if self.destination().as_os_str().is_empty() => SettingsError::EmptyFolder,
-            _ if lengths.iter().any(|bytes| *bytes > NAME_BYTES_MAX) => SettingsError::NameTooLong,
-            _ if self.signal.is_empty() != self.pid_file.is_none() => {
-                SettingsError::SignalWithoutProcess
-            }
-            _ if self.timeout.0 <= 0 || self.interval.0 < 0 => SettingsError::InvalidDuration,
-            _ => return None,
-        })
+            _ => return Err(SettingsError::NotOneDestination),
+        }
+
+        let destination = self.destination().as_os_str();
+        if destination.is_empty() {
+            return Err(SettingsError::EmptyFolder);
+        }
+        if destination.len() > NAME_BYTES_MAX || self.prefix_text().len() > NAME_BYTES_MAX {
+            return Err(SettingsError::NameTooLong);
+        }
+        if self.signal.is_empty() != self.pid_file.is_none() {
+            return Err(SettingsError::SignalWithoutProcess);
+        }
+        if self.timeout.0 <= 0 || self.interval.0 < 0 {
+            return Err(SettingsError::InvalidDuration);
+        }
+        Ok(())
     }
 
-    /// The folder or the file.
+    /// Returns the path that the block writes to: its directory, or its template's output file.
     pub fn destination(&self) -> &Path {
         self.folder
             .as_deref()
@@ -152,7 +165,8 @@ pub enum SettingsError {
     InvalidDuration,
 }
 
-/// A prefix that ends with a slash, or the empty one. Without the slash, `app` has `apple` too.
+/// Normalises a prefix so that it is empty or ends with a slash. Without the slash, the prefix
+/// `app` would also match the key `apple`.
 pub fn folder_prefix(prefix: &str) -> String {
     match prefix.trim_matches('/') {
         "" => String::new(),

@@ -1,5 +1,5 @@
-//! Renders a template over keys and services. A name that is not defined is an error, and so is a
-//! template that runs or writes without end.
+//! Renders a template from keys and services. Using an undefined name is an error, and so is
+//! running too long or writing too much.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{self, Read as _};
@@ -17,11 +17,13 @@ use tribune_client::io_text;
 use crate::undefined_names;
 
 const SOURCE_BYTES_MAX: u64 = 1 << 20;
-/// Twice the largest push.
+/// The limit for a template's output, which is twice the size of the largest KV push.
 const OUTPUT_BYTES_MAX: usize = 32 << 20;
-/// About a second. A line for each of 50,000 instances takes a fifth of it.
+/// The limit for a template's work, which takes about a second. Writing one line for each of 50,000
+/// instances uses a fifth of this.
 const INSTRUCTIONS_MAX: u64 = 10_000_000;
-/// Each service needs a connection to the agent, which accepts 200 from one address.
+/// The most services that one template may use. Each needs a connection to the agent, which accepts
+/// 200 from one address.
 const SERVICES_MAX: usize = 128;
 
 /// A template with its data.
@@ -29,54 +31,53 @@ const SERVICES_MAX: usize = 128;
 pub(crate) struct Job {
     pub path: PathBuf,
     pub prefix: Option<String>,
-    /// None for a value that is not text.
+    /// The value of each key, or `None` if it is not valid UTF-8.
     pub keys: BTreeMap<String, Option<String>>,
     pub services: HashMap<String, Json>,
 }
 
-/// The output, and the services that the template has asked for. The output is of no use unless
-/// the job has all of those.
+/// A template's output, and the services that it asked for. The output is valid only if the job
+/// contained the data of all those services.
 pub(crate) type Rendered = (Result<Bytes, String>, BTreeSet<String>);
 
-pub(crate) fn render(data: Job) -> Rendered {
-    let path = &data.path.clone();
+pub(crate) fn render(job: Job) -> Rendered {
     let used = Arc::new(Mutex::new(BTreeSet::new()));
-    let output = read(path).and_then(|source| {
-        let name = path.to_string_lossy();
-        let mut output = Output(Vec::new());
-        let keys = Value::from_pairs(
-            data.keys
-                .iter()
-                .filter_map(|(name, it)| Some((&**name, it.as_deref()?))),
-        );
-        let rendered = environment(data, used.clone()).and_then(|environment| {
-            let template = environment.template_from_named_str(&name, &source)?;
-            template
-                .render_captured_to(context! { keys }, &mut output)
-                .map(drop)
-        });
-        match rendered {
-            Ok(()) => Ok(output.0.into()),
-            Err(error) => Err(match error.kind() {
-                ErrorKind::OutOfFuel => {
-                    format!("{name} takes too long: is there an infinite loop?")
-                }
-                ErrorKind::WriteFailure => format!("{name} writes more than 32 MiB"),
-                ErrorKind::UndefinedError => {
-                    format!("{error}; test an optional name with `is defined`")
-                }
-                _ => error.to_string(),
-            }),
-        }
+    let output = render_file(job, used.clone());
+    let mut used = used.lock().unwrap_or_else(PoisonError::into_inner);
+    (output, std::mem::take(&mut used))
+}
+
+/// Renders the job's template, and adds the services that it asks for to `used`.
+fn render_file(job: Job, used: Arc<Mutex<BTreeSet<String>>>) -> Result<Bytes, String> {
+    let source = read(&job.path)?;
+    let name = job.path.to_string_lossy().into_owned();
+    let mut output = Output(Vec::new());
+    let keys = Value::from_pairs(
+        job.keys
+            .iter()
+            .filter_map(|(name, value)| Some((&**name, value.as_deref()?))),
+    );
+    let rendered = environment(job, used).and_then(|environment| {
+        let template = environment.template_from_named_str(&name, &source)?;
+        template
+            .render_captured_to(context! { keys }, &mut output)
+            .map(drop)
     });
-    (
-        output,
-        std::mem::take(&mut used.lock().unwrap_or_else(PoisonError::into_inner)),
-    )
+    rendered.map_err(|error| describe_error(&error, &name))?;
+    Ok(output.0.into())
+}
+
+fn describe_error(error: &Error, name: &str) -> String {
+    match error.kind() {
+        ErrorKind::OutOfFuel => format!("{name} takes too long: is there an infinite loop?"),
+        ErrorKind::WriteFailure => format!("{name} writes more than 32 MiB"),
+        ErrorKind::UndefinedError => format!("{error}; test an optional name with `is defined`"),
+        _ => error.to_string(),
+    }
 }
 
 fn read(path: &Path) -> Result<String, String> {
-    let failed = |why: &str| format!("cannot read the template {}: {why}", path.display());
+    let failed = |reason: &str| format!("cannot read the template {}: {reason}", path.display());
     let mut bytes = Vec::new();
     let read = std::fs::metadata(path).and_then(|found| {
         if found.is_file() {
@@ -87,7 +88,8 @@ fn read(path: &Path) -> Result<String, String> {
             Err(io::Error::other("it is not a regular file"))
         }
     });
-    if read.map_err(|error| failed(&io_text(&error)))? as u64 > SOURCE_BYTES_MAX {
+    let size = read.map_err(|error| failed(&io_text(&error)))?;
+    if size as u64 > SOURCE_BYTES_MAX {
         return Err(failed("it is larger than 1 MiB"));
     }
     let source = String::from_utf8(bytes).map_err(|_| failed("save it as UTF-8"))?;
@@ -95,15 +97,16 @@ fn read(path: &Path) -> Result<String, String> {
 }
 
 fn environment(
-    Job {
+    job: Job,
+    used: Arc<Mutex<BTreeSet<String>>>,
+) -> Result<Environment<'static>, Error> {
+    let Job {
         prefix,
         keys,
         services,
         ..
-    }: Job,
-    used: Arc<Mutex<BTreeSet<String>>>,
-) -> Result<Environment<'static>, Error> {
-    let invalid = |why: String| Error::new(ErrorKind::InvalidOperation, why);
+    } = job;
+    let invalid = |message: String| Error::new(ErrorKind::InvalidOperation, message);
     let mut environment = Environment::new();
     let mut syntax = SyntaxConfig::builder();
     syntax
@@ -114,19 +117,21 @@ fn environment(
     environment.set_auto_escape_callback(|_| AutoEscape::None);
     environment.set_fuel(Some(INSTRUCTIONS_MAX));
     undefined_names::refuse(&mut environment);
+
     environment.add_function("key", move |name: String, default: Option<Value>| {
         let Some(prefix) = &prefix else {
             return Err(invalid("key() needs a prefix".into()));
         };
-        let (found, why) = match keys.get(&name) {
+        let (found, problem) = match keys.get(&name) {
             Some(text) => (text.as_deref().map(Value::from), "is not UTF-8"),
             None => (default, "does not exist"),
         };
-        found.ok_or_else(|| invalid(format!("the key \"{prefix}{name}\" {why}")))
+        found.ok_or_else(|| invalid(format!("the key \"{prefix}{name}\" {problem}")))
     });
+
     let services: HashMap<String, Value> = services
         .into_iter()
-        .map(|(name, all)| (name, instances(&all)))
+        .map(|(name, response)| (name, instances(&response)))
         .collect();
     environment.add_function("service", move |name: String| {
         let mut used = used.lock().unwrap_or_else(PoisonError::into_inner);
@@ -142,6 +147,7 @@ fn environment(
         used.insert(name);
         Ok(found)
     });
+
     environment.add_filter("fromjson", move |text: String| {
         let parsed = serde_json::from_slice::<Json>(text.as_bytes());
         parsed
@@ -151,28 +157,37 @@ fn environment(
     Ok(environment)
 }
 
-/// From the answer of the health API.
-fn instances(all: &Json) -> Value {
-    let instance = |entry: &Json| {
-        let field = |path| {
-            entry
-                .pointer(path)
-                .filter(|it| !it.is_null() && *it != "")
-                .cloned()
-        };
-        Value::from(Serde(json!({
-            "id": field("/Service/ID"),
-            "node": field("/Node/Node"),
-            "address": field("/Service/Address").or_else(|| field("/Node/Address")),
-            "port": field("/Service/Port").unwrap_or(json!(0)),
-            "tags": field("/Service/Tags").unwrap_or(json!([])),
-            "meta": field("/Service/Meta").unwrap_or(json!({})),
-            "node_meta": field("/Node/Meta").unwrap_or(json!({})),
-        })))
-    };
-    all.as_array().into_iter().flatten().map(instance).collect()
+/// Converts a response of the health API to the list that `service()` returns in a template.
+fn instances(response: &Json) -> Value {
+    response
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(instance)
+        .collect()
 }
 
+fn instance(entry: &Json) -> Value {
+    let field = |path| non_empty_field(entry, path);
+    Value::from(Serde(json!({
+        "id": field("/Service/ID"),
+        "node": field("/Node/Node"),
+        "address": field("/Service/Address").or_else(|| field("/Node/Address")),
+        "port": field("/Service/Port").unwrap_or(json!(0)),
+        "tags": field("/Service/Tags").unwrap_or(json!([])),
+        "meta": field("/Service/Meta").unwrap_or(json!({})),
+        "node_meta": field("/Node/Meta").unwrap_or(json!({})),
+    })))
+}
+
+fn non_empty_field(entry: &Json, path: &str) -> Option<Json> {
+    entry
+        .pointer(path)
+        .filter(|value| !value.is_null() && *value != "")
+        .cloned()
+}
+
+/// A buffer for a template's output, which fails once it would exceed `OUTPUT_BYTES_MAX`.
 struct Output(Vec<u8>);
 
 impl io::Write for Output {

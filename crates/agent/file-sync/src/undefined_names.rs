@@ -1,7 +1,7 @@
 //! Makes an undefined name an error wherever a template uses it. Even in minijinja's strict mode,
 //! all tests and many filters accept one, so a misspelled name would render a wrong file.
 //!
-//! Two things stay allowed: to ask whether a name is defined or of a type, and to select or sort
+//! Two uses stay allowed: testing whether a name is defined or has a type, and selecting or sorting
 //! items by an attribute that some of them lack, such as a key of `meta`.
 
 use std::sync::Arc;
@@ -11,25 +11,27 @@ use minijinja::{
     Environment, Error, ErrorKind, State, UndefinedBehavior, Value, escape_formatter, filters,
 };
 
-/// Far more than the 128 levels that `fromjson` reads.
+/// The deepest nesting that is checked, which is far more than the 128 levels `fromjson` accepts.
 const NESTING_MAX: usize = 1000;
 
-/// How far a filter or test looks into its arguments.
+/// How deeply the arguments of a filter or test are checked for undefined values.
 #[derive(Clone, Copy)]
 enum Depth {
-    /// It passes items on, and whatever uses them checks them.
+    /// Only the arguments themselves are checked. Items are passed on, and checked where used.
     Arguments,
-    /// It compares or writes the items of lists and maps.
+    /// The items of lists and maps are checked too, because the filter compares or writes them.
     Items,
-    /// It writes each item, or the attribute that this parameter names.
+    /// The filter writes each item, or an attribute of it, so every item must have the attribute.
     EachItem(Attribute),
-    /// It orders or adds up items by an attribute, which at least one of them must have.
+    /// The filter sorts or sums items by an attribute, which at least one item must have.
     AnyItem(Attribute),
-    /// It selects by an attribute. That none has it is a result, unless the items are instances.
+    /// The filter selects by an attribute that all items may lack. Service instances are the
+    /// exception: their fields are fixed, so a missing one must be a typo.
     Optional(Attribute),
 }
 
-/// The position of the argument that names an attribute, if it needs no `attribute=` before it.
+/// The position of the argument that names an attribute, or `None` if it can only be passed as
+/// `attribute=`.
 type Attribute = Option<usize>;
 
 const FILTERS: [(&str, Depth); 5] = [
@@ -62,7 +64,8 @@ const TESTS: [(&str, Depth); 2] = [
 pub(crate) fn refuse(environment: &mut Environment<'static>) {
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
     environment.set_formatter(|out, state, value| {
-        require_items(state, value).and_then(|()| escape_formatter(out, state, value))
+        require_items(state, value)?;
+        escape_formatter(out, state, value)
     });
     // Some built-in filters have no public function, so a copy of the environment runs them.
     let built_in = Arc::new(environment.clone());
@@ -90,7 +93,7 @@ pub(crate) fn refuse(environment: &mut Environment<'static>) {
             },
         );
     }
-    // These need the template's own state: they call other filters, or escape text.
+    // The following filters need the template's own state, to call other filters or to escape text.
     for (name, depth, filter) in [
         (
             "map",
@@ -130,7 +133,7 @@ fn names(table: &[(&'static str, Depth)]) -> impl Iterator<Item = (&'static str,
         .flat_map(|&(names, depth)| names.split(' ').map(move |name| (name, depth)))
 }
 
-/// The work counts against the limit of the template.
+/// Runs `work` in another environment, and charges the fuel that it uses to the template's `state`.
 fn run_in<T>(
     environment: &Environment<'static>,
     state: &State,
@@ -149,12 +152,13 @@ fn checked(
 ) -> Result<Vec<Value>, Error> {
     let arguments = arguments.into_values();
     let (positional, named): (&[Value], Kwargs) = from_args(&arguments)?;
-    positional
-        .iter()
-        .try_for_each(|value| require(state, value))?;
-    named
-        .args()
-        .try_for_each(|name| require(state, &named.peek::<Value>(name)?))?;
+    for value in positional {
+        require(state, value)?;
+    }
+    for name in named.args() {
+        require(state, &named.peek::<Value>(name)?)?;
+    }
+
     let items = || {
         positional
             .first()
@@ -162,19 +166,14 @@ fn checked(
             .into_iter()
             .flatten()
     };
-    // An attribute may also be a number.
-    let paths = |position: Attribute| {
-        let given = position.and_then(|position| positional.get(position).cloned());
-        let given = given
-            .or(named.peek("attribute")?)
-            .filter(|given| !given.is_none());
-        Ok::<_, Error>(given.map(|given| given.to_string()).unwrap_or_default())
-    };
+    let paths = |position| attribute_paths(positional, &named, position);
     match depth {
         Depth::Arguments => {}
-        Depth::Items => arguments
-            .iter()
-            .try_for_each(|value| require_items(state, value))?,
+        Depth::Items => {
+            for value in &arguments {
+                require_items(state, value)?;
+            }
+        }
         // `groupby` and `map` have a default for the items that lack the attribute.
         _ if named.has("default") => {}
         Depth::EachItem(position) => {
@@ -196,7 +195,22 @@ fn checked(
     Ok(arguments)
 }
 
-/// Requires the first name of each path, such as `meta` of `meta.zone`, in at least one item.
+/// Returns the attribute argument of a filter as a string, even if it was given as a number. The
+/// string is empty if there is no such argument.
+fn attribute_paths(
+    positional: &[Value],
+    named: &Kwargs,
+    position: Attribute,
+) -> Result<String, Error> {
+    let given = position.and_then(|position| positional.get(position).cloned());
+    let given = given.or(named.peek("attribute")?);
+    match given {
+        Some(attribute) if !attribute.is_none() => Ok(attribute.to_string()),
+        _ => Ok(String::new()),
+    }
+}
+
+/// Requires at least one item to have the first name of each path, such as `meta` in `meta.zone`.
 fn require_in_any<I: Iterator<Item = Value>>(
     state: &State,
     items: impl Fn() -> I,
@@ -207,19 +221,21 @@ fn require_in_any<I: Iterator<Item = Value>>(
         let mut last = None;
         for item in items() {
             state.consume_fuel(1)?;
-            if !last
-                .insert(field(&item, name).unwrap_or_default())
-                .is_undefined()
-            {
+            let value = field(&item, name).unwrap_or_default();
+            let is_defined = !value.is_undefined();
+            last = Some(value);
+            if is_defined {
                 break;
             }
         }
-        last.iter().try_for_each(|value| require(state, value))?;
+        if let Some(value) = &last {
+            require(state, value)?;
+        }
     }
     Ok(())
 }
 
-/// All instances of `service()` have the same fields.
+/// Recognises an instance returned by `service()`, by the fields that every instance has.
 fn is_instance(item: &Value) -> bool {
     let has = |name| item.get_attr(name).is_ok_and(|value| !value.is_undefined());
     ["node", "address", "port", "tags", "meta"]
@@ -227,7 +243,7 @@ fn is_instance(item: &Value) -> bool {
         .all(has)
 }
 
-/// Follows a path such as `meta.zone` or `tags.0`. The empty one is the item itself.
+/// Follows a path such as `meta.zone` or `tags.0`. An empty path yields the item itself.
 fn field(item: &Value, path: &str) -> Result<Value, Error> {
     let mut names = path.trim().split('.').filter(|name| !name.is_empty());
     names.try_fold(item.clone(), |value, name| match name.parse() {
@@ -237,7 +253,8 @@ fn field(item: &Value, path: &str) -> Result<Value, Error> {
 }
 
 fn require(state: &State, value: &Value) -> Result<(), Error> {
-    // This filter accepts the result of an `if` without `else`, and no other undefined value.
+    // The `string` filter accepts the result of an `if` without `else`, and fails for any other
+    // undefined value.
     if value.is_undefined() {
         filters::string(state, value).map(drop)
     } else {
@@ -245,24 +262,22 @@ fn require(state: &State, value: &Value) -> Result<(), Error> {
     }
 }
 
-/// Checks the items of lists and maps too.
+/// Like `require`, but also checks the items of lists and maps, at any depth.
 fn require_items(state: &State, value: &Value) -> Result<(), Error> {
     let mut pending = Vec::new();
     let mut next = Some((value.clone(), 0));
     while let Some((value, level)) = next {
         if level > NESTING_MAX {
-            let why = "a value is nested too deeply: does it contain itself?";
-            return Err(Error::new(ErrorKind::InvalidOperation, why));
+            let message = "a value is nested too deeply: does it contain itself?";
+            return Err(Error::new(ErrorKind::InvalidOperation, message));
         }
         require(state, &value)?;
         let is_map = value.kind() == ValueKind::Map;
         if is_map || matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable) {
             for item in value.try_iter().into_iter().flatten() {
                 state.consume_fuel(1)?;
-                pending.push((
-                    if is_map { value.get_item(&item)? } else { item },
-                    level + 1,
-                ));
+                let child = if is_map { value.get_item(&item)? } else { item };
+                pending.push((child, level + 1));
             }
         }
         next = pending.pop();

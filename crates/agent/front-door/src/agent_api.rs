@@ -15,38 +15,40 @@ use tribune_state::acl::AgentTokens;
 
 use crate::queries::QueryLimit;
 
-/// Once its agent is back, a balancer reads the catalog within this time.
+/// The longest pause between failed requests, so that a balancer reads the catalog soon after its
+/// agent is back.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// The parts of a response that has no end.
+/// The chunks of a streamed HTTP response.
 pub type Parts = BoxStream<'static, Result<Bytes, Error>>;
 
-/// The HTTP API of an agent, with the balancer's token.
+/// The HTTP API of an agent, called with the balancer's token.
 pub trait AgentApi: Send + Sync {
-    /// Reads a path with its query. Any status is an answer.
+    /// Sends a GET request for a path and query string. Any HTTP status is returned as `Ok`.
     fn fetch(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>>;
 
-    /// The same with the token for the balancer's own identity in the mesh.
+    /// Like `fetch`, but uses the token for the balancer's own identity in the service mesh.
     fn fetch_identity(&self, target: String) -> BoxFuture<'_, Result<Fetched, Error>> {
         self.fetch(target)
     }
 
-    /// None if requests need no connections.
+    /// Returns the limit on concurrent queries, or `None` if requests need no connections because
+    /// the agent runs in this process.
     fn query_limit(&self) -> Option<&QueryLimit> {
         None
     }
 
-    /// Opens a stream. Any status but 200 is an error.
+    /// Opens a streamed response. Any status other than 200 is an error.
     fn stream(
         &self,
         route: &'static str,
         params: Vec<(&'static str, String)>,
     ) -> BoxFuture<'_, Result<Parts, Error>>;
 
-    /// Changes when requests under way have an outdated token.
+    /// Returns a channel that signals a change of tokens, after which open requests are outdated.
     fn tokens(&self) -> watch::Receiver<AgentTokens>;
 
-    /// Where balancers share the certificates that they order.
+    /// Returns the cluster in which balancers share the certificates that they order.
     fn cluster(&self) -> tribune_acme::Cluster;
 }
 
@@ -56,7 +58,7 @@ pub struct RemoteAgent {
     queries: QueryLimit,
 }
 
-/// Why an agent answers 403. It is shown with what the operator can do.
+/// The reason why an agent answers with status 403. Its text tells the operator what to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Denial {
     Token,
@@ -113,7 +115,7 @@ impl Denial {
         let Error::Status { status: 403, body } = error else {
             return None;
         };
-        // The feed names the setting when another route with the same data is blocked.
+        // The feed's error mentions `block_endpoints` if a route with the same data is blocked.
         let is_blocked = body.contains(ENDPOINT_BLOCKED) || body.contains("block_endpoints");
         Some(if is_blocked {
             Denial::BlockedEndpoint

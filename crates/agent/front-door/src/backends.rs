@@ -1,5 +1,5 @@
-//! Follows the backends of the settings and the backends in the mesh, each with a query of its own.
-//! All others get their instances together with their tags.
+//! Follows the instances of configured backends and of backends in the service mesh, each with a
+//! query of its own. All other backends get their instances together with their routing tags.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,13 +17,14 @@ use crate::mesh_instances;
 
 type Identities = watch::Receiver<Option<Arc<Identity>>>;
 
-/// Never returns.
+/// Starts a task for each backend that the edge asks for, until it is unused. Never returns.
 pub(crate) async fn follow_all(edge: Edge, api: Arc<dyn AgentApi>, identities: Identities) {
     let mut followers = JoinSet::new();
     loop {
         let feed = edge.next_feed().await;
         let api = api.clone();
         let identities = identities.clone();
+        // Discard the results of finished tasks, so that they do not pile up.
         while followers.try_join_next().is_some() {}
         followers.spawn(boxed(async move {
             tokio::select! {
@@ -37,7 +38,7 @@ pub(crate) async fn follow_all(edge: Edge, api: Arc<dyn AgentApi>, identities: I
 async fn follow(feed: &Feed, api: &dyn AgentApi, identities: Identities) {
     let source = feed.source();
     if source.is_mesh {
-        // A handshake without a certificate would eject the instance.
+        // Without a certificate the handshake would fail, and a healthy instance would be ejected.
         wait_for_certificate(identities).await;
         mesh_instances::follow(source, api, feed).await;
     } else {

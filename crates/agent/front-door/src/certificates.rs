@@ -1,11 +1,12 @@
-//! What a front door does in the cluster: it orders certificates for the hosts of its routes, and
-//! reports files that expire and routes that do not work.
+//! The background work that a front door does in the cluster: ordering certificates for the hosts
+//! of its routes, and reporting certificate files that expire and routes that do not work.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use tokio::task::JoinSet;
 use tribune_acme::{
     Acme, AcmeError, CertificateFile, CertificateStatus, Cluster, FileReporter, Reporter, Store,
@@ -16,12 +17,12 @@ use tribune_routes::settings::Settings;
 
 use crate::tags::Progress;
 
-/// Without an answer from the cluster by then, its sessions are left to expire.
+/// How long stopping waits for the cluster. After that, the balancer's sessions are left to expire.
 const STOP_TIME_MAX: Duration = Duration::from_secs(2);
-/// Each round reads all hosts, so the changes within this time are taken together.
+/// The pause between two scans of the hosts. Each scan reads all hosts, so changes are batched.
 const NAMES_PAUSE: Duration = Duration::from_millis(200);
 
-/// It works until it is dropped.
+/// The tasks that order certificates and report problems. They run until this value is dropped.
 #[derive(Default)]
 pub struct CertificateWork {
     acme: SharedAcme,
@@ -30,16 +31,17 @@ pub struct CertificateWork {
     tasks: JoinSet<()>,
 }
 
-/// Empty without an `acme` block.
+/// A shared handle to the ACME client, which holds `None` if there is no `acme` block.
 #[derive(Clone, Default)]
 pub(crate) struct SharedAcme(Arc<Mutex<Option<Acme>>>);
 
 impl CertificateWork {
-    /// Replaces what `acme` has.
+    /// Starts the tasks, and puts a new ACME client into `acme` in place of the previous one.
     pub(crate) fn start(
         settings: &Settings,
         edge: &Edge,
-        (acme, store): (&SharedAcme, &Arc<Store>),
+        acme: &SharedAcme,
+        store: &Arc<Store>,
         cluster: Cluster,
         progress: &Arc<Progress>,
         data_dir: Option<&Path>,
@@ -62,7 +64,9 @@ impl CertificateWork {
             .listeners
             .iter()
             .min_by_key(|listener| !listener.has_tls);
-        if let Some(listener) = listener.filter(|_| settings.tls.has_files()) {
+        if let Some(listener) = listener
+            && settings.tls.has_files()
+        {
             let certificates = edge.certificates().clone();
             let files = move || CertificateFile::of_store(&certificates);
             let owner = format!("the balancer at {}", listener.address);
@@ -71,16 +75,15 @@ impl CertificateWork {
         Ok(work)
     }
 
-    /// Gives up its locks, so that another balancer continues an order at once.
+    /// Stops the tasks and releases their locks, so that another balancer can continue a
+    /// certificate order at once.
     pub async fn stop(mut self) {
         let acme = self.acme.lock().take();
         let reporter = self.reporter.take();
         let stops = futures_util::future::join3(
-            futures_util::future::OptionFuture::from(
-                self.routing_reporter.take().map(Reporter::stop),
-            ),
-            futures_util::future::OptionFuture::from(acme.map(Acme::stop)),
-            futures_util::future::OptionFuture::from(reporter.map(FileReporter::stop)),
+            OptionFuture::from(self.routing_reporter.take().map(Reporter::stop)),
+            OptionFuture::from(acme.map(Acme::stop)),
+            OptionFuture::from(reporter.map(FileReporter::stop)),
         );
         let _ = tokio::time::timeout(STOP_TIME_MAX, stops).await;
     }
@@ -97,7 +100,8 @@ impl SharedAcme {
         self.lock().as_ref().map(Acme::status).unwrap_or_default()
     }
 
-    /// False if a file of the `acme` block has changed since it was read, or could not be used.
+    /// Returns false if the ACME client needs a restart, because a file of the `acme` block has
+    /// changed since it was read, or could not be used.
     pub fn is_current(&self, has_block: bool) -> bool {
         self.lock()
             .as_ref()
@@ -109,6 +113,7 @@ impl SharedAcme {
     }
 }
 
+/// Keeps the ACME client informed of the hosts that need a certificate, once the catalog is read.
 async fn follow_names(edge: Edge, acme: SharedAcme, progress: Arc<Progress>) {
     let _ = progress
         .is_complete

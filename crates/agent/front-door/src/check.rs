@@ -1,4 +1,4 @@
-//! Tries the files of a front door without starting it, for `validate` and before an agent starts.
+//! Checks the files of a front door without starting it, for `validate` and before an agent starts.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use tribune_edge::Config;
 use tribune_routes::model::Step;
 use tribune_routes::settings::Settings;
 
-/// The files and directories that [`check`] reads.
+/// Returns the files and directories that [`check`] reads.
 pub fn files(config: &FrontDoorConfig) -> Vec<&Path> {
     let Settings {
         tls,
@@ -31,11 +31,9 @@ pub fn files(config: &FrontDoorConfig) -> Vec<&Path> {
     }
     if let Some(acme) = &tls.acme {
         files.extend(&acme.ca_file);
-        files.extend(
-            acme.external_account
-                .iter()
-                .map(|account| &account.key_file),
-        );
+        if let Some(account) = &acme.external_account {
+            files.push(&account.key_file);
+        }
     }
     for steps in routes
         .iter()
@@ -55,7 +53,8 @@ pub fn files(config: &FrontDoorConfig) -> Vec<&Path> {
         .collect()
 }
 
-/// It writes nothing, so it leaves the access log alone.
+/// Checks that the files of a front door can be loaded. The access log is skipped, because this
+/// check must not write anything.
 ///
 /// # Errors
 /// If a file cannot be used.
@@ -70,9 +69,9 @@ pub fn check(config: &FrontDoorConfig) -> Result<(), Failure> {
 pub(crate) fn load(
     settings: Settings,
     balancer: tribune_balancer::LoadBalancer,
-    own_place: Instance,
+    location: Instance,
 ) -> Result<Config, Failure> {
     Acme::check(&settings).map_err(|error| format!("load_balancer: {error}"))?;
-    let config = Config::load(settings, balancer, own_place);
+    let config = Config::load(settings, balancer, location);
     Ok(config.map_err(|error| format!("load_balancer: {error}"))?)
 }

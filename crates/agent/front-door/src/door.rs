@@ -1,4 +1,4 @@
-//! Starts, reloads and ends a front door.
+//! Starts, reloads and stops a front door.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -18,16 +18,17 @@ use tribune_routes::settings::{Listener, Settings};
 
 use crate::agent_api::AgentApi;
 use crate::certificates::{CertificateWork, SharedAcme};
-use crate::health::Examiner;
+use crate::health::HealthInspector;
 use crate::identity::Identity;
 use crate::observer::Observer;
 use crate::tags::{Interest, Progress};
 use crate::{backends, check, tags};
 
-/// It serves until it is dropped, and then completes its requests, which may take long.
+/// A running front door. It serves until it is dropped. Dropping blocks until the open requests
+/// have completed, which may take a long time.
 pub struct FrontDoor {
     ports: Vec<Port>,
-    /// The listeners that a reload has removed or changed, until their requests end.
+    /// The proxies of listeners that a reload has removed or changed, which still finish requests.
     replaced: Vec<Proxy>,
     edge: Edge,
     api: Arc<dyn AgentApi>,
@@ -49,14 +50,14 @@ struct Port {
 /// Where a balancer runs, as far as that is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Place {
-    /// The node with its region and zone.
+    /// The balancer's node, with its region and zone.
     pub instance: Instance,
     pub datacenter: String,
-    /// None for `tribune lb` and for a development agent.
+    /// The agent's data directory. `None` for `tribune lb` and for a development agent.
     pub data_dir: Option<PathBuf>,
 }
 
-/// Settings that can be put in force: all files are read.
+/// The settings of a front door with all their files loaded, ready to be applied.
 pub struct Ready {
     interest: Interest,
     config: Config,
@@ -68,7 +69,8 @@ pub struct Ready {
 struct OpenChallenges(Arc<Store>);
 
 impl Ready {
-    /// `earlier` is the front door that these settings are for, on a reload.
+    /// Loads the files of a configuration. On a reload, `earlier` is the running front door, whose
+    /// mesh identity is reused if its service name is unchanged.
     ///
     /// # Errors
     /// If a file cannot be used.
@@ -79,23 +81,22 @@ impl Ready {
         earlier: Option<&FrontDoor>,
     ) -> Result<Ready, Failure> {
         let balancer = config.balancer.clone();
-        let own_place = place.instance.clone();
+        let location = place.instance.clone();
         let mut settings = Settings::clone(&config.settings);
         let datacenter = balancer.datacenter.clone();
-        settings
-            .tags
-            .datacenter
-            .clone_from(if datacenter.is_empty() {
-                &place.datacenter
-            } else {
-                &datacenter
-            });
+        let tags_datacenter = if datacenter.is_empty() {
+            &place.datacenter
+        } else {
+            &datacenter
+        };
+        settings.tags.datacenter.clone_from(tags_datacenter);
         let interest = Interest {
             settings: Arc::new(settings.clone()),
             datacenter,
         };
         let mut config =
-            spawn_blocking(move || check::load(settings, balancer, own_place)).await??;
+            spawn_blocking(move || check::load(settings, balancer, location)).await??;
+
         let kept = earlier.and_then(|earlier| earlier.identity.borrow().clone());
         let identity = match &interest.settings.mesh_service {
             None => None,
@@ -122,10 +123,10 @@ impl Ready {
 }
 
 impl FrontDoor {
-    /// `sockets` has one for each listener of the settings.
+    /// Starts a front door. `sockets` must contain one socket for each listener, in the same order.
     ///
     /// # Errors
-    /// If the system has no thread left, or a file has changed since it was read.
+    /// If a thread cannot be started, or a file has changed since it was read.
     pub fn start(
         ready: Ready,
         api: Arc<dyn AgentApi>,
@@ -162,28 +163,30 @@ impl FrontDoor {
             certificate_work: CertificateWork::default(),
             followers,
         };
-        // In this order, the first handshake already waits for its certificate.
-        door.start_certificate_work()
-            .and_then(|()| door.serve(sockets))
-            .map(|()| door)
+        // Start the certificate work first, so that even the first TLS handshake waits for a
+        // certificate that is being ordered.
+        door.start_certificate_work()?;
+        door.serve(sockets)?;
+        Ok(door)
     }
 
-    /// Follows other settings from the next request on.
+    /// Applies new settings, which take effect from the next request on.
     ///
     /// # Errors
-    /// As [`FrontDoor::start`]. The rest of the settings apply.
+    /// As for [`FrontDoor::start`]. The settings that did not fail are applied all the same.
     pub fn change(&mut self, ready: Ready, sockets: &[TcpListener]) -> Result<(), Failure> {
         let old = self.interest.borrow().settings.clone();
         let new = ready.interest.settings.clone();
         self.identity.send_replace(ready.identity);
         self.edge.change(ready.config);
         self.interest.send_if_modified(|interest| {
-            let is_new = !interest.is_like(&ready.interest);
+            let is_new = !interest.selects_same_instances(&ready.interest);
             *interest = ready.interest;
             is_new
         });
-        // An order under way would be interrupted.
-        let is_same = (&old.tls, &old.listeners) == (&new.tls, &new.listeners)
+        // Restart the certificate work only if necessary, since that interrupts a running order.
+        let is_same = old.tls == new.tls
+            && old.listeners == new.listeners
             && self.acme.is_current(new.tls.acme.is_some());
         let started = if is_same {
             Ok(())
@@ -193,7 +196,8 @@ impl FrontDoor {
         self.serve(sockets).and(started)
     }
 
-    /// Runs a task on its certificates for as long as it serves, also across reloads.
+    /// Runs a task with the front door's certificate store, until the front door stops. Reloads do
+    /// not affect the task.
     pub fn watch_certificates<F: Future<Output = ()> + Send + 'static>(
         &mut self,
         watch: impl FnOnce(Arc<CertificateStore>) -> F,
@@ -202,19 +206,20 @@ impl FrontDoor {
             .spawn(boxed(watch(self.edge.certificates().clone())));
     }
 
-    /// The proxies that a reload has replaced. To drop one waits for its requests.
+    /// Takes the proxies that a reload has replaced. Dropping one blocks until its requests finish.
     pub fn take_replaced(&mut self) -> Vec<Proxy> {
         std::mem::take(&mut self.replaced)
     }
 
-    /// Before the front door is dropped on a thread without a runtime.
+    /// Takes the certificate tasks out of the front door. Call this before dropping the front door
+    /// on a thread that has no async runtime.
     pub fn take_certificate_work(&mut self) -> CertificateWork {
         std::mem::take(&mut self.certificate_work)
     }
 
     pub fn observer(&self) -> Observer {
         let listener = |Port { listener, proxy }: &Port| {
-            // For `0.0.0.0`, the socket may have `::`.
+            // Use the configured IP address, as a socket for `0.0.0.0` may be bound to `::`.
             (
                 listener.name.clone(),
                 SocketAddr::new(listener.address.ip(), proxy.address().port()),
@@ -223,28 +228,31 @@ impl FrontDoor {
         Observer {
             edge: self.edge.clone(),
             listeners: self.ports.iter().map(listener).collect(),
-            examiner: self.examiner(),
+            inspector: self.inspector(),
             acme: self.acme.clone(),
         }
     }
 
-    fn examiner(&self) -> Examiner {
+    fn inspector(&self) -> HealthInspector {
         let edge = self.edge.clone();
         let progress = self.progress.clone();
-        Examiner {
+        HealthInspector {
             edge,
             progress,
             identity: self.identity.subscribe(),
         }
     }
 
-    /// Gives each listener of the settings a proxy. One that has changed gets a new one, since open
-    /// connections were admitted by its old name and protocol.
+    /// Gives each configured listener a proxy. A listener that has changed gets a new proxy, since
+    /// its open connections were accepted under its old name and protocol.
     fn serve(&mut self, sockets: &[TcpListener]) -> Result<(), Failure> {
         let settings = self.interest.borrow().settings.clone();
-        let challenges = |_| Arc::new(OpenChallenges(self.ordered.clone())) as Arc<dyn Challenges>;
-        self.edge
-            .set_challenges(settings.tls.acme.as_ref().map(challenges));
+        let mut challenges: Option<Arc<dyn Challenges>> = None;
+        if settings.tls.acme.is_some() {
+            challenges = Some(Arc::new(OpenChallenges(self.ordered.clone())));
+        }
+        self.edge.set_challenges(challenges);
+
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let mut earlier = std::mem::take(&mut self.ports);
         let mut result = Ok(());
@@ -275,25 +283,25 @@ impl FrontDoor {
     fn start_certificate_work(&mut self) -> Result<(), Failure> {
         drop(self.take_certificate_work());
         let settings = self.interest.borrow().settings.clone();
-        let acme = (&self.acme, &self.ordered);
         let cluster = self.api.cluster();
         self.certificate_work = CertificateWork::start(
             &settings,
             &self.edge,
-            acme,
+            &self.acme,
+            &self.ordered,
             cluster,
             &self.progress,
             self.data_dir.as_deref(),
         )?;
-        let reporter = self.examiner().start_reporter(self.api.cluster());
+        let reporter = self.inspector().start_reporter(self.api.cluster());
         self.certificate_work.routing_reporter = Some(reporter);
         Ok(())
     }
 }
 
 impl Drop for FrontDoor {
-    /// All listeners share one `drain_timeout`. The followers end afterwards, since requests need
-    /// their instances until the end.
+    /// Drains all listeners in parallel, so that they share one `drain_timeout`. The tasks that
+    /// follow the catalog stop afterwards, since the last requests still need their instances.
     fn drop(&mut self) {
         let proxies = self
             .ports
@@ -302,7 +310,7 @@ impl Drop for FrontDoor {
             .chain(self.replaced.drain(..));
         std::thread::scope(|threads| {
             for proxy in proxies {
-                // Without a thread, the proxy ends here.
+                // If no thread can be started, the proxy is dropped and drained on this thread.
                 let _ = std::thread::Builder::new().spawn_scoped(threads, move || drop(proxy));
             }
         });

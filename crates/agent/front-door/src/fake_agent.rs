@@ -21,7 +21,7 @@ pub struct FakeAgent {
 }
 
 impl FakeAgent {
-    /// It has no feed.
+    /// Creates an agent that answers requests with `fetch`, and has no feed.
     pub fn reading<F>(fetch: impl Fn(String) -> F + Send + Sync + 'static) -> FakeAgent
     where
         F: Future<Output = Result<Fetched, Error>> + Send + 'static,
@@ -33,7 +33,7 @@ impl FakeAgent {
         }
     }
 
-    /// It has only a feed, which sends the function's events and then stays silent.
+    /// Creates an agent that has only a feed, which sends the result of `events` and stays open.
     pub fn streaming(
         events: impl Fn(&[(&'static str, String)]) -> Result<String, Error> + Send + Sync + 'static,
     ) -> FakeAgent {

@@ -1,5 +1,5 @@
-//! Finds what keeps a front door from serving its routes. `lb routes`, `why url`, the metrics and
-//! `tribune status` all get it from here.
+//! Finds the problems that keep a front door from serving its routes. This is the single source
+//! for `lb routes`, `why url`, the metrics and `tribune status`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,24 +15,25 @@ use crate::catalog::CatalogError;
 use crate::identity::Identity;
 use crate::tags::Progress;
 
-/// Servers skip a report that is too long, so long tags must not be able to hide the rest.
+/// Each text in a report is truncated to this length. Servers skip a report that is too long, so
+/// one long tag could otherwise hide all other problems.
 const TEXT_BYTES_MAX: usize = 400;
 
 #[derive(Clone)]
-pub(crate) struct Examiner {
+pub(crate) struct HealthInspector {
     pub edge: Edge,
     pub progress: Arc<Progress>,
     pub identity: watch::Receiver<Option<Arc<Identity>>>,
 }
 
-/// The fields mean the same as in [`RoutingReport`].
+/// The current problems of a front door. The fields mean the same as in [`RoutingReport`].
 #[derive(Default)]
 pub(crate) struct Obstacles {
     pub failures: Vec<String>,
     pub delays: Vec<String>,
 }
 
-impl Examiner {
+impl HealthInspector {
     pub fn health(&self) -> Health {
         let Obstacles { failures, delays } = self.obstacles();
         let table = self.edge.table();
@@ -60,21 +61,27 @@ impl Examiner {
                 None => found.delays.push(text),
             }
         }
+
         let identity = self.identity.borrow().clone();
-        let lacks_identity = identity.as_ref().is_some_and(|own| own.refusal().is_some());
-        let list = if lacks_identity {
-            &mut found.failures
-        } else {
-            &mut found.delays
-        };
-        list.extend(identity.and_then(|identity| identity.problem()));
+        let lacks_identity = identity
+            .as_ref()
+            .is_some_and(|identity| identity.refusal().is_some());
+        if let Some(problem) = identity.and_then(|identity| identity.problem()) {
+            if lacks_identity {
+                found.failures.push(problem);
+            } else {
+                found.delays.push(problem);
+            }
+        }
+
         if problem.is_none_or(|error| error.denial().is_none()) {
             found.failures.extend(self.unread_services(lacks_identity));
         }
         found
     }
 
-    /// Reports an obstacle once two rounds in a row have seen one, since every start has some.
+    /// Starts reporting problems to the cluster. Obstacles are reported only once two rounds in a
+    /// row have found some, because every start briefly has obstacles.
     pub fn start_reporter(self, cluster: Cluster) -> Reporter {
         let mut had_obstacles = false;
         Reporter::of_routing(cluster, move || {
@@ -82,20 +89,17 @@ impl Examiner {
             let has_obstacles = !found.failures.is_empty() || !found.delays.is_empty();
             let is_lasting = had_obstacles && has_obstacles;
             had_obstacles = has_obstacles;
-            report(
-                &self.edge,
-                if is_lasting {
-                    found
-                } else {
-                    Obstacles::default()
-                },
-            )
+            let obstacles = if is_lasting {
+                found
+            } else {
+                Obstacles::default()
+            };
+            report(&self.edge, obstacles)
         })
     }
 
-    /// The routes of the settings have queries of their own. One into the mesh starts only once
-    /// the balancer has its certificate.
-    fn unread_services(&self, lacks_identity: bool) -> impl Iterator<Item = String> {
+    /// Describes the configured backends whose instances are hidden or have not been read yet.
+    fn unread_services(&self, lacks_identity: bool) -> Vec<String> {
         let table = self.edge.table();
         let mut hidden = BTreeSet::new();
         let mut unknown = BTreeSet::new();
@@ -103,28 +107,40 @@ impl Examiner {
             let Some(selection) = self.edge.selection(key) else {
                 continue;
             };
+            // The query for a mesh backend starts only once the balancer has its certificate, and
+            // a missing certificate is reported separately.
+            let awaits_identity = key.is_mesh && lacks_identity;
             if selection.is_hidden {
                 hidden.insert(key.service.as_str());
-            } else if !(selection.is_known || key.is_mesh && lacks_identity) {
+            } else if !selection.is_known && !awaits_identity {
                 unknown.insert(key.service.as_str());
             }
         }
-        let text = |start: &str, services: BTreeSet<&str>| {
-            let names = Vec::from_iter(services).join(", ");
-            (!names.is_empty()).then(|| cut(&format!("{start} {names}")))
-        };
-        let hidden = text("the balancer's token is refused, or may not read", hidden);
-        hidden
-            .into_iter()
-            .chain(text("the balancer has not read the instances of", unknown))
+        [
+            describe_services("the balancer's token is refused, or may not read", hidden),
+            describe_services("the balancer has not read the instances of", unknown),
+        ]
+        .into_iter()
+        .flatten()
+        .collect()
     }
 }
 
-/// None if all is well.
+/// Appends the names of services to the start of a sentence. Returns `None` if there are no names.
+fn describe_services(start: &str, services: BTreeSet<&str>) -> Option<String> {
+    let names = services.into_iter().collect::<Vec<_>>().join(", ");
+    if names.is_empty() {
+        return None;
+    }
+    Some(cut(&format!("{start} {names}")))
+}
+
+/// Builds the report for the cluster, or returns `None` if there is nothing to report.
 fn report(edge: &Edge, Obstacles { failures, delays }: Obstacles) -> Option<RoutingReport> {
     let table = edge.table();
     let left_out = edge.left_out_instances();
-    // The two parts are cut separately, so that a long warning still names its instances.
+    // Truncate the warning and its list of instances separately, so that a long warning does not
+    // push the instances out.
     let describe = |warning: &Warning| cut(&warning.to_string()) + &cut(&left_out.suffix(warning));
     let mut refused_tags = BTreeMap::new();
     for warning in refusals(&table) {
@@ -149,15 +165,18 @@ fn report(edge: &Edge, Obstacles { failures, delays }: Obstacles) -> Option<Rout
     })
 }
 
-/// Only those about tags. A service to which `allowed_hosts` gives no host is left out on purpose.
+/// Returns the warnings about refused routing tags. Services for which `allowed_hosts` permits no
+/// host are skipped, since the operator has excluded them on purpose.
 fn refusals(table: &Table) -> Vec<&Warning> {
     let allowed = table.settings().tags.allowed_hosts.as_ref();
     let is_wanted = |service: &str| {
         !service.is_empty() && allowed.is_none_or(|hosts| hosts.condition(service).is_some())
     };
-    let mut warnings = Vec::from_iter(table.warnings());
-    warnings.retain(|warning| warning.effect != Effect::Served && is_wanted(&warning.service));
-    warnings
+    table
+        .warnings()
+        .iter()
+        .filter(|warning| warning.effect != Effect::Served && is_wanted(&warning.service))
+        .collect()
 }
 
 fn cut(text: &str) -> String {

@@ -1,5 +1,6 @@
-//! Keeps the balancer's own certificate for the mesh, and the mesh's roots, up to date.
-//! Invariant: a failure keeps the last ones.
+//! Keeps the balancer's own mesh certificate, and the mesh's CA roots, up to date.
+//!
+//! Invariant: after a failure, the last certificate and roots stay in use.
 
 use std::sync::Arc;
 
@@ -12,11 +13,11 @@ use tribune_watch::{PlanError, Runner, WatchPlan};
 
 use crate::agent_api::{AgentApi, Denial, PAUSE_MAX};
 
-/// It is kept across reloads while the service is the same.
+/// The balancer's identity in the service mesh. It survives reloads that keep the service name.
 pub(crate) struct Identity {
     pub service: String,
     pub caller: Arc<Caller>,
-    /// Of the certificate, and of the roots.
+    /// The state of fetching the leaf certificate, and that of fetching the CA roots.
     states: [watch::Sender<FetchState>; 2],
     _followers: JoinSet<()>,
 }
@@ -24,7 +25,7 @@ pub(crate) struct Identity {
 #[derive(Default)]
 struct FetchState {
     has_answer: bool,
-    /// Why the last attempt has failed.
+    /// The error of the last attempt, if it failed.
     error: Option<String>,
     denial: Option<Denial>,
 }
@@ -32,36 +33,47 @@ struct FetchState {
 type Setter = fn(&Caller, &[u8]) -> Result<(), CallerError>;
 
 impl Identity {
+    /// Starts the tasks that fetch the certificate of `service` and the CA roots.
+    ///
     /// # Errors
-    /// If the name cannot be part of a path.
+    /// If the service name cannot be part of a URL path.
     pub fn start(service: &str, api: &Arc<dyn AgentApi>) -> Result<Identity, PlanError> {
         let plan = |keys: &[(&str, &str)]| {
             let keys = keys
                 .iter()
                 .map(|(key, value)| ((*key).to_owned(), (*value).into()));
-            WatchPlan::parse(Map::from_iter(keys))
+            WatchPlan::parse(keys.collect::<Map<_, _>>())
         };
         let leaf = plan(&[("type", "connect_leaf"), ("service", service)])?;
         let roots = plan(&[("type", "connect_roots")])?;
         let caller = Caller::new(service);
         let mut followers = JoinSet::new();
-        let states = <[watch::Sender<FetchState>; 2]>::default();
-        let parts = [
-            (leaf, Caller::set_leaf as Setter),
-            (roots, Caller::set_roots),
-        ];
-        for ((plan, set), state) in parts.into_iter().zip(states.clone()) {
-            followers.spawn(boxed(follow(plan, api.clone(), caller.clone(), set, state)));
-        }
+        let leaf_state = watch::Sender::<FetchState>::default();
+        let roots_state = watch::Sender::<FetchState>::default();
+        followers.spawn(boxed(follow(
+            leaf,
+            api.clone(),
+            caller.clone(),
+            Caller::set_leaf,
+            leaf_state.clone(),
+        )));
+        followers.spawn(boxed(follow(
+            roots,
+            api.clone(),
+            caller.clone(),
+            Caller::set_roots,
+            roots_state.clone(),
+        )));
         Ok(Identity {
             service: service.to_owned(),
             caller,
-            states,
+            states: [leaf_state, roots_state],
             _followers: followers,
         })
     }
 
-    /// What a client is told while no call into the mesh can work.
+    /// Returns the message for clients while the certificate or the roots are missing, so that no
+    /// call into the mesh can work.
     pub fn refusal(&self) -> Option<&'static str> {
         let mut states = self.states.iter().map(watch::Sender::borrow);
         states.find(|state| !state.has_answer).map(|state| match state.denial {
@@ -73,20 +85,18 @@ impl Identity {
         })
     }
 
-    /// Why its certificates are missing or cannot be renewed, for an operator.
+    /// Tells an operator why the mesh certificates are missing or cannot be renewed.
     pub fn problem(&self) -> Option<String> {
-        let of_state = |state: &watch::Sender<FetchState>| {
+        for state in &self.states {
             let state = state.borrow();
-            let advice = advice(state.denial, &format!("mesh_service {:?}", self.service));
-            let error = state.error.as_ref()?;
-            Some(format!(
-                "the balancer cannot get its certificates for the mesh{advice} ({error})"
-            ))
-        };
-        self.states
-            .iter()
-            .find_map(of_state)
-            .or_else(|| self.refusal().map(|_| WAITING.to_owned()))
+            if let Some(error) = &state.error {
+                let advice = advice(state.denial, &format!("mesh_service {:?}", self.service));
+                return Some(format!(
+                    "the balancer cannot get its certificates for the mesh{advice} ({error})"
+                ));
+            }
+        }
+        self.refusal().map(|_| WAITING.to_owned())
     }
 }
 
@@ -109,13 +119,13 @@ async fn follow(
         let failure: Option<tribune_base::Failure> = match answer {
             Ok(answer) => set(&caller, &answer.body).err().map(Into::into),
             Err(error) => {
-                // An agent that has restarted counts from the start.
+                // The agent may have restarted, in which case its indexes start over.
                 runner.restart();
                 tokio::time::sleep(PAUSE_MAX).await;
                 Some(error.into())
             }
         };
-        if let Some(error) = failure.as_ref().filter(|_| !is_failing) {
+        if !is_failing && let Some(error) = &failure {
             let advice = advice(denial, "mesh_service");
             tracing::warn!(
                 watch = runner.plan().target, %error,

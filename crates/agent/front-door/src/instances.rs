@@ -1,5 +1,7 @@
 //! Follows the instances of one service, for any kind of load balancer.
-//! Invariant: the last known instances stay after any failure but a refusal by the agent.
+//!
+//! Invariant: the last known instances stay in use after any failure, unless the agent refuses to
+//! show them.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -15,15 +17,18 @@ use crate::queries::Queries;
 
 const PAUSE_AFTER_BAD_ANSWER: Duration = Duration::from_secs(1);
 
-/// Takes the rows of `health/service`.
+/// Receives the instances of a service, as the `health/service` endpoint returns them.
 pub trait InstanceSink: Sync {
-    /// The nodes to look up before [`InstanceSink::set_rows`], to learn whether they have left.
+    /// Returns the nodes that have disappeared from `rows`. The caller looks them up before
+    /// [`InstanceSink::set_rows`], to learn whether they have left the cluster.
     fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String>;
 
-    /// `left` has the nodes that have left the cluster. False if the sink needs no more rows.
+    /// Replaces the instances. `left` contains the nodes that have left the cluster. Returns false
+    /// if the sink needs no more updates.
     fn set_rows(&self, rows: Vec<CheckServiceNode>, left: &BTreeSet<String>) -> bool;
 
-    /// The same if the agent does not let the balancer read any instance.
+    /// Removes the instances, because the agent does not let the balancer read any of them. Returns
+    /// false if the sink needs no more updates.
     fn hide(&self) -> bool;
 }
 
@@ -40,7 +45,7 @@ struct Follower<'a> {
     queries: Queries<'a>,
     sink: &'a dyn InstanceSink,
     target: String,
-    /// It is logged once, when it begins.
+    /// The current problem, remembered so that it is logged only once.
     problem: Option<Problem>,
 }
 
@@ -58,7 +63,7 @@ impl InstanceSink for Instances {
     }
 }
 
-/// Gives a balancer each change of the instances, until it does not need them any more.
+/// Passes each change of a service's instances to `sink`, until the sink needs no more updates.
 pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink) {
     let Source {
         service,
@@ -77,9 +82,10 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
     let plan = match WatchPlan::of_instances(query) {
         Ok(plan) => plan,
         Err(error) => {
-            return tracing::warn!(
+            tracing::warn!(
                 service, %error, "a load balancer has no instances: its settings are not valid"
             );
+            return;
         }
     };
     let queries = Queries::new(api, plan.target.clone());
@@ -102,14 +108,20 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
             }
         };
         let pause = match answer {
-            Ok(answer) => follower.take(answer).await,
+            Ok(answer) => follower.apply(answer).await,
             Err(error) => {
                 let denial = Denial::of(&error);
                 follower.report(denial.map_or(Problem::Unavailable, Problem::Denied), &error);
-                // So the next answer ends the problem, even if nothing has changed. The runner
-                // still waits before it asks again.
+                // Make the runner return the next answer even if it is unchanged, so that it clears
+                // the problem. The runner still pauses before it asks again.
                 runner.forget_answer();
-                (denial.is_none() || sink.hide()).then_some(Duration::ZERO)
+                if denial.is_some() {
+                    let is_needed = sink.hide();
+                    if !is_needed {
+                        return;
+                    }
+                }
+                Some(Duration::ZERO)
             }
         };
         let Some(pause) = pause else { return };
@@ -118,9 +130,9 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
 }
 
 impl Follower<'_> {
-    /// Returns the time to wait before the next answer, so that a large service that changes all
-    /// the time leaves the processor to requests. None if the sink needs no more.
-    async fn take(&mut self, answer: Fetched) -> Option<Duration> {
+    /// Passes an answer to the sink, and returns how long to pause before the next one, so that a
+    /// large, busy service leaves CPU time for requests. Returns `None` if the sink is finished.
+    async fn apply(&mut self, answer: Fetched) -> Option<Duration> {
         let began = Instant::now();
         let rows = match Instances::decode(&answer.body) {
             Ok(rows) => rows,
@@ -132,18 +144,17 @@ impl Follower<'_> {
         let decode_time = began.elapsed();
         if answer.is_filtered && rows.is_empty() {
             self.report(Problem::Filtered, &"");
-            return self
-                .sink
-                .hide()
-                .then(|| Instances::pause_after(decode_time));
+            let is_needed = self.sink.hide();
+            return is_needed.then(|| Instances::pause_after(decode_time));
         }
-        if self.problem.take().is_some() {
+        if self.problem.is_some() {
+            self.problem = None;
             tracing::info!(
                 watch = self.target,
                 "a load balancer is reading its instances again"
             );
         }
-        // A node that the token may not read has not left.
+        // In a filtered answer, a missing node may only be hidden from the token, and not gone.
         let left = if answer.is_filtered {
             BTreeSet::new()
         } else {
@@ -154,8 +165,8 @@ impl Follower<'_> {
         is_needed.then(|| Instances::pause_after(decode_time + began.elapsed()))
     }
 
-    /// Returns the given nodes that have left the cluster. If the agent does not answer, it may be
-    /// about to stop, and its own node among them.
+    /// Returns those of `nodes` that have left the cluster. A failed lookup counts as having left,
+    /// since the agent may be shutting down, and its own node may be one of `nodes`.
     async fn left_nodes(&self, nodes: BTreeSet<String>) -> BTreeSet<String> {
         let mut left = BTreeSet::new();
         for node in nodes {
@@ -171,9 +182,10 @@ impl Follower<'_> {
     }
 
     fn report(&mut self, problem: Problem, error: &dyn std::fmt::Display) {
-        if self.problem.replace(problem) == Some(problem) {
+        if self.problem == Some(problem) {
             return;
         }
+        self.problem = Some(problem);
         let watch = &self.target;
         match problem {
             Problem::Filtered => tracing::warn!(

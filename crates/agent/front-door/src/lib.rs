@@ -2,8 +2,8 @@
 //! `tribune lb`. It connects `tribune-edge` to its ports, the catalog, the CA and the mesh. See
 //! ADR 39.
 //!
-//! Invariants: a reload keeps the table, the instances, and the connections of each listener that
-//! stays as it is. Whatever fails while the front door runs leaves its routes as they are.
+//! Invariants: a reload keeps the route table, the instances, and the connections of each unchanged
+//! listener. A failure while the front door is running never changes its routes.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]

@@ -2,7 +2,7 @@
 //! instances decide which of them get requests, so this follows both.
 //!
 //! Invariant: requests never wait for the service's instances. Until those can be read, sidecars
-//! get requests by their own checks.
+//! are selected by their own health checks alone.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -13,10 +13,10 @@ use tribune_mesh_control_core::service_health::join_instances;
 use crate::agent_api::AgentApi;
 use crate::instances::{self, InstanceSink, Source};
 
-/// Gives a balancer each change, until it does not need the backend any more.
+/// Passes each change of a mesh backend to `sink`, until the sink needs no more updates.
 pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink) {
     // Tags and filters select sidecars, and need not match the instances behind them.
-    let of_service = Source {
+    let service_source = Source {
         service: source.service.clone(),
         datacenter: source.datacenter.clone(),
         ..Source::default()
@@ -28,9 +28,9 @@ pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn Insta
     let endpoint_sink = EndpointSink(&backend);
     let service_sink = ServiceSink(&backend);
     tokio::select! {
-        () = instances::follow(source, api, &endpoint_sink) => {}
-        () = instances::follow(&of_service, api, &service_sink) => {}
-    }
+            () = instances::follow(source, api, &endpoint_sink) => {}
+    () = instances::follow(&service_source, api, &service_sink) => {}
+        }
 }
 
 struct Backend<'a> {
@@ -38,31 +38,31 @@ struct Backend<'a> {
     rows: Mutex<Rows>,
 }
 
-/// The newest answers to both queries.
+/// The newest answers to the queries for sidecars and for the service's own instances.
 #[derive(Default)]
 struct Rows {
-    /// The sidecars and gateways. None until they are read, and while access control hides them.
+    /// The sidecars and gateways. `None` until they are read, and while ACLs hide them.
     endpoints: Option<Vec<CheckServiceNode>>,
     left_nodes: BTreeSet<String>,
     instances: Vec<CheckServiceNode>,
 }
 
-/// Takes the answers of `health/connect`.
+/// Receives the answers of the `health/connect` endpoint, which lists sidecars and gateways.
 struct EndpointSink<'a>(&'a Backend<'a>);
 
-/// Takes the answers of `health/service`.
+/// Receives the answers of the `health/service` endpoint, which lists the service's own instances.
 struct ServiceSink<'a>(&'a Backend<'a>);
 
 impl Backend<'_> {
-    /// Returns false if the balancer needs no more rows.
+    /// Applies a change and passes the result on. Returns false if the sink needs no more updates.
     fn update(&self, change: impl FnOnce(&mut Rows)) -> bool {
         let mut rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut rows);
         let Some(mut endpoints) = rows.endpoints.clone() else {
             return true;
         };
-        // The list is also empty while it is unknown. And a balancer has no failover, so it would
-        // gain nothing by making every sidecar a last resort.
+        // An empty list may just mean that the instances are unknown. Joining it would mark every
+        // sidecar as a last resort, which gains nothing because a balancer has no failover.
         if !rows.instances.is_empty() {
             join_instances(&mut endpoints, &rows.instances);
         }

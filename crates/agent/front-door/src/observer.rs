@@ -1,4 +1,4 @@
-//! Reads what a running front door does, for the HTTP API, the status page and the metrics.
+//! Reports the state of a running front door, for the HTTP API, the status page and the metrics.
 
 use std::net::SocketAddr;
 
@@ -15,20 +15,21 @@ use tribune_routes::report::{
 use tribune_routes::table::Table;
 
 use crate::certificates::SharedAcme;
-use crate::health::{Examiner, Obstacles};
+use crate::health::{HealthInspector, Obstacles};
 
-/// It shows the listeners of the time when it was made, and everything else as it is now.
+/// A read-only view of a front door. The listeners are those at the time the observer was created,
+/// and everything else is live.
 #[derive(Clone)]
 pub struct Observer {
     pub(crate) edge: Edge,
-    /// By name.
+    /// The name and address of each listener.
     pub(crate) listeners: Vec<(String, SocketAddr)>,
-    pub(crate) examiner: Examiner,
+    pub(crate) inspector: HealthInspector,
     pub(crate) acme: SharedAcme,
 }
 
 impl Observer {
-    /// Its services with their instances, under the address of its first listener.
+    /// Returns the front door's services and instances, listed under its first listener's address.
     pub fn status(&self) -> Vec<BalancedService> {
         self.listeners
             .first()
@@ -36,7 +37,7 @@ impl Observer {
             .unwrap_or_default()
     }
 
-    /// One row for each listener, without a service.
+    /// Returns one status row for each listener, in which only the listen address is set.
     pub fn listeners(&self) -> impl Iterator<Item = BalancedService> {
         let row = |listen| BalancedService {
             listen,
@@ -47,11 +48,11 @@ impl Observer {
             .map(move |(_, address)| row(address.to_string()))
     }
 
-    /// With the address of its first listener.
+    /// Returns the front door's health, along with the address of its first listener.
     pub fn health(&self) -> Option<(SocketAddr, Health)> {
         self.listeners
             .first()
-            .map(|(_, address)| (*address, self.examiner.health()))
+            .map(|(_, address)| (*address, self.inspector.health()))
     }
 
     pub fn routes(&self, query: &RoutesQuery) -> RoutesReport {
@@ -62,16 +63,17 @@ impl Observer {
         } = explain::listing(&self.edge.table(), &left_out);
         let mut certificates = self.certificates();
         let search = query.search.to_lowercase();
-        let has = |text: &String| text.to_lowercase().contains(&search);
+        let matches_search = |text: &String| text.to_lowercase().contains(&search);
         if !search.is_empty() {
             routes.retain(|row| {
-                [&row.condition, &row.action, &row.origin]
-                    .into_iter()
-                    .any(has)
+                matches_search(&row.condition)
+                    || matches_search(&row.action)
+                    || matches_search(&row.origin)
             });
-            warnings.retain(|row| has(&row.text));
-            certificates.retain(|row| row.names.iter().any(has));
+            warnings.retain(|row| matches_search(&row.text));
+            certificates.retain(|row| row.names.iter().any(matches_search));
         }
+
         let route_count = routes.len();
         let warning_count = warnings.len();
         let limit = query.limit.unwrap_or(usize::MAX);
@@ -95,8 +97,8 @@ impl Observer {
         }
     }
 
-    /// An allow list does not test trusted proxies, and a table of routes does not know them. So
-    /// they are removed from `X-Forwarded-For` before the table explains a request.
+    /// Removes trusted proxies from an `X-Forwarded-For` value. Allow lists skip such proxies, but
+    /// the route table, which explains a request, does not know which ones are trusted.
     fn without_trusted_hops(&self, forwarded_for: &str) -> String {
         let untrusted: Vec<String> = forwarded_addresses(forwarded_for.as_bytes())
             .filter(|hop| !self.edge.trusts(*hop))
@@ -105,15 +107,17 @@ impl Observer {
         untrusted.join(", ")
     }
 
+    /// Explains what the front door would do with a request, for `tribune why url`.
+    ///
     /// # Errors
-    /// If the URL is not valid, or no listener is for it.
+    /// If the URL is not valid, or no listener matches it.
     pub fn explain(&self, question: &Question) -> Result<UrlReport, QuestionError> {
         let table = self.edge.table();
         let mut question = question.clone();
-        if !question
+        let is_trusted_client = question
             .client
-            .is_some_and(|client| self.edge.trusts(client))
-        {
+            .is_some_and(|client| self.edge.trusts(client));
+        if !is_trusted_client {
             question
                 .headers
                 .retain(|(name, _)| name != "x-forwarded-proto");
@@ -123,6 +127,7 @@ impl Observer {
                 *value = self.without_trusted_hops(value);
             }
         }
+
         let explanation = explain::explain(&table, &self.edge.left_out_instances(), &question)?;
         let listener = self
             .listeners
@@ -136,47 +141,57 @@ impl Observer {
             problems: self.problems(),
             ..UrlReport::default()
         };
+
         let route = explanation.route.as_ref();
-        let taken = route.and_then(|row| route_of(&table, row));
-        if let Some(route) = taken.filter(|_| explanation.outcome == Outcome::Forward) {
+        let matched = route.and_then(|row| route_of(&table, row));
+        if explanation.outcome == Outcome::Forward
+            && let Some(route) = matched
+        {
             self.add_backends(&mut report, route, question.split_url().host);
             report.obstacle = self.missing_auth_server(route).unwrap_or_default();
         }
-        let needs_tags = match taken {
+        let needs_tags = match matched {
             Some(route) => !matches!(route.origin, Origin::Settings { .. }),
             None => explanation.outcome == Outcome::NoRoute,
         };
         if needs_tags
             && table.settings().routes_from_tags
-            && !*self.examiner.progress.is_complete.borrow()
+            && !*self.inspector.progress.is_complete.borrow()
         {
             report.obstacle = "503, because the catalog has not been read yet".to_owned();
         }
+
         let has_tls = table
             .settings()
             .listener(&explanation.listener)
-            .is_some_and(|own| own.has_tls);
+            .is_some_and(|listener| listener.has_tls);
         let passthrough = Transport::TlsPassthrough.to_string();
         if has_tls && route.is_none_or(|route| route.protocol != passthrough) {
             let name = host::name(question.split_url().host).to_ascii_lowercase();
-            let covering = self
-                .certificates()
-                .into_iter()
-                .filter(|row| covers(row, &name));
-            report.certificate = covering.max_by_key(|row| row.expires);
-            if report.certificate.is_none() {
-                report
-                    .problems
-                    .push(format!("the balancer has no certificate for {name}"));
-            }
-            if !is_valid(report.certificate.as_ref(), GoTime::from_unix_ms(wall_ms())) {
-                report.obstacle = format!("clients get no valid certificate for {name}");
-            }
+            self.add_certificate(&mut report, &name);
         }
         Ok(UrlReport {
             explanation,
             ..report
         })
+    }
+
+    /// Adds the longest-lived certificate for the host `name`, and notes if it is missing or
+    /// expired.
+    fn add_certificate(&self, report: &mut UrlReport, name: &str) {
+        let covering = self
+            .certificates()
+            .into_iter()
+            .filter(|row| covers(row, name));
+        report.certificate = covering.max_by_key(|row| row.expires);
+        if report.certificate.is_none() {
+            report
+                .problems
+                .push(format!("the balancer has no certificate for {name}"));
+        }
+        if !is_valid(report.certificate.as_ref(), GoTime::from_unix_ms(wall_ms())) {
+            report.obstacle = format!("clients get no valid certificate for {name}");
+        }
     }
 
     fn missing_auth_server(&self, route: &Route) -> Option<String> {
@@ -222,7 +237,7 @@ impl Observer {
     }
 
     fn problems(&self) -> Vec<String> {
-        let Obstacles { failures, delays } = self.examiner.obstacles();
+        let Obstacles { failures, delays } = self.inspector.obstacles();
         [failures, delays].concat()
     }
 
@@ -268,7 +283,7 @@ fn is_valid(certificate: Option<&CertificateRow>, now: GoTime) -> bool {
         .is_some_and(|expires| now <= expires)
 }
 
-/// A wildcard stands for one label.
+/// Returns true if the certificate is for `host`. A wildcard matches exactly one DNS label.
 fn covers(certificate: &CertificateRow, host: &str) -> bool {
     let parent = host.split_once('.').map(|(_, parent)| parent);
     let is_wildcard = |name: &str| parent.is_some() && name.strip_prefix("*.") == parent;
@@ -299,7 +314,7 @@ mod tests {
         let config = Config::load(split.front_door.unwrap(), balancer, Instance::default());
         let edge = Edge::new(config.unwrap());
         let identity = watch::channel(None).1;
-        let examiner = Examiner {
+        let inspector = HealthInspector {
             edge: edge.clone(),
             progress: Arc::default(),
             identity,
@@ -307,7 +322,7 @@ mod tests {
         Observer {
             edge,
             listeners: Vec::new(),
-            examiner,
+            inspector,
             acme: SharedAcme::default(),
         }
     }
@@ -347,7 +362,7 @@ mod tests {
             obstacles(),
             ["503, because the catalog has not been read yet", ""]
         );
-        observer.examiner.progress.is_complete.send_replace(true);
+        observer.inspector.progress.is_complete.send_replace(true);
         assert_eq!(obstacles(), ["", ""]);
     }
 
@@ -379,7 +394,7 @@ mod tests {
     #[tokio::test]
     async fn instances_whose_agents_have_left_are_a_problem() {
         let observer = observer(&json!({ "listen": ":80", "routes_from_tags": true }));
-        observer.examiner.progress.is_complete.send_replace(true);
+        observer.inspector.progress.is_complete.send_replace(true);
         for service in ["blue", "green"] {
             let rows = vec![SharedRow::new(row(service, "urlprefix-a/"))];
             observer.edge.set_service(service, rows, &BTreeSet::new());

@@ -1,5 +1,6 @@
-//! Keeps the queries for instances within the connections that an agent accepts from one address.
-//! The first services get a blocking query each, and further ones take turns to poll.
+//! Keeps the queries for instances within the number of connections that an agent accepts from one
+//! address. The first services get a blocking query each, and further ones take turns polling.
+//!
 //! Invariant: a service keeps its blocking query for as long as it is followed.
 
 use std::sync::{Once, OnceLock};
@@ -12,17 +13,17 @@ use tribune_client::raw::Fetched;
 
 use crate::agent_api::AgentApi;
 
-/// Each holds a connection. By default an agent accepts 200 from one address, and the other
-/// programs on its machine need some too.
+/// The most services that get a blocking query, each of which holds a connection. By default an
+/// agent accepts 200 from one address, and other programs on the balancer's machine need some too.
 const BLOCKING_SERVICES_MAX: usize = 128;
-/// The requests of all other services at a time.
+/// The most concurrent requests of all services that have no blocking query.
 const POLLS_AT_ONCE_MAX: usize = 8;
-/// It bounds the work that polling causes in the agent and the servers.
+/// The limit on the rate of polls, which bounds the load on the agent and the servers.
 const POLLS_PER_SECOND_MAX: u32 = 100;
 /// The shortest time between two polls of one service.
 const POLL_PAUSE: Duration = Duration::from_secs(1);
 
-/// Shared by all balancers of a process.
+/// The limits on queries to a remote agent, shared by all balancers of a process.
 pub struct QueryLimit {
     blocking: Semaphore,
     polls: Semaphore,
@@ -34,7 +35,7 @@ pub struct QueryLimit {
 /// Sends the requests for one service.
 pub(crate) struct Queries<'a> {
     api: &'a dyn AgentApi,
-    /// The request for the instances that does not wait for a change.
+    /// The path and query that read the instances at once, without waiting for a change.
     target: String,
     blocking: OnceLock<SemaphorePermit<'a>>,
 }
@@ -53,7 +54,8 @@ impl Default for QueryLimit {
 impl QueryLimit {
     async fn wait_for_turn(&self) {
         sleep(POLL_PAUSE).await;
-        // Not before the pause: during a reload, a service can have two followers for a moment.
+        // Check for the warning only after the pause: during a reload, a service can briefly have
+        // two followers, and so use two permits.
         if self.blocking.available_permits() == 0 {
             self.warning.call_once(|| {
                 tracing::warn!(
@@ -81,7 +83,8 @@ impl<'a> Queries<'a> {
         }
     }
 
-    /// Reads the instances. If `target` would wait for a change and may not, this polls instead.
+    /// Reads the instances. If `target` is a blocking query but this service has no permit for one,
+    /// this waits for its turn and polls instead.
     pub async fn instances(&self, target: String) -> Result<Fetched, Error> {
         let Some(limit) = self.limit() else {
             return self.api.fetch(target).await;
@@ -92,7 +95,7 @@ impl<'a> Queries<'a> {
         self.read(self.target.clone()).await
     }
 
-    /// For any request that does not wait for a change.
+    /// Sends a request that does not wait for a change, within the limit on concurrent polls.
     pub async fn read(&self, target: String) -> Result<Fetched, Error> {
         let _poll = match self.limit() {
             Some(limit) => limit.polls.acquire().await.ok(),
@@ -101,12 +104,13 @@ impl<'a> Queries<'a> {
         self.api.fetch(target).await
     }
 
-    /// None if this service may hold a connection of its own.
+    /// Returns the limit that this service's requests must obey, or `None` if the service may hold
+    /// a connection of its own. Takes a permit for blocking queries if one is free.
     fn limit(&self) -> Option<&'a QueryLimit> {
-        let limit = self
-            .api
-            .query_limit()
-            .filter(|_| self.blocking.get().is_none())?;
+        let limit = self.api.query_limit()?;
+        if self.blocking.get().is_some() {
+            return None;
+        }
         let Ok(permit) = limit.blocking.try_acquire() else {
             return Some(limit);
         };

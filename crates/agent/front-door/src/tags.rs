@@ -1,5 +1,6 @@
-//! Gives the edge each service whose routing tags or instances have changed.
-//! Invariant: the table counts as complete only after the first whole snapshot.
+//! Passes each service whose routing tags or instances have changed from the catalog to the edge.
+//!
+//! Invariant: the route table counts as complete only after the first full snapshot.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,25 +15,25 @@ use tribune_routes::settings::Settings;
 
 use crate::agent_api::AgentApi;
 use crate::catalog::mirror::{Changed, Mirror, ResetCause, Update};
-use crate::catalog::{CatalogError, News, Reader};
+use crate::catalog::{CatalogError, CatalogEvent, Reader};
 
 /// The reader of the catalog pauses while this many updates are waiting.
-const NEWS_MAX: usize = 256;
-/// Other tasks can run after this much work.
+const QUEUED_EVENTS_MAX: usize = 256;
+/// The longest that this task works before it yields to other tasks.
 const TURN_TIME_MAX: Duration = Duration::from_millis(2);
-/// After each batch, the task rests for as long as the batch took, up to this time. That way, a
-/// catalog that changes all the time leaves the processor to requests.
+/// After a slow batch, the task sleeps for as long as the batch took, up to this time. That way, a
+/// catalog that changes constantly leaves CPU time for requests.
 const REST_MAX: Duration = Duration::from_millis(50);
 
-/// Which catalog is read, and which tags count.
+/// Selects the datacenter whose catalog a front door reads, and the tags that declare routes.
 #[derive(Clone)]
 pub(crate) struct Interest {
     pub settings: Arc<Settings>,
-    /// Empty for the agent's own.
+    /// The datacenter to read, or an empty string for the agent's own.
     pub datacenter: String,
 }
 
-/// How far the catalog is read.
+/// Whether the catalog has been read completely, and the current error in following it.
 #[derive(Default)]
 pub(crate) struct Progress {
     pub is_complete: watch::Sender<bool>,
@@ -43,35 +44,35 @@ struct Follower {
     edge: Edge,
     progress: Arc<Progress>,
     mirror: Mirror,
-    /// When the services whose agents are away must be looked at again.
+    /// For each service with instances on nodes whose agents have left, the time at which the edge
+    /// must be given that service again.
     away_until: HashMap<String, Instant>,
     /// True while the edge has no instances, because the agent refuses to show them.
     is_hidden: bool,
 }
 
 impl Interest {
-    /// True if both read the same instances.
-    pub fn is_like(&self, other: &Interest) -> bool {
-        let own = &self.settings;
-        let others = &other.settings;
-        (&self.datacenter, own.routes_from_tags) == (&other.datacenter, others.routes_from_tags)
-            && own.tags == others.tags
+    /// Returns true if both select the same instances, so that the catalog need not be read again.
+    pub fn selects_same_instances(&self, other: &Interest) -> bool {
+        self.datacenter == other.datacenter
+            && self.settings.routes_from_tags == other.settings.routes_from_tags
+            && self.settings.tags == other.settings.tags
     }
 }
 
-/// Never returns.
+/// Follows the catalog and updates the edge, starting over whenever `interests` changes. Returns
+/// only if the sender of `interests` is dropped.
 pub(crate) async fn follow(
     edge: Edge,
     api: Arc<dyn AgentApi>,
     mut interests: watch::Receiver<Interest>,
     progress: Arc<Progress>,
 ) {
-    let (mirror, away_until) = Default::default();
     let mut follower = Follower {
         edge,
         progress,
-        mirror,
-        away_until,
+        mirror: Mirror::default(),
+        away_until: HashMap::new(),
         is_hidden: false,
     };
     loop {
@@ -79,34 +80,36 @@ pub(crate) async fn follow(
             settings,
             datacenter,
         } = interests.borrow_and_update().clone();
-        let (news, mut received) = mpsc::channel(NEWS_MAX);
+        let (sender, mut received) = mpsc::channel(QUEUED_EVENTS_MAX);
         let mut reader = JoinSet::new();
         if settings.routes_from_tags {
             let api = api.clone();
             let problem = follower.progress.problem.clone();
-            reader.spawn(boxed(
-                Reader {
-                    api,
-                    settings,
-                    datacenter,
-                    news,
-                    problem,
-                }
-                .run(),
-            ));
+            let catalog = Reader {
+                api,
+                settings,
+                datacenter,
+                sender,
+                problem,
+            };
+            reader.spawn(boxed(catalog.run()));
         } else {
             follower.progress.problem.send_replace(None);
-            let nothing = Update {
+            // An empty snapshot removes all routes from tags, without any node counting as left.
+            let empty_snapshot = Update {
                 reset: Some(ResetCause::Rights),
                 ..Update::default()
             };
-            follower.take(vec![News::Update(nothing)]).await;
+            follower
+                .apply(vec![CatalogEvent::Update(empty_snapshot)])
+                .await;
         }
+
         loop {
             let mut batch = Vec::new();
             let due = follower.away_until.values().min().copied();
             tokio::select! {
-                1.. = received.recv_many(&mut batch, NEWS_MAX) => {}
+                1.. = received.recv_many(&mut batch, QUEUED_EVENTS_MAX) => {}
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
                 changed = interests.changed() => match changed {
                     Ok(()) => break,
@@ -114,7 +117,7 @@ pub(crate) async fn follow(
                 },
             }
             let began = Instant::now();
-            follower.take(batch).await;
+            follower.apply(batch).await;
             if began.elapsed() >= TURN_TIME_MAX {
                 sleep(began.elapsed().min(REST_MAX)).await;
             }
@@ -123,31 +126,32 @@ pub(crate) async fn follow(
 }
 
 impl Follower {
-    async fn take(&mut self, batch: Vec<News>) {
+    async fn apply(&mut self, batch: Vec<CatalogEvent>) {
         let mut changed = Changed::new();
         let mut has_snapshot = false;
-        let is_refused = matches!(batch.last(), Some(News::Refused));
-        for news in batch {
-            if let News::Update(update) = news {
+        let is_refused = matches!(batch.last(), Some(CatalogEvent::Refused));
+        for event in batch {
+            if let CatalogEvent::Update(update) = event {
                 has_snapshot |= update.reset.is_some();
                 self.mirror.apply(update, &mut changed);
             }
         }
+
         let now = Instant::now();
-        let due = self
-            .away_until
-            .iter()
-            .filter(|(_, until)| **until <= now)
-            .map(|(name, _)| name);
-        let shown_again = self
-            .mirror
-            .names()
-            .take_while(|_| self.is_hidden && has_snapshot);
-        for name in due.chain(shown_again) {
-            changed.entry(name.clone()).or_default();
+        for (name, until) in &self.away_until {
+            if *until <= now {
+                changed.entry(name.clone()).or_default();
+            }
         }
-        self.is_hidden &= !has_snapshot;
+        if self.is_hidden && has_snapshot {
+            // The agent shows the instances again, so the edge needs all services, changed or not.
+            for name in self.mirror.names() {
+                changed.entry(name.clone()).or_default();
+            }
+            self.is_hidden = false;
+        }
         self.publish(changed).await;
+
         if has_snapshot && !*self.progress.is_complete.borrow() {
             self.edge.set_complete();
             self.progress.is_complete.send_replace(true);
@@ -158,8 +162,8 @@ impl Follower {
         }
     }
 
-    /// A route that moves to another service must never be missing, so services that are gone
-    /// come last.
+    /// Passes the changed services to the edge. Removed services come last, so that a route that
+    /// moves from one service to another is never missing.
     async fn publish(&mut self, changed: Changed) {
         let (present, gone): (Vec<_>, Vec<_>) = changed
             .into_iter()

@@ -1,5 +1,5 @@
-//! Reads the data directory of a Consul client agent. A file that the node needs and that cannot be
-//! used is an error. Whatever else is left out gets a warning.
+//! Reads the data directory of a Consul client agent. If a file that the node needs cannot be used,
+//! that is an error. Anything else that is left out causes a warning.
 //!
 //! Source: directories of Consul 1.8.7; Consul 2.1 documentation of `data_dir` and `acl.tokens`.
 
@@ -25,9 +25,10 @@ const KEYRING_FILE: &str = "serf/local.keyring";
 const SERVICES_DIR: &str = "services";
 const CHECKS_DIR: &str = "checks";
 const REPORTS_DIR: &str = "checks/state";
-/// Copies of configuration entries, which the servers have.
+/// Consul's copies of configuration entries. They are skipped, as the servers hold the originals.
 const DEFAULTS_DIR: &str = "services/configs";
-/// What may be at the top of the directory. The last three contain nothing about the node.
+/// The entries expected at the top of the data directory. The last three contain nothing about the
+/// node, and are skipped without a warning.
 const KNOWN_NAMES: [&str; 9] = [
     NODE_ID_FILE,
     SERVICES_DIR,
@@ -40,16 +41,16 @@ const KNOWN_NAMES: [&str; 9] = [
     "lost+found",
 ];
 
-/// The content of the directory. It has secrets, and so no `Debug`.
+/// The content of Consul's data directory. It contains secrets, so it does not implement `Debug`.
 pub struct ConsulFiles {
-    /// None if the configuration has an id, or Consul has saved none.
+    /// The node id that Consul saved. `None` if there is none, or if the configuration sets an id.
     pub node_id: Option<Uuid>,
     pub snapshot: SerfSnapshot,
-    /// The file of gossip keys, whose format is Tribune's too.
+    /// The content of the gossip keyring file, which has the same format in Tribune.
     pub keyring: Option<Vec<u8>>,
-    /// The secrets by Tribune's name of their kind.
+    /// The agent's token secrets, keyed by Tribune's name for the kind of token.
     pub tokens: BTreeMap<String, String>,
-    /// The oldest file first, because a later one may have the same id.
+    /// The registered services, oldest file first, because a later file may reuse a service id.
     pub services: Vec<(Digest, ImportedService)>,
     pub checks: Vec<(Digest, ImportedCheck)>,
     pub reports: Vec<(Digest, TtlReport)>,
@@ -57,7 +58,7 @@ pub struct ConsulFiles {
 }
 
 impl ConsulFiles {
-    /// Like Consul, it skips the files that the configuration turns off.
+    /// Reads the directory. Like Consul, this skips the files that the configuration disables.
     pub fn read(
         dir: &Path,
         config: &RuntimeConfig,
@@ -70,11 +71,16 @@ impl ConsulFiles {
         };
         reader.warn_of_unknown_names()?;
         reader.warn_of_snapshot(&snapshot, &config.node.name);
-        let reports = reader.folder(REPORTS_DIR, registrations::report, "")?;
-        // Consul does not sync these files, and the catalog has the status too.
-        let damaged_reports = std::mem::take(&mut reader.faults).into_iter();
-        let consequence = |fault| format!("{fault}Its check begins with its status in the catalog");
-        reader.warnings.extend(damaged_reports.map(consequence));
+
+        let reports = reader.decode_directory(REPORTS_DIR, registrations::report, "")?;
+        // A damaged TTL report is only a warning: Consul does not flush these files to disk, and
+        // the catalog has the check's status too.
+        for fault in std::mem::take(&mut reader.faults) {
+            reader.warnings.push(format!(
+                "{fault}Its check begins with its status in the catalog"
+            ));
+        }
+
         let remedy = "Move it out of the data directory, and repeat its registration";
         let has_tokens = config.security.acl_token_persistence;
         let files = ConsulFiles {
@@ -94,8 +100,8 @@ impl ConsulFiles {
             } else {
                 BTreeMap::new()
             },
-            services: reader.folder(SERVICES_DIR, registrations::service, remedy)?,
-            checks: reader.folder(CHECKS_DIR, registrations::check, remedy)?,
+            services: reader.decode_directory(SERVICES_DIR, registrations::service, remedy)?,
+            checks: reader.decode_directory(CHECKS_DIR, registrations::check, remedy)?,
             reports,
             warnings: reader.warnings,
         };
@@ -107,7 +113,7 @@ impl ConsulFiles {
     }
 }
 
-/// Collects all faults, so that one attempt names them.
+/// Reads Consul's files and collects all faults, so that the operator sees them in one attempt.
 struct Reader<'a> {
     dir: &'a Path,
     warnings: Vec<String>,
@@ -187,7 +193,7 @@ impl Reader<'_> {
         let Some(bytes) = read_file(&file)? else {
             return Ok(tokens);
         };
-        // The error of the parser could quote a token.
+        // Discard the parser's error, because it could quote a token.
         let saved: Option<BTreeMap<String, String>> = text::read(&bytes)
             .ok()
             .and_then(|text| serde_json::from_str(&text).ok());
@@ -199,7 +205,9 @@ impl Reader<'_> {
         };
         for (name, secret) in saved.into_iter().filter(|(_, secret)| !secret.is_empty()) {
             match TokenKind::parse(&name) {
-                Some(kind) => _ = tokens.insert(kind.name().to_owned(), secret),
+                Some(kind) => {
+                    tokens.insert(kind.name().to_owned(), secret);
+                }
                 None => self.warnings.push(format!(
                     "the token {name:?} in {file:?} is not taken over: its kind is unknown"
                 )),
@@ -208,15 +216,15 @@ impl Reader<'_> {
         Ok(tokens)
     }
 
-    /// Decodes the files of a directory, the oldest first.
-    fn folder<T>(
+    /// Decodes the files of a subdirectory, oldest first. `remedy` is added to each fault.
+    fn decode_directory<T>(
         &mut self,
-        folder: &str,
+        subdirectory: &str,
         decode: fn(&[u8]) -> Result<Decoded<T>, FormatError>,
         remedy: &str,
     ) -> io::Result<Vec<(Digest, T)>> {
         let mut found = Vec::new();
-        for file in list(&self.dir.join(folder))? {
+        for file in list(&self.dir.join(subdirectory))? {
             if [REPORTS_DIR, DEFAULTS_DIR]
                 .iter()
                 .any(|known| file.ends_with(known))
@@ -232,8 +240,9 @@ impl Reader<'_> {
                     .push(format!("{file:?} is skipped: Consul has not finished it"));
                 continue;
             }
-            // A rehearsal reads while Consul's agent runs.
-            let (modified, Some(bytes)) = (modified(&file), read_file(&file)?) else {
+            let modified = modified(&file);
+            // The file may have vanished, since a dry run reads while Consul's agent is running.
+            let Some(bytes) = read_file(&file)? else {
                 continue;
             };
             match decode(&bytes) {
@@ -241,16 +250,18 @@ impl Reader<'_> {
                     item,
                     unknown_field,
                 }) => {
-                    self.warnings.extend(unknown_field.map(|why| {
-                        format!("a setting in {file:?} has no effect in Tribune: {why}")
-                    }));
+                    if let Some(error) = unknown_field {
+                        self.warnings.push(format!(
+                            "a setting in {file:?} has no effect in Tribune: {error}"
+                        ));
+                    }
                     let digest =
                         Digest::of(&[&bytes[..], &modified.as_nanos().to_be_bytes()].concat());
                     found.push((modified, digest, item));
                 }
-                Err(why) => self
+                Err(error) => self
                     .faults
-                    .push(format!("{file:?} is damaged: {why}. {remedy}")),
+                    .push(format!("{file:?} is damaged: {error}. {remedy}")),
             }
         }
         found.order_by_key(|(modified, ..)| *modified);
@@ -261,7 +272,7 @@ impl Reader<'_> {
     }
 }
 
-/// The entries of a directory by name; none if it does not exist.
+/// Lists the entries of a directory, sorted by name. A missing directory counts as empty.
 fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let paths: io::Result<Vec<PathBuf>> =
         fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
@@ -278,7 +289,7 @@ fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
     }
 }
 
-/// When a file was written, since the Unix epoch; zero if that is not known.
+/// Returns a file's modification time since the Unix epoch, or zero if it is unknown.
 fn modified(file: &Path) -> Duration {
     let time = fs::metadata(file)
         .and_then(|metadata| metadata.modified())

@@ -1,5 +1,5 @@
-//! Turns Consul's files into Tribune's. What differs from the record of the last import is Consul's
-//! change, and wins. All else stays as Tribune left it.
+//! Converts Consul's files into Tribune's. Whatever differs from the record of the last import was
+//! changed by Consul, and takes precedence. Everything else stays as Tribune left it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,11 +22,12 @@ use crate::record::{Digest, RECORD_FILE, Record};
 use crate::staging::StagedFile;
 use crate::{TakeoverError, read_file};
 
-/// What an import has done. The log does not exist yet at that time.
+/// The result of an import. It is logged later, because logging is not set up during the import.
 #[derive(Debug)]
 pub struct Report {
-    /// The numbers of new or changed registrations.
+    /// The number of new or changed services.
     services: usize,
+    /// The number of new or changed checks.
     checks: usize,
     pub(crate) warnings: Vec<String>,
 }
@@ -49,7 +50,8 @@ impl Report {
     }
 }
 
-/// Makes this start count as the node's first. That is harmless if the import then fails.
+/// Takes over Consul's node id, and makes this start count as the node's first. Both are harmless
+/// if the import fails afterwards.
 pub fn adopt_identity(
     own_dir: &Path,
     identity: &mut Identity,
@@ -57,7 +59,7 @@ pub fn adopt_identity(
 ) -> Result<(), TakeoverError> {
     identity.node_id = node_id.unwrap_or(identity.node_id);
     identity.is_complete = false;
-    // The fleet may have gone back to Consul, and then moved to a new cluster.
+    // Forget the cluster: the fleet may have returned to Consul, and then moved to a new cluster.
     let cluster_file = own_dir.join(own_cluster::FILE);
     if cluster_file.exists() {
         fs::remove_file(cluster_file)?;
@@ -65,7 +67,8 @@ pub fn adopt_identity(
     Ok(identity.save(&mut FileDisk::open_existing(own_dir)?)?)
 }
 
-/// The files of `own_dir` that change, including the new record. Writes nothing.
+/// Computes the new content of each file in `own_dir` that the import changes, including the new
+/// record. Nothing is written yet.
 pub fn convert(
     files: ConsulFiles,
     earlier: &Record,
@@ -82,14 +85,16 @@ pub fn convert(
         warnings,
         ..
     } = files;
-    let token_digest =
-        |(kind, secret): (&String, &String)| (kind.clone(), Digest::of(secret.as_bytes()));
     let mut record = Record {
         snapshot: snapshot.digest.clone(),
         keyring: keyring.as_deref().map(Digest::of),
-        tokens: tokens.iter().map(token_digest).collect_map(),
+        tokens: tokens
+            .iter()
+            .map(|(kind, secret)| (kind.clone(), Digest::of(secret.as_bytes())))
+            .collect_map(),
         ..Record::default()
     };
+
     let mut import = Import::default();
     for (digest, mut service) in services {
         service.is_new = earlier.services.get(&service.definition.id) != Some(&digest);
@@ -112,6 +117,7 @@ pub fn convert(
     import.removed_checks = removed(&earlier.checks, &record.checks)
         .map(Into::into)
         .collect();
+
     let mut report = Report {
         services: import
             .services
@@ -121,8 +127,9 @@ pub fn convert(
         checks: import.checks.iter().filter(|check| check.is_new).count(),
         warnings,
     };
-    let merged =
-        import.merge(&read_file(&own_dir.join(REGISTRATIONS_FILE))?.unwrap_or_default())?;
+    // The file of registrations does not exist before the first import.
+    let registrations = read_file(&own_dir.join(REGISTRATIONS_FILE))?.unwrap_or_default();
+    let merged = import.merge(&registrations)?;
     report.warnings.extend(warnings_of(&merged));
 
     let mut staged = vec![
@@ -137,16 +144,24 @@ pub fn convert(
         let heartbeat = Heartbeat::assumed(last_write, now);
         staged.push((HEARTBEAT_FILE.to_owned(), heartbeat.encode().into_bytes()));
     }
-    if let Some(keyring) = keyring.filter(|_| record.keyring != earlier.keyring) {
+    if let Some(keyring) = keyring
+        && record.keyring != earlier.keyring
+    {
         staged.push((tribune_membership::keyring_file("lan"), keyring));
     }
     if record.tokens != earlier.tokens {
-        let mut own = own_tokens(own_dir)?;
-        removed(&earlier.tokens, &record.tokens).for_each(|kind| drop(own.remove(kind)));
-        let is_changed = |kind: &String| earlier.tokens.get(kind) != record.tokens.get(kind);
-        own.extend(tokens.into_iter().filter(|(kind, _)| is_changed(kind)));
-        staged.push(json(TOKENS_FILE, &own)?);
+        let mut saved = saved_tokens(own_dir)?;
+        for kind in removed(&earlier.tokens, &record.tokens) {
+            saved.remove(kind);
+        }
+        for (kind, secret) in tokens {
+            if earlier.tokens.get(&kind) != record.tokens.get(&kind) {
+                saved.insert(kind, secret);
+            }
+        }
+        staged.push(json(TOKENS_FILE, &saved)?);
     }
+
     let mut agents = snapshot.others(&config.node.name);
     let rejoins = !snapshot.has_left || config.join.rejoins_after_leave;
     agents.truncate(if rejoins { known_agents::AGENTS_MAX } else { 0 });
@@ -154,7 +169,7 @@ pub fn convert(
     Ok((staged, report))
 }
 
-/// The names that only `earlier` has.
+/// Returns the names that are in `earlier` but no longer in `current`.
 fn removed<'a>(
     earlier: &'a BTreeMap<String, Digest>,
     current: &BTreeMap<String, Digest>,
@@ -182,7 +197,7 @@ fn warnings_of(merged: &Merged) -> impl Iterator<Item = String> {
     })
 }
 
-fn own_tokens(own_dir: &Path) -> Result<BTreeMap<String, String>, TakeoverError> {
+fn saved_tokens(own_dir: &Path) -> Result<BTreeMap<String, String>, TakeoverError> {
     let file = own_dir.join(TOKENS_FILE);
     let Some(bytes) = read_file(&file)? else {
         return Ok(BTreeMap::new());

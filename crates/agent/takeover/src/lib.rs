@@ -2,7 +2,8 @@
 //! with the same services, checks, gossip keys and tokens.
 //!
 //! Tribune keeps its own files in a subdirectory, so that Consul's agent can start again. If it
-//! has, the next start imports what it changed.
+//! has run in between, Tribune's next start imports what it changed.
+//!
 //! Invariants: Consul's files are only read; an import takes effect completely or not at all.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
@@ -32,7 +33,7 @@ pub use self::import::Report;
 use self::record::{RECORD_FILE, Record};
 use self::serf_snapshot::SerfSnapshot;
 
-/// Tribune's data directory within Consul's.
+/// The name of the subdirectory that Tribune uses inside Consul's data directory.
 const OWN_DIR: &str = "tribune";
 
 /// A data directory that has belonged to a Consul client agent.
@@ -49,7 +50,7 @@ pub enum TakeoverError {
          is in use (stop it with SIGKILL: on SIGTERM it leaves, which ends the node's sessions)"
     )]
     Running { dir: PathBuf, address: SocketAddr },
-    /// Each item names a file, its fault and the remedy.
+    /// Files of Consul's agent cannot be used. Each message gives a file, its fault and the remedy.
     #[error("cannot take over the files of Consul's agent: {}", error_list(.0))]
     Unusable(Vec<String>),
     #[error("{0:?} is damaged: restore it from a copy, or delete it to {1}")]
@@ -63,22 +64,30 @@ pub enum TakeoverError {
 }
 
 impl Takeover {
-    /// None for any other directory, including that of a Consul server, which is refused later.
+    /// Detects whether the configured data directory is that of a Consul client agent. Returns
+    /// `None` for any other directory, including a Consul server's, which is refused later.
     pub fn find(config: &RuntimeConfig) -> Option<Takeover> {
-        let dir = config.role.data_dir.as_ref().filter(|_| !config.dev)?;
+        if config.dev {
+            return None;
+        }
+        let dir = config.role.data_dir.as_ref()?;
         let has = |file: &str| dir.join(file).exists();
         if has(IDENTITY_FILE) || CONSUL_SERVER_FILES.into_iter().any(has) {
             return None;
         }
-        // The operator may have deleted Consul's files since.
+        // Look for our own record too: the operator may have deleted Consul's files by now.
         let is_taken_over = dir.join(OWN_DIR).join(RECORD_FILE).exists();
         let can_begin = !config.role.server && CONSUL_CLIENT_FILES.into_iter().any(has);
-        (is_taken_over || can_begin).then(|| Takeover {
+        if !is_taken_over && !can_begin {
+            return None;
+        }
+        Some(Takeover {
             consul_dir: dir.clone(),
         })
     }
 
-    /// Moves the data directory to the subdirectory, and defaults to the gossip label of Consul.
+    /// Points the configured data directory at Tribune's subdirectory. Unless `gossip_label` is
+    /// set, this also clears the label, because Consul's agents use none.
     pub fn configure(&self, config: &mut RuntimeConfig) {
         config.role.data_dir = Some(self.own_dir());
         if !config.settings.is_set("gossip_label") {
@@ -86,11 +95,11 @@ impl Takeover {
         }
     }
 
-    /// Imports Consul's files into the open subdirectory. Returns none if Consul's agent has not
-    /// run since the last import.
+    /// Imports Consul's files into Tribune's subdirectory, which `dir` has open. Returns `None` if
+    /// Consul's agent has not run since the last import.
     ///
     /// # Errors
-    /// If that agent still runs, or a file cannot be used.
+    /// If Consul's agent is still running, or a file cannot be used.
     pub fn import(
         &self,
         config: &RuntimeConfig,
@@ -102,7 +111,7 @@ impl Takeover {
             return Ok(None);
         };
         self.refuse_running_agent(config, &snapshot)?;
-        // The agent may have written more before it stopped.
+        // Read the snapshot again, since Consul's agent may have written more before it stopped.
         let snapshot = SerfSnapshot::read(&self.consul_dir)?;
         let files = ConsulFiles::read(&self.consul_dir, config, snapshot)?;
         import::adopt_identity(&own_dir, &mut dir.identity, files.node_id)?;
@@ -112,7 +121,7 @@ impl Takeover {
         Ok(Some(report))
     }
 
-    /// Reads what an import would, and returns its warnings. Consul's agent may still run.
+    /// Does a dry run of an import, and returns its warnings. Consul's agent may still be running.
     ///
     /// # Errors
     /// If a file cannot be used.
@@ -127,24 +136,27 @@ impl Takeover {
         self.consul_dir.join(OWN_DIR)
     }
 
-    /// The record of the last import, if another is due. Each run of Consul extends its snapshot.
+    /// If an import is due, returns the record of the last one and Consul's Serf snapshot. Every
+    /// run of Consul's agent appends to that snapshot, so an unchanged one means that it has not
+    /// run.
     fn pending_import(&self) -> Result<Option<(Record, SerfSnapshot)>, TakeoverError> {
         let snapshot = SerfSnapshot::read(&self.consul_dir)?;
-        Ok(match Record::read(&self.own_dir())? {
-            Some(record) if snapshot.digest.is_none() || snapshot.digest == record.snapshot => None,
-            record => Some((record.unwrap_or_default(), snapshot)),
-        })
+        match Record::read(&self.own_dir())? {
+            None => Ok(Some((Record::default(), snapshot))),
+            Some(record) if snapshot.digest.is_none() || snapshot.digest == record.snapshot => {
+                Ok(None)
+            }
+            Some(record) => Ok(Some((record, snapshot))),
+        }
     }
 
-    /// Consul locks no file of a client agent, but holds its gossip port until it ends.
+    /// Fails if Consul's agent is still running. A Consul client agent locks no file, so this tests
+    /// whether its gossip port is in use.
     fn refuse_running_agent(
         &self,
         config: &RuntimeConfig,
         snapshot: &SerfSnapshot,
     ) -> Result<(), TakeoverError> {
-        let is_in_use = |address: &SocketAddr| {
-            UdpSocket::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
-        };
         let addresses = [
             snapshot.address_of(&config.node.name),
             config.network.serf_lan,
@@ -159,7 +171,11 @@ impl Takeover {
     }
 }
 
-/// True if the configured directory is the subdirectory of one that was taken over.
+fn is_in_use(address: &SocketAddr) -> bool {
+    UdpSocket::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
+}
+
+/// Returns true if the configured data directory is Tribune's subdirectory of a Consul directory.
 pub fn has_taken_over(config: &RuntimeConfig) -> bool {
     config
         .role
@@ -168,10 +184,10 @@ pub fn has_taken_over(config: &RuntimeConfig) -> bool {
         .is_some_and(|dir| !config.dev && dir.join(RECORD_FILE).exists())
 }
 
-/// The longest file that is read. Serf's snapshot has about 50 bytes for each agent.
+/// The size limit for any file that is read. The Serf snapshot needs about 50 bytes per agent.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// The content of a file; none if it does not exist. The error names the file.
+/// Reads a file, or returns `None` if it does not exist. An error includes the file's path.
 fn read_file(file: &Path) -> io::Result<Option<Vec<u8>>> {
     tribune_disk::private_file::read_up_to(file, FILE_BYTES_MAX)
         .map_err(|error| io::Error::new(error.kind(), format!("cannot read {file:?}: {error}")))

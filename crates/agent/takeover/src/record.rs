@@ -9,22 +9,24 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{TakeoverError, read_file};
 
-/// In Tribune's subdirectory.
+/// The name of the file, in Tribune's subdirectory, that stores the `Record` of the last import.
 pub const RECORD_FILE: &str = "taken-over.json";
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Record {
     pub snapshot: Option<Digest>,
     pub keyring: Option<Digest>,
-    /// By the kind of token.
+    /// The digest of each token's secret, keyed by the kind of token.
     pub tokens: BTreeMap<String, Digest>,
-    /// By id. These digests include the time of the file, so a repeated registration counts as new.
+    /// The digest of each service's file, keyed by service id. These digests, and those of
+    /// `checks`, include the file's modification time, so that a repeated registration counts as
+    /// new.
     pub services: BTreeMap<String, Digest>,
     pub checks: BTreeMap<String, Digest>,
 }
 
 impl Record {
-    /// None before the first import.
+    /// Reads the record of the last import, or returns `None` if there has been no import yet.
     pub fn read(own_dir: &Path) -> Result<Option<Record>, TakeoverError> {
         let file = own_dir.join(RECORD_FILE);
         let Some(bytes) = read_file(&file)? else {

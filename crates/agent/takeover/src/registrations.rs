@@ -1,5 +1,5 @@
 //! Decodes the files in which a Consul agent keeps a service, a check, or the last report for a TTL
-//! check. Their names are hashes, which differ between versions; only the content counts.
+//! check. The file names are hashes that differ between versions, so only the content is used.
 //!
 //! Source: files of Consul 1.8.7 in `testdata`. Fields of later versions have their names in the
 //! HTTP API (Consul 2.1 documentation).
@@ -17,11 +17,11 @@ use tribune_api::health::HealthCheck;
 use tribune_api::{messages, text};
 use tribune_state::catalog::CheckStatus;
 
-/// The content of a file.
+/// The decoded content of one of Consul's registration files.
 #[derive(Debug)]
 pub struct Decoded<T> {
     pub item: T,
-    /// Names a field that has a value, but is not known.
+    /// An error that describes a field which is set in the file but unknown to Tribune.
     pub unknown_field: Option<DecodeError>,
 }
 
@@ -48,9 +48,9 @@ struct ServiceFile {
 #[serde(default, rename_all = "PascalCase")]
 struct CheckFile {
     token: String,
-    /// As it was at its registration.
+    /// The check as it was when it was registered.
     check: HealthCheck,
-    /// None for maintenance.
+    /// How to run the check. `None` for a maintenance check, which is never run.
     #[serde(rename = "ChkType")]
     definition: Option<CheckDefinition>,
 }
@@ -62,11 +62,12 @@ struct ReportFile {
     check_id: String,
     status: String,
     output: String,
-    /// In seconds since the Unix epoch.
+    /// When the report expires, in seconds since the Unix epoch.
     expires: u64,
 }
 
-/// Fields that an agent works out by itself, each after the JSON pointer of its object.
+/// The fields that an agent derives by itself, which are dropped before decoding. Each pair holds
+/// the JSON pointer of an object and the name of a field in it.
 const DERIVED_FIELDS: [(&str, &str); 3] = [
     ("", "Source"),
     ("/ChkType", "ProxyHTTP"),
@@ -86,11 +87,11 @@ pub fn service(bytes: &[u8]) -> Result<Decoded<ImportedService>, FormatError> {
     if service.id.is_empty() || service.service.is_empty() {
         return Err(FormatError::Missing("service with an ID and a name"));
     }
-    let parent = service
-        .id
-        .strip_suffix(SIDECAR_SUFFIX)
-        .filter(|_| locally_registered_as_sidecar);
-    let sidecar_of = parent.map(Into::into);
+    let sidecar_of = if locally_registered_as_sidecar {
+        service.id.strip_suffix(SIDECAR_SUFFIX).map(Into::into)
+    } else {
+        None
+    };
     let definition = ServiceDefinition {
         kind: service.kind,
         id: service.id,
@@ -205,7 +206,8 @@ fn decode<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<Decoded<T>, For
     })
 }
 
-/// Consul also writes the fields of features that are not in use.
+/// Removes all fields with empty or zero values. Consul also writes the fields of unused features,
+/// and those should not cause a warning about unknown fields.
 fn remove_empty_fields(json: &mut Value) {
     match json {
         Value::Array(items) => items.iter_mut().for_each(remove_empty_fields),

@@ -1,4 +1,5 @@
-//! Reads the agents that a Consul agent knew from the log of lines that it keeps of its pool.
+//! Reads the Serf snapshot, a line-based log in which a Consul agent records the members of its
+//! gossip pool.
 //!
 //! The clocks in the file are not needed: Tribune never asks other agents for past events.
 //! Source: files of Consul 1.8.7, such as the one in `testdata`.
@@ -18,13 +19,13 @@ pub const SNAPSHOT_FILE: &str = "serf/local.snapshot";
 
 #[derive(Debug, Default)]
 pub struct SerfSnapshot {
-    /// None if there is no file.
+    /// The digest of the snapshot file, or `None` if there is no such file.
     pub digest: Option<Digest>,
     /// When Consul's agent last wrote the file. It does so at least once in each run.
     pub modified_unix_time: Option<Duration>,
-    /// The living agents by name, each with the number of the line that added it.
+    /// The live agents by name, each with the number of the line that added it and its address.
     agents: HashMap<String, (usize, SocketAddr)>,
-    /// True if the agent has left the pool at the end of its last run.
+    /// True if Consul's agent left the gossip pool at the end of its last run.
     pub has_left: bool,
     /// The number of the first line that was not understood.
     pub unknown_line: Option<usize>,
@@ -49,36 +50,39 @@ impl SerfSnapshot {
             ..Default::default()
         };
         let text = String::from_utf8_lossy(bytes);
-        // An agent that is killed may leave half of a line.
+        // Skip an incomplete last line, which a killed agent may have left behind.
         let lines = text
             .split_inclusive('\n')
             .filter(|line| line.ends_with('\n'));
         for (number, line) in (1..).zip(lines) {
-            if snapshot
-                .apply(number, line.trim_start_matches('\u{feff}').trim())
-                .is_none()
-            {
+            let applied = snapshot.apply(number, line.trim_start_matches('\u{feff}').trim());
+            if applied.is_none() {
                 snapshot.unknown_line.get_or_insert(number);
             }
         }
         snapshot
     }
 
-    /// None if the line is not understood.
+    /// Applies one line of the snapshot. Returns `None` if the line is not understood.
     fn apply(&mut self, number: usize, line: &str) -> Option<()> {
         match line.split_once(": ").unwrap_or((line, "")) {
             ("alive", agent) => {
                 let (name, address) = agent.rsplit_once(' ')?;
                 let address = address.parse().ok()?;
-                if std::mem::take(&mut self.has_left) {
+                if self.has_left {
+                    // The agent has joined again, so the members from before it left are outdated.
+                    self.has_left = false;
                     self.agents.clear();
                 }
                 self.agents.insert(name.to_owned(), (number, address));
             }
-            ("not-alive", name) => _ = self.agents.remove(name),
+            ("not-alive", name) => {
+                self.agents.remove(name);
+            }
             ("leave", _) => self.has_left = true,
             ("" | "clock" | "event-clock" | "query-clock" | "coordinate", _) => {}
-            _ => return line.starts_with('#').then_some(()),
+            _ if line.starts_with('#') => {}
+            _ => return None,
         }
         Some(())
     }
@@ -91,7 +95,8 @@ impl SerfSnapshot {
         self.agents.get(node).map(|(_, address)| *address)
     }
 
-    /// The other agents, the latest to join first: after a move, they include the new servers.
+    /// Returns the addresses of the other agents. The latest to join come first, because after a
+    /// migration the new servers are among them.
     pub fn others(&self, own_name: &str) -> Vec<SocketAddr> {
         let others = self.agents.iter().filter(|(name, _)| *name != own_name);
         let mut others: Vec<_> = others.map(|(_, agent)| *agent).collect();

@@ -1,5 +1,6 @@
-//! Notices an agent that was replaced before its servers. It cannot call Consul's servers, but it
-//! would keep its node alive in their catalog, with checks that never change.
+//! Detects that a Consul agent was replaced by Tribune before its servers were. Such an agent
+//! cannot call Consul's servers, but would keep its node alive in their catalog, with frozen
+//! checks.
 
 use tribune_gossip::{Member, MemberStatus, Members};
 use tribune_membership::LanPool;
@@ -14,18 +15,18 @@ use tribune_replica::consul_members::is_consul;
 )]
 pub struct ConsulServers(Vec<String>);
 
-/// Waits until the agent knows the members of its pool.
+/// Waits until the agent knows the members of its gossip pool, and checks the servers among them.
 ///
 /// # Errors
-/// If Consul's servers are the only ones there.
+/// If all live servers in the pool are Consul's.
 pub async fn verify(pool: &LanPool) -> Result<(), ConsulServers> {
     if pool.knows_pool().wait_for(|knows| *knows).await.is_err() {
         return Ok(());
     }
-    judge(&pool.watch().borrow())
+    check_members(&pool.watch().borrow())
 }
 
-fn judge(members: &Members) -> Result<(), ConsulServers> {
+fn check_members(members: &Members) -> Result<(), ConsulServers> {
     let is_server = |member: &&Member| {
         member.status == MemberStatus::Alive && member.tags.get(ROLE) == Some(ROLE_SERVER)
     };
@@ -54,15 +55,15 @@ mod tests {
         let old = || agent("old", "consul", "1.8.7:abc");
         let refused = Err(ConsulServers(vec!["old".to_owned()]));
         assert_eq!(
-            judge(&[old(), agent("standby", "node", "1:tribune")].into()),
+            check_members(&[old(), agent("standby", "node", "1:tribune")].into()),
             refused
         );
         assert_eq!(
-            judge(&[old(), agent("new", "consul", "1:tribune")].into()),
+            check_members(&[old(), agent("new", "consul", "1:tribune")].into()),
             Ok(())
         );
         assert_eq!(
-            judge(&[agent("client", "node", "1.8.7:abc")].into()),
+            check_members(&[agent("client", "node", "1.8.7:abc")].into()),
             Ok(())
         );
     }

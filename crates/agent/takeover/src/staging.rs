@@ -1,5 +1,5 @@
-//! Replaces several files of a directory together. They are written to a subdirectory, whose new
-//! name then commits them. After a crash, the next start moves the remaining ones into place.
+//! Replaces several files of a directory atomically. They are written to a subdirectory, and
+//! renaming that commits them. After a crash, the next start moves the remaining files into place.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,7 +13,8 @@ const COMMITTED: &str = "import.committed";
 /// The name and the content of a file.
 pub type StagedFile = (String, Vec<u8>);
 
-/// Once this returns, [`finish`] puts all of the files into place, also after a crash.
+/// Writes the files durably. Once this returns, [`finish`] will put all of them into place, even
+/// after a crash.
 pub fn commit(dir: &Path, files: &[StagedFile]) -> io::Result<()> {
     let incomplete = dir.join(INCOMPLETE);
     if incomplete.exists() {

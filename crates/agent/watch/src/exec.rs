@@ -1,6 +1,8 @@
-//! Runs a program for a change: the value as JSON on its input, the index in `CONSUL_INDEX`, in a
-//! process group of its own that ends with the time limit or the future.
-//! Invariant: no more than `OUTPUT_BYTES_MAX` of its output is held, however much it writes.
+//! Runs a watch's handler program. The program gets the value as JSON on its standard input, and
+//! the index in `CONSUL_INDEX`. Its process group is killed on timeout, or if the future is
+//! dropped.
+//!
+//! Invariant: at most `OUTPUT_BYTES_MAX` of the program's output is kept, however much it writes.
 
 use std::io;
 use std::process::ExitStatus;
@@ -13,38 +15,38 @@ use super::Change;
 /// A program and its arguments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exec {
-    /// The program, then its arguments. No shell reads them.
+    /// The program followed by its arguments, which are not interpreted by a shell.
     pub args: Vec<String>,
     pub timeout: Duration,
 }
 
-/// The result of a program.
+/// The exit status and output of a handler program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ran {
     pub status: ExitStatus,
-    /// The beginning of both its outputs.
+    /// The start of the program's standard output and standard error, combined.
     pub output: Vec<u8>,
 }
 
 impl Exec {
-    /// The default time limit: enough for the reload of a large program, and a stuck one is
-    /// noticed.
+    /// The default time limit for a handler. It is long enough to reload a large program, yet a
+    /// handler that hangs is noticed.
     pub const TIMEOUT: Duration = Duration::from_secs(300);
 
-    /// The arguments that run a line in a shell.
+    /// Returns the arguments that run a command line in a shell.
     pub fn in_shell(line: &str) -> Vec<String> {
         ["/bin/sh", "-c", line].map(str::to_owned).to_vec()
     }
 
-    /// Runs the program for a change. Dropping the future ends its process group.
+    /// Runs the program for a change. Dropping the future kills its process group.
     ///
     /// # Errors
-    /// The program cannot be started, or does not end in time.
+    /// If the program cannot be started, or does not exit in time.
     pub async fn run(&self, change: &Change) -> io::Result<Ran> {
         let mut output = Vec::new();
         let keep = |bytes: &[u8]| {
-            let room = OUTPUT_BYTES_MAX.saturating_sub(output.len());
-            output.extend_from_slice(bytes.get(..room).unwrap_or(bytes));
+            let remaining = OUTPUT_BYTES_MAX.saturating_sub(output.len());
+            output.extend_from_slice(bytes.get(..remaining).unwrap_or(bytes));
         };
         let ran =
             tribune_subprocess::run(self.command(change), &change.json(), self.timeout, keep).await;
@@ -65,7 +67,7 @@ impl Exec {
         self.args.first().map_or("", String::as_str)
     }
 
-    /// The command for a change. Whoever starts it must write the value to its input.
+    /// Builds the command for a change. The caller must write the value to its standard input.
     pub fn command(&self, change: &Change) -> Command {
         let mut command = Command::new(self.program());
         command
@@ -74,7 +76,7 @@ impl Exec {
         command
     }
 
-    /// Adds the name of the program to the error of its start.
+    /// Adds the program's name to an error that occurred while starting it.
     pub fn failed(&self, error: &io::Error) -> io::Error {
         io::Error::new(
             error.kind(),
@@ -83,7 +85,7 @@ impl Exec {
     }
 }
 
-/// The limit of the output that is kept; the rest is dropped.
+/// At most this many bytes of a handler's output are kept, and the rest is dropped.
 ///
 /// Source: Consul 2.1 documentation, "Watches".
 pub const OUTPUT_BYTES_MAX: usize = 4096;

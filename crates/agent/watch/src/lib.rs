@@ -1,7 +1,8 @@
-//! Watches as configuration files and the `watch` command describe them: what to read, and which
-//! program or URL to call when it changes. [`Runner`] carries a [`WatchPlan`] out, [`Exec`] runs a
+//! Watches, as configuration files and the `watch` command describe them: what to read, and which
+//! program or URL to call when it changes. [`Runner`] executes a [`WatchPlan`], and [`Exec`] runs a
 //! program for a change.
-//! Invariant: every key of a description is used or refused.
+//!
+//! Invariant: every key in the description of a watch is either used or refused.
 //!
 //! Source: Consul 2.1 documentation, "Watches"; transcripts/cli/watch.txt for texts and values.
 
@@ -31,48 +32,48 @@ pub use self::run::{Change, Runner, pause};
 #[derive(Clone, Debug)]
 pub struct WatchPlan {
     kind: Kind,
-    /// The path and query of the request, without those that wait for a change.
+    /// The path and query of the request, without the parameters that wait for a change.
     pub target: String,
 }
 
-/// The data that a watch reads, which decides how an answer is shown.
+/// The kind of data that a watch reads, which decides how an answer is converted for handlers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// One key: the pair, or `null`.
+    /// A single KV entry, or `null` if the key does not exist.
     Key,
-    /// All pairs below a prefix, or `null` if there are none.
+    /// All KV entries below a prefix, or `null` if there are none.
     KeyPrefix,
     /// The names of services with their tags.
     Services,
     Nodes,
-    /// The instances of a service that have all the tags, with their checks.
+    /// The instances of a service that have all the requested tags, with their checks.
     Service,
     Checks,
     /// User events. After the first answer only new ones are shown.
     Event,
-    /// A service as the agent itself has it.
+    /// A service as it is registered with the local agent.
     AgentService,
     /// The roots of the mesh's certificate authority.
     ConnectRoots,
     /// The certificate of a service in the mesh.
     ConnectLeaf,
-    /// The instances that a prepared query returns, as for a service.
+    /// The instances that a prepared query returns, in the same form as for `Service`.
     Query,
 }
 
 impl WatchPlan {
-    /// The watch that these keys describe; keys are lower case, as in configuration files.
+    /// Parses the description of a watch. Its keys must be lower case, as in configuration files.
     ///
     /// # Errors
-    /// The first mistake.
+    /// The first mistake found in the description.
     pub fn parse(keys: Map<String, Value>) -> Result<WatchPlan, PlanError> {
-        let mut keys = Keys(keys);
+        let mut keys = WatchParams(keys);
         let plan = keys.plan()?;
-        keys.end()?;
+        keys.refuse_unused()?;
         Ok(plan)
     }
 
-    /// The watch of type `service` for these instances.
+    /// Builds a watch of type `service` for the instances that `query` selects.
     ///
     /// # Errors
     /// If the name of the service cannot be part of a path.
@@ -85,12 +86,17 @@ impl WatchPlan {
         } else {
             "/v1/health/service/"
         };
-        let call = Call::new("GET", route, query.service);
+        let mut call = Call::new("GET", route, query.service);
         check_path(&call)?;
-        let tags = query.tags.iter().map(|tag| ("tag", tag.as_str()));
-        let options = [("filter", query.filter), ("dc", query.datacenter)];
-        let params = tags.chain(options.into_iter().filter(|(_, value)| !value.is_empty()));
-        let call = params.fold(call, |call, (name, value)| call.with(name, value));
+        for tag in query.tags {
+            call = call.with("tag", tag.as_str());
+        }
+        if !query.filter.is_empty() {
+            call = call.with("filter", query.filter);
+        }
+        if !query.datacenter.is_empty() {
+            call = call.with("dc", query.datacenter);
+        }
         Ok(WatchPlan {
             kind: Kind::Service,
             target: call.path_and_query(),
@@ -102,23 +108,22 @@ impl WatchPlan {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct InstanceQuery<'a> {
     pub service: &'a str,
-    /// Empty for the agent's own.
+    /// The datacenter to query, or an empty string for the agent's own.
     pub datacenter: &'a str,
     pub tags: &'a [String],
     pub filter: &'a str,
-    /// True for the service's members of the mesh: its sidecars and its native instances.
+    /// If true, selects the service's mesh endpoints: its sidecars and its native instances.
     pub is_mesh: bool,
 }
 
-/// The path of the request for a node of the catalog, whose answer is `null` if there is none.
+/// Returns the path and query that read a node from the catalog. The response to that request is
+/// `null` if the node does not exist.
 pub fn node_target(name: &str, datacenter: &str) -> String {
-    let call = Call::new("GET", "/v1/catalog/node/", name);
-    if datacenter.is_empty() {
-        call
-    } else {
-        call.with("dc", datacenter)
+    let mut call = Call::new("GET", "/v1/catalog/node/", name);
+    if !datacenter.is_empty() {
+        call = call.with("dc", datacenter);
     }
-    .path_and_query()
+    call.path_and_query()
 }
 
 /// What to call after a change.
@@ -133,20 +138,20 @@ pub enum Handler {
 pub struct HttpHandler {
     /// An `http` or `https` URL.
     pub url: String,
-    /// `POST` by default.
+    /// The HTTP method, which is `POST` by default.
     pub method: String,
-    /// The limit of the whole exchange.
+    /// The time limit for the whole request and its response.
     pub timeout: Duration,
-    /// Headers besides the content type and the index.
+    /// Headers to send in addition to the content type and the index.
     pub headers: BTreeMap<String, Vec<String>>,
-    /// Accepts any certificate.
+    /// If true, the server's TLS certificate is not verified.
     pub tls_skip_verify: bool,
 }
 
 /// The default of [`HttpHandler::timeout`].
 pub const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A plan and its handler.
+/// A configured watch: what to read, what to call after a change, and the token to read with.
 #[derive(Clone, Debug)]
 pub struct Watching {
     pub plan: WatchPlan,
@@ -155,34 +160,36 @@ pub struct Watching {
 }
 
 impl Watching {
-    /// A block `watches` of the configuration. The case of its keys is free.
+    /// Parses one `watches` block of the configuration. Its keys are case-insensitive.
     ///
     /// # Errors
-    /// The first mistake.
+    /// The first mistake found in the block.
     pub fn parse(block: &Value) -> Result<Watching, PlanError> {
-        let mut keys = Keys::in_any_case(block.as_object().cloned().unwrap_or_default());
+        let mut keys = WatchParams::in_any_case(block.as_object().cloned().unwrap_or_default());
         let token = Token::new(keys.text("token")?);
         let watching = Watching {
             token,
             plan: keys.plan()?,
             handler: keys.handler()?,
         };
-        keys.end()?;
+        keys.refuse_unused()?;
         Ok(watching)
     }
 }
 
-/// A mistake in the description of a watch. The texts are Consul's where a recording has them.
+/// A mistake in the description of a watch. The messages match Consul's, where we have recorded
+/// them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct PlanError(String);
 
-/// The keys that are not used yet.
-struct Keys(Map<String, Value>);
+/// The parameters of a watch that have not been used yet. Reading a parameter removes it, so that
+/// whatever remains at the end can be refused as unknown.
+struct WatchParams(Map<String, Value>);
 
-impl Keys {
-    fn in_any_case(keys: Map<String, Value>) -> Keys {
-        Keys(
+impl WatchParams {
+    fn in_any_case(keys: Map<String, Value>) -> WatchParams {
+        WatchParams(
             keys.into_iter()
                 .map(|(key, value)| (key.to_lowercase(), value))
                 .collect(),
@@ -193,10 +200,10 @@ impl Keys {
         let (kind, call) = self.request()?;
         check_path(&call)?;
         let mut call = self.option(call, "dc", "datacenter")?;
-        if self.truth("stale")? {
+        if self.boolean("stale")? {
             call = call.with_bare("stale");
         }
-        // Whoever fetches sends it.
+        // The token is accepted but not part of the plan: the code that fetches sends it.
         self.text("token")?;
         Ok(WatchPlan {
             kind,
@@ -206,21 +213,21 @@ impl Keys {
 
     fn request(&mut self) -> Result<(Kind, Call), PlanError> {
         let get = |route, name: &str| Call::new("GET", route, name);
-        let (kind, call) = match self.text("type")?.as_str() {
+        let (kind, mut call) = match self.text("type")?.as_str() {
             "" => return Err(PlanError("Watch type must be specified".to_owned())),
-            "key" => (Kind::Key, get("/v1/kv/", &self.needed("key")?)),
+            "key" => (Kind::Key, get("/v1/kv/", &self.required("key")?)),
             "keyprefix" => (
                 Kind::KeyPrefix,
-                get("/v1/kv/", &self.needed("prefix")?).with_bare("recurse"),
+                get("/v1/kv/", &self.required("prefix")?).with_bare("recurse"),
             ),
             "services" => (Kind::Services, get("/v1/catalog/services", "")),
             "nodes" => (Kind::Nodes, get("/v1/catalog/nodes", "")),
             "service" => {
-                let mut call = get("/v1/health/service/", &self.needed("service")?);
+                let mut call = get("/v1/health/service/", &self.required("service")?);
                 for tag in self.texts("tag")? {
                     call = call.with("tag", tag);
                 }
-                if self.truth("passingonly")? {
+                if self.boolean("passingonly")? {
                     call = call.with("passing", 1);
                 }
                 (Kind::Service, call)
@@ -237,15 +244,15 @@ impl Keys {
             ),
             "agent_service" => (
                 Kind::AgentService,
-                get("/v1/agent/service/", &self.needed("service_id")?),
+                get("/v1/agent/service/", &self.required("service_id")?),
             ),
             "connect_roots" => (Kind::ConnectRoots, get("/v1/agent/connect/ca/roots", "")),
             "connect_leaf" => (
                 Kind::ConnectLeaf,
-                get("/v1/agent/connect/ca/leaf/", &self.needed("service")?),
+                get("/v1/agent/connect/ca/leaf/", &self.required("service")?),
             ),
             "query" => {
-                let path = format!("{}/execute", self.needed("name")?);
+                let path = format!("{}/execute", self.required("name")?);
                 (Kind::Query, get("/v1/query/", &path).with_bare("watch"))
             }
             other => return Err(PlanError(format!("Unsupported watch type: {other}"))),
@@ -254,17 +261,13 @@ impl Keys {
             kind,
             Kind::Services | Kind::Nodes | Kind::Service | Kind::Checks
         );
-        Ok((
-            kind,
-            if has_filter {
-                self.option(call, "filter", "filter")?
-            } else {
-                call
-            },
-        ))
+        if has_filter {
+            call = self.option(call, "filter", "filter")?;
+        }
+        Ok((kind, call))
     }
 
-    /// Adds the value of a key to the request, unless it is empty.
+    /// Adds the value of `key` to the request as the query parameter `option`, unless it is empty.
     fn option(
         &mut self,
         call: Call,
@@ -285,21 +288,23 @@ impl Keys {
         if args.is_empty() && !shell.is_empty() {
             args = Exec::in_shell(&shell);
         }
-        let timeout = self.span("timeout")?;
+        let timeout = self.duration("timeout")?;
         let http = self.block("http_handler_config")?;
         match (self.text("handler_type")?.as_str(), http) {
             ("" | "script", _) if !args.is_empty() => Ok(Handler::Exec(Exec {
                 args,
                 timeout: timeout.unwrap_or(Exec::TIMEOUT),
             })),
-            ("http", Some(config)) => Keys::in_any_case(config).http_handler().map(Handler::Http),
+            ("http", Some(config)) => WatchParams::in_any_case(config)
+                .http_handler()
+                .map(Handler::Http),
             ("" | "script" | "http", _) => Err(PlanError(NO_HANDLER.to_owned())),
             (other, _) => Err(PlanError(format!("Unsupported handler type: {other}"))),
         }
     }
 
     fn http_handler(mut self) -> Result<HttpHandler, PlanError> {
-        let url = self.needed("path")?;
+        let url = self.required("path")?;
         if !url.starts_with("http://") && !url.starts_with("https://") {
             return Err(expected("path", "an http:// or https:// URL"));
         }
@@ -317,10 +322,10 @@ impl Keys {
                 method
             },
             headers,
-            timeout: self.span("timeout")?.unwrap_or(HTTP_TIMEOUT),
-            tls_skip_verify: self.truth("tls_skip_verify")?,
+            timeout: self.duration("timeout")?.unwrap_or(HTTP_TIMEOUT),
+            tls_skip_verify: self.boolean("tls_skip_verify")?,
         };
-        self.end()?;
+        self.refuse_unused()?;
         Ok(handler)
     }
 
@@ -332,7 +337,7 @@ impl Keys {
         }
     }
 
-    fn needed(&mut self, key: &str) -> Result<String, PlanError> {
+    fn required(&mut self, key: &str) -> Result<String, PlanError> {
         match self.text(key)? {
             text if text.is_empty() => Err(missing(key)),
             text => Ok(text),
@@ -349,10 +354,10 @@ impl Keys {
         }
     }
 
-    fn truth(&mut self, key: &str) -> Result<bool, PlanError> {
+    fn boolean(&mut self, key: &str) -> Result<bool, PlanError> {
         match self.0.remove(key) {
             None | Some(Value::Null) => Ok(false),
-            Some(Value::Bool(truth)) => Ok(truth),
+            Some(Value::Bool(flag)) => Ok(flag),
             Some(Value::String(text)) if text.is_empty() => Ok(false),
             Some(Value::String(text)) => parse_bool(&text).ok_or_else(|| {
                 PlanError(format!(
@@ -363,13 +368,13 @@ impl Keys {
         }
     }
 
-    fn span(&mut self, key: &str) -> Result<Option<Duration>, PlanError> {
+    fn duration(&mut self, key: &str) -> Result<Option<Duration>, PlanError> {
         let text = self.text(key)?;
         if text.is_empty() {
             return Ok(None);
         }
         match text.parse::<GoDuration>() {
-            Ok(span) if span > GoDuration::ZERO => Ok(Some(span.to_std())),
+            Ok(duration) if duration > GoDuration::ZERO => Ok(Some(duration.to_std())),
             Ok(_) => Err(PlanError(format!(
                 "Invalid {key}: {text:?} is not positive"
             ))),
@@ -377,7 +382,7 @@ impl Keys {
         }
     }
 
-    /// An object; HCL writes it as a list of one.
+    /// Takes a parameter that is an object. HCL represents a block as a list with one object.
     fn block(&mut self, key: &str) -> Result<Option<Map<String, Value>>, PlanError> {
         let value = match self.0.remove(key) {
             Some(Value::Array(mut list)) if list.len() == 1 => list.pop(),
@@ -390,7 +395,7 @@ impl Keys {
         }
     }
 
-    fn end(self) -> Result<(), PlanError> {
+    fn refuse_unused(self) -> Result<(), PlanError> {
         if self.0.is_empty() {
             return Ok(());
         }
@@ -402,7 +407,7 @@ impl Keys {
     }
 }
 
-/// One string, or a list of them.
+/// Converts a string or a list of strings to a list. Returns `None` for any other value.
 fn texts(value: Value) -> Option<Vec<String>> {
     match value {
         Value::String(text) => Some(vec![text]),

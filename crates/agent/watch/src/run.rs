@@ -1,7 +1,8 @@
-//! Carries out a plan: reads with blocking queries, and returns each value that differs from the
-//! one before. The caller handles changes and errors.
-//! Invariant: an index that goes backwards starts again, and an agent that answers at once without
-//! a change gets at most ten requests a second.
+//! Executes a watch plan: reads with blocking queries, and returns each value that differs from the
+//! previous one. The caller handles changes and errors.
+//!
+//! Invariants: if the index goes backwards, the watch starts over. An agent that answers at once
+//! without a change gets at most ten requests per second.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
@@ -15,33 +16,33 @@ use tribune_client::{Client, Error, WAIT_DEFAULT};
 use super::value::value;
 use super::{Kind, WatchPlan};
 
-/// One change.
+/// A new value of the watched data.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
-    /// For `CONSUL_INDEX` of a program and `X-Consul-Index` of a request: an index, or the content
-    /// hash of a service.
+    /// The index of the value, or the content hash for an `agent_service` watch. Handlers get it in
+    /// the variable `CONSUL_INDEX` or the header `X-Consul-Index`.
     pub index: String,
-    /// The value now.
     pub value: Value,
 }
 
 impl Change {
-    /// The value as JSON on one line.
+    /// Returns the value as JSON on one line.
     pub fn json(&self) -> Vec<u8> {
         to_json(&self.value, Layout::Compact)
     }
 }
 
-/// A plan that is being carried out.
+/// The state of a running watch.
 #[derive(Debug)]
 pub struct Runner {
     plan: WatchPlan,
-    /// The index of the last answer; zero reads the present value.
+    /// The index of the last answer. If it is zero, the next request does not wait for a change.
     index: u64,
-    /// The same for services of the agent, which have a hash instead.
+    /// The content hash of the last answer, which an `agent_service` watch uses instead of an
+    /// index.
     hash: String,
     seen: Option<Value>,
-    /// A hash of the last answer of [`Runner::next_answer`].
+    /// A hash of the body that [`Runner::next_answer`] received last.
     seen_body: Option<u64>,
     failures: u32,
     /// The longest pause after a failure.
@@ -50,34 +51,34 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// Begins with the present value.
+    /// Creates a runner whose first read returns the current value.
     pub fn new(plan: WatchPlan) -> Runner {
-        let (hash, seen, seen_body, not_before) = Default::default();
         Runner {
             plan,
             index: 0,
-            hash,
-            seen,
-            seen_body,
+            hash: String::new(),
+            seen: None,
+            seen_body: None,
             failures: 0,
             pause_max: Duration::MAX,
-            not_before,
+            not_before: None,
         }
     }
 
-    /// Notices within this time that the agent is back. Usually it may take half a minute.
+    /// Limits the pause after a failure, so that the watch notices sooner that the agent is back.
+    /// Without a limit, the pause grows to three minutes.
     #[must_use]
     pub fn with_pause_max(self, pause_max: Duration) -> Runner {
         Runner { pause_max, ..self }
     }
 
-    /// Reads the present value next, as at the start.
+    /// Resets the runner, so that its next read returns the current value at once.
     pub fn restart(&mut self) {
         *self = Runner::new(self.plan.clone()).with_pause_max(self.pause_max);
     }
 
-    /// Makes [`Runner::next_answer`] read the present value next, and return it even if it has not
-    /// changed. Unlike [`Runner::restart`], it keeps the pause after a failure.
+    /// Makes [`Runner::next_answer`] read the current value next, and return it even if it has not
+    /// changed. Unlike [`Runner::restart`], this keeps the pause after a failure.
     pub fn forget_answer(&mut self) {
         self.index = 0;
     }
@@ -86,16 +87,16 @@ impl Runner {
         &self.plan
     }
 
-    /// As [`Runner::next`], with the answers of an agent over HTTP.
+    /// Like [`Runner::next`], but reads from an agent over HTTP.
     ///
     /// # Errors
-    /// As [`Runner::next`].
+    /// The same errors as [`Runner::next`].
     pub async fn next_over_http(&mut self, client: &Client) -> Result<Change, Error> {
         self.next(|target| fetch(client, target)).await
     }
 
-    /// The present value at the first call, then each change. `fetch` reads a path with its query.
-    /// Dropping the future loses nothing.
+    /// Returns the current value on the first call, and waits for a change on each later call.
+    /// `fetch` sends a GET request for a path and query. This future is safe to cancel.
     ///
     /// # Errors
     /// If `fetch` fails or returns a bad answer. The next call waits for [`pause`] and tries again.
@@ -106,11 +107,11 @@ impl Runner {
         self.next_by(fetch, Runner::change).await
     }
 
-    /// As [`Runner::next`], but the answer itself, whenever it or its index changes. For a large
-    /// answer, this takes a fraction of the time, since no value is made and compared.
+    /// Like [`Runner::next`], but returns the raw answer whenever its body or index changes. This
+    /// is much faster for a large answer, since no JSON value is built and compared.
     ///
     /// # Errors
-    /// As [`Runner::next`].
+    /// The same errors as [`Runner::next`].
     pub async fn next_answer<F>(&mut self, fetch: impl Fn(String) -> F) -> Result<Fetched, Error>
     where
         F: Future<Output = Result<Fetched, Error>>,
@@ -151,7 +152,8 @@ impl Runner {
         }
     }
 
-    /// The answer, unless it is the one before. With other permissions, one index has other rows.
+    /// Returns the answer, unless it equals the previous one. The body is compared as well as the
+    /// index, because a change of permissions changes the rows without changing the index.
     fn new_answer(&mut self, fetched: &Fetched) -> Result<Option<Fetched>, Error> {
         if fetched.status == 403 {
             self.index = 0;
@@ -159,13 +161,18 @@ impl Runner {
         if fetched.status != 200 {
             return Err(Error::refusal(fetched.status, &fetched.body));
         }
-        let body = Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(&fetched.body));
-        let seen = (self.index, std::mem::replace(&mut self.seen_body, body));
-        self.index = next_index(seen.0, fetched.index);
-        Ok((seen.0 == 0 || seen != (self.index, body)).then(|| fetched.clone()))
+        let body_hash = Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(&fetched.body));
+        let previous_index = self.index;
+        let is_same_body = self.seen_body == body_hash;
+        self.seen_body = body_hash;
+        self.index = next_index(previous_index, fetched.index);
+        if previous_index != 0 && previous_index == self.index && is_same_body {
+            return Ok(None);
+        }
+        Ok(Some(fetched.clone()))
     }
 
-    /// The change that an answer shows, if any.
+    /// Converts an answer to a value, and returns it if it differs from the previous one.
     fn change(&mut self, fetched: &Fetched) -> Result<Option<Change>, Error> {
         let kind = self.plan.kind;
         let value = value(&self.plan, fetched.status, &fetched.body, self.index)?;
@@ -176,7 +183,7 @@ impl Runner {
                 index = hash.unwrap_or_default().to_owned();
                 self.hash.clone_from(&index);
             }
-            // These indexes are hashes, and have no order.
+            // The indexes of events and prepared queries are hashes, so a lower one is not a reset.
             Kind::Event | Kind::Query => self.index = fetched.index.max(1),
             _ => self.index = next_index(self.index, fetched.index),
         }

@@ -1,6 +1,7 @@
-//! The value of a watch as handlers receive it: the objects of Consul's Go client, with its fields
-//! in its order. Handlers and `watch` without a handler print these.
-//! Invariant: a value depends on nothing but the answer, so equal values are no change.
+//! Converts an API response to the value that a watch's handler receives, or that `watch` prints.
+//! The value has the fields of the objects in Consul's Go client, in the same order.
+//!
+//! Invariant: a value depends only on the response, so equal values mean that nothing has changed.
 //!
 //! Source: transcripts/cli/watch.txt; for what is not recorded, what the Go client printed of the
 //! same answers.
@@ -14,10 +15,10 @@ use tribune_client::{Cause, Error};
 
 use super::{Kind, WatchPlan};
 
-/// The value of an answer. `seen` is the index of the last event that was shown.
+/// Converts a response to the value of a watch. `seen` is the index of the last event delivered.
 ///
 /// # Errors
-/// The answer is a refusal, or does not have the form that the route gives.
+/// If the response has an error status, or does not have the form that its endpoint returns.
 pub(super) fn value(plan: &WatchPlan, status: u16, body: &[u8], seen: u64) -> Result<Value, Error> {
     if status == 404 && matches!(plan.kind, Kind::Key | Kind::KeyPrefix) {
         return Ok(Value::Null);
@@ -63,31 +64,35 @@ pub(super) fn value(plan: &WatchPlan, status: u16, body: &[u8], seen: u64) -> Re
         Kind::Event => {
             let index = |event: &Value| event["ID"].as_str().map(event_index);
             let last = rows.iter().rposition(|event| index(event) == Some(seen));
-            rows.drain(..last.map_or(0, |at| at + 1));
+            rows.drain(..last.map_or(0, |position| position + 1));
         }
         _ => {}
     }
     Ok(rows.into())
 }
 
-/// The fields of a template, in its order. An absent field has the template's value; one whose name
-/// ends in `?` is left out then. `null` stands for any map or list.
+/// Reshapes `value` to have the fields of `template`, in the template's order. A missing field gets
+/// the template's value. A field whose name ends in `?` is left out if it has that value. `null` in
+/// a template stands for any map or list.
 fn shown(template: &Value, value: &Value) -> Value {
     match (template, value) {
         (Value::Object(fields), Value::Null | Value::Object(_)) => {
-            let field = |(name, template): (&String, &Value)| {
-                let optional = name.strip_suffix('?');
-                let name = optional.unwrap_or(name);
-                let value = shown(template, &value[name]);
-                (optional.is_none() || value != *template).then(|| (name.to_owned(), value))
-            };
-            fields.iter().filter_map(field).collect()
+            let mut object = serde_json::Map::new();
+            for (name, default) in fields {
+                let optional_name = name.strip_suffix('?');
+                let name = optional_name.unwrap_or(name);
+                let field = shown(default, &value[name]);
+                if optional_name.is_none() || field != *default {
+                    object.insert(name.to_owned(), field);
+                }
+            }
+            Value::Object(object)
         }
         (Value::Array(_), Value::Array(rows)) => {
             rows.iter().map(|row| shown(&template[0], row)).collect()
         }
         (Value::Null, Value::Object(_)) => {
-            // Go prints maps by key.
+            // Go prints the keys of a map in sorted order.
             let mut map = value.clone();
             map.sort_all_objects();
             map
@@ -98,7 +103,7 @@ fn shown(template: &Value, value: &Value) -> Value {
     }
 }
 
-/// An instance with its node and checks.
+/// Converts a row of the health API: an instance with its node and checks.
 fn instance(row: &Value) -> Value {
     json!({
         "Node": shown(&NODE, &row["Node"]),
@@ -110,18 +115,20 @@ fn instance(row: &Value) -> Value {
     })
 }
 
-/// A service in the form of an agent, also where the answer has that of the catalog.
+/// Converts a service to the form that the agent API uses, even if it comes from the catalog.
 fn service(value: &Value) -> Value {
     let Ok(service) = from_value::<AgentService>(value.clone(), Unknown::Ignore) else {
         return value.clone();
     };
     let mut shown = json!(service);
     for name in ["Tags", "Meta"] {
-        if value[name].is_null() {
-            shown.get_mut(name).map(Value::take);
+        if value[name].is_null()
+            && let Some(field) = shown.get_mut(name)
+        {
+            *field = Value::Null;
         }
     }
-    // Go prints the free settings of a proxy by key.
+    // Go prints the free-form settings of a proxy sorted by key.
     if let Some(config) = shown.pointer_mut("/Proxy/Config") {
         config.sort_all_objects();
     }
@@ -131,7 +138,7 @@ fn service(value: &Value) -> Value {
     for config in upstreams
         .into_iter()
         .flatten()
-        .filter_map(|one| one.get_mut("Config"))
+        .filter_map(|upstream| upstream.get_mut("Config"))
     {
         config.sort_all_objects();
     }
@@ -185,7 +192,7 @@ static ROOTS: LazyLock<Value> = LazyLock::new(|| {
     })
 });
 
-/// The index of an event: both halves of its id, one laid over the other.
+/// Computes the index of an event, which is the XOR of the two halves of its id.
 ///
 /// Source: Consul 2.1 documentation, "Event HTTP API": lists have an index of their own that is
 /// made from the last event's id.

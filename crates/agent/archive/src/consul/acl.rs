@@ -1,5 +1,5 @@
-//! Tokens, policies and so on in Consul's archives. They have the fields of the API, but times
-//! and hashes are bytes, and durations are numbers.
+//! Reads and writes the ACL records of Consul's archives, such as tokens and policies. The records
+//! have the fields of the HTTP API, but times and hashes are bytes, and durations are numbers.
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::rows::{decode, decode_with, require};
 use crate::Row;
 use crate::error::invalid;
 
-/// The index row that says that the first management token exists.
+/// The key of the `Index` record that shows that the first management token has been created.
 pub(super) const BOOTSTRAP: &str = "acl-token-bootstrap";
 const TIMES: [&str; 2] = ["CreateTime", "ExpirationTime"];
 
@@ -30,8 +30,8 @@ pub(super) fn code(kind: AclKind) -> u8 {
     }
 }
 
-/// The rules of a policy are not parsed yet. None for a token with rules of its own, which are
-/// older than Consul 1.4.
+/// Reads one ACL record, leaving the rules of a policy unparsed. Returns `None` for a legacy token
+/// with embedded rules, a format from before Consul 1.4.
 pub(super) fn read(kind: AclKind, decoder: &mut Decoder<'_>) -> io::Result<Option<Row>> {
     let mut fields = Map::new();
     for _ in 0..decoder.map()? {
@@ -55,13 +55,15 @@ pub(super) fn read(kind: AclKind, decoder: &mut Decoder<'_>) -> io::Result<Optio
         AclKind::Method => decode::<wire::AuthMethod>(fields.into())?.into(),
     };
     require(&row.id, "the id")?;
-    row.token()
-        .map_or(Ok(()), |token| require(token.secret.expose(), "the secret"))?;
+    if let Some(token) = row.token() {
+        require(token.secret.expose(), "the secret")?;
+    }
     Ok(Some(Row::Acl(Arc::new(row))))
 }
 
 pub(super) fn write(out: &mut Vec<u8>, row: &AclRow) -> io::Result<()> {
-    // Only JSON has this name in lower case. Within a string, its quotes would be escaped.
+    // The JSON API spells the field `name` in lower case, but archives spell it `Name`. Replacing
+    // text is safe here: inside a string value, the quotes of the pattern would be escaped.
     let text = Value::from(row)
         .to_string()
         .replace("Variables\":{\"name\"", "Variables\":{\"Name\"")
@@ -74,13 +76,10 @@ pub(super) fn write(out: &mut Vec<u8>, row: &AclRow) -> io::Result<()> {
         let text = value.as_str().unwrap_or_default();
         match name.as_str() {
             "Hash" => put_bytes(out, &decode_base64(text).map_err(invalid)?)?,
-            "MaxTokenTTL" => put(
-                out,
-                &from_value::<GoDuration>(value, Unknown::Ignore)
-                    .map_err(invalid)?
-                    .0
-                    .into(),
-            )?,
+            "MaxTokenTTL" => {
+                let ttl: GoDuration = from_value(value, Unknown::Ignore).map_err(invalid)?;
+                put(out, &ttl.0.into())?;
+            }
             name if TIMES.contains(&name) => put_time(out, text)?,
             _ => put(out, &value)?,
         }

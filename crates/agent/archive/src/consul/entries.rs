@@ -1,6 +1,6 @@
-//! Configuration entries in MessagePack, as both Consul's archives and its agents have them.
+//! The MessagePack encoding of configuration entries, used by Consul's archives and by its agents.
 //!
-//! Invariant: an intention is read whole, or not at all.
+//! Invariant: an intention is either read with all of its fields, or refused.
 
 use std::io;
 
@@ -12,7 +12,7 @@ use super::CONFIG_ENTRY;
 use super::msgpack::{Decoder, put, put_bytes, put_time};
 use crate::error::invalid;
 
-/// The fields of the mesh's records that hold a time.
+/// The names of the fields that hold a timestamp in service mesh records.
 pub(super) const TIMES: &[&str] = &[
     "CreatedAt",
     "UpdatedAt",
@@ -23,18 +23,18 @@ pub(super) const TIMES: &[&str] = &[
     "RotatedOutAt",
 ];
 
-/// A write of one entry. In an archive, it has no condition.
+/// A request to write one configuration entry. Archives store entries as unconditional requests.
 pub struct EntryRequest {
-    /// Without the fields that Tribune does not know.
+    /// The decoded entry, without the fields that Tribune does not know.
     pub entry: Entry,
-    /// The index that the stored entry must have.
+    /// For a check-and-set request, the modify index that the stored entry must have.
     pub condition: Option<u64>,
     pub(super) create_index: u64,
     pub(super) modify_index: u64,
 }
 
 impl EntryRequest {
-    /// Reads two values: the kind, and a map with the rest.
+    /// Decodes a request from two MessagePack values: the entry's kind, and a map of other fields.
     ///
     /// # Errors
     /// If the bytes are damaged, Tribune has no such kind, a value has the wrong type, or an
@@ -84,7 +84,7 @@ pub(super) fn read_kind(bytes: &mut &[u8]) -> io::Result<String> {
     Ok(kind)
 }
 
-/// Appends an entry as one value: a map, which is wrapped in a string for `proxy-defaults`.
+/// Appends an entry as one MessagePack map. For `proxy-defaults`, the map is wrapped in a string.
 ///
 /// # Errors
 /// If Consul has no such kind.
@@ -113,6 +113,8 @@ pub(super) fn put_record(out: &mut Vec<u8>, row: &EntryRow) -> io::Result<()> {
     put_bytes(out, &record)
 }
 
+/// Appends a value like `put`, but encodes the timestamp fields of a map, and of the maps in its
+/// `Sources`, in Go's binary format.
 pub(super) fn put_with_times(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {
     let Value::Object(fields) = value else {
         return put(out, value);
@@ -124,9 +126,9 @@ pub(super) fn put_with_times(out: &mut Vec<u8>, value: &Value) -> io::Result<()>
             Value::String(text) if TIMES.contains(&name.as_str()) => put_time(out, text)?,
             Value::Array(sources) if name == "Sources" => {
                 rmp::encode::write_array_len(out, sources.len().try_into().map_err(invalid)?)?;
-                sources
-                    .iter()
-                    .try_for_each(|source| put_with_times(out, source))?;
+                for source in sources {
+                    put_with_times(out, source)?;
+                }
             }
             value => put(out, value)?,
         }

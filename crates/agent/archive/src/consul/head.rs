@@ -1,9 +1,11 @@
-//! The start of a MessagePack value, for the readers of Consul's archives and of its agents' calls.
-//! Invariant: it allocates nothing by a length that the input claims.
+//! Parses the head of a MessagePack value: its type, and its length or scalar content. The readers
+//! of Consul's archives and of its agents' calls share this code.
+//!
+//! Invariant: no allocation is sized by a length that the input claims.
 
 use rmp::Marker;
 
-/// Above this, floats have no exact integers.
+/// A float below this bound (just under 2^53) represents every integer exactly.
 const EXACT_MAX: f64 = 9e15;
 
 /// A scalar, or the start of a value with its length.
@@ -20,19 +22,23 @@ pub enum Head {
     Map(usize),
 }
 
-/// Where the bytes of a head come from.
+/// A source of bytes from which a `Head` can be read.
 pub trait HeadInput {
     type Error;
 
+    /// Reads the next `N` bytes.
+    ///
     /// # Errors
-    /// If the input ends first.
+    /// If fewer than `N` bytes remain.
     fn take<const N: usize>(&mut self) -> Result<[u8; N], Self::Error>;
 
-    /// The error for a byte that begins no value, or one of an extension type.
+    /// Returns the error for a marker byte that is invalid or starts an extension type.
     fn unknown_marker(byte: u8) -> Self::Error;
 }
 
 impl Head {
+    /// Reads the head of the next value.
+    ///
     /// # Errors
     /// If the input ends within the head, or has an extension type.
     pub fn read<I: HeadInput>(input: &mut I) -> Result<Head, I::Error> {
@@ -67,7 +73,8 @@ impl Head {
         })
     }
 
-    /// Go sends all numbers of free-form settings as floats, and shows whole ones as integers.
+    /// Converts a float without a fraction to an integer. Go sends every number in free-form
+    /// settings as a float, but displays whole ones as integers.
     #[must_use]
     #[expect(clippy::cast_possible_truncation, reason = "it is whole and in range")]
     pub fn with_whole_float_as_integer(self) -> Head {
@@ -86,7 +93,7 @@ fn length<const N: usize>(bytes: [u8; N]) -> usize {
         .fold(0, |sum, byte| sum << 8 | usize::from(byte))
 }
 
-/// Keeps the digits: a weight of 33.33 does not become 33.33000183105469.
+/// Converts to `f64` by way of decimal digits, so that 33.33 does not become 33.33000183105469.
 fn widened(number: f32) -> f64 {
     number.to_string().parse().unwrap_or(number.into())
 }

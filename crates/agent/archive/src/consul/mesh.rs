@@ -1,6 +1,6 @@
-//! Reads the mesh's records in Consul's archives, and writes those of the built-in CA.
+//! Reads the service mesh records of Consul's archives, and writes the records of the built-in CA.
 //!
-//! Invariant: an intention is read whole, or the archive is refused.
+//! Invariant: an intention is read with all of its fields, or the archive is refused.
 
 use std::io;
 use std::sync::Arc;
@@ -29,16 +29,17 @@ use super::{CA_CONFIG, CA_KEY, CA_ROOT, CONFIG_ENTRY, INTENTION};
 use crate::Contents;
 use crate::error::invalid;
 
-/// Consul's default.
+/// Consul's default lifetime of a leaf certificate.
 const LEAF_TTL: GoDuration = GoDuration::from_secs(72 * 3600);
-/// A setting that Consul ignores but keeps. It has the id of the root whose key and certificate an
-/// export has added to the settings, so that they do not count as an operator's own later on.
+/// The name of a CA setting that Consul keeps but ignores. An export adds the active root's key and
+/// certificate to the CA settings, and stores the root's id here, so that a later import does not
+/// mistake them for settings made by an operator.
 const EXPORTED_ROOT: &str = "ExportedRootID";
 const ROOT_SETTINGS: [&str; 2] = ["PrivateKey", "RootCert"];
 const OTHER_CA: &str = "the cluster keeps its own CA: only a primary's built-in one with a P-256 \
                         key is taken over";
 
-/// The records that make rows only together.
+/// Collects the mesh records that can only be turned into rows once all of them have been read.
 #[derive(Default)]
 pub(super) struct MeshRecords {
     /// Intentions in the format of Consul 1.8, by destination.
@@ -62,7 +63,7 @@ struct RootRecord {
     not_after: GoTime,
     root_cert: String,
     intermediate_certs: Vec<String>,
-    /// Consul stops trusting a root once all its leaves have expired.
+    /// When the root was replaced. Consul stops trusting it once all its leaves have expired.
     rotated_out_at: GoTime,
     active: bool,
     private_key_type: String,
@@ -71,7 +72,8 @@ struct RootRecord {
     modify_index: u64,
 }
 
-/// The state of Consul's built-in provider. The settings of a CA may have the same fields.
+/// The state of Consul's built-in CA provider. The CA settings may hold a key and a root under the
+/// same field names, so they are decoded into this type too.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct KeyRecord {
@@ -86,8 +88,8 @@ struct ConfigRecord {
     #[serde(rename = "ClusterID")]
     cluster_id: String,
     provider: String,
-    /// The settings that are there only for Consul, which skips this field. The API must not show
-    /// them.
+    /// The names of the settings that an export added only for Consul's sake. An import removes
+    /// them again, so that the API does not show them. Consul skips this field.
     added_by_tribune: Vec<String>,
     config: RawConfig,
 }
@@ -107,7 +109,7 @@ struct Indexes {
     modify_index: u64,
 }
 
-fn typed<T: DeserializeOwned + Default>(record: Value) -> io::Result<T> {
+fn decode_record<T: DeserializeOwned + Default>(record: Value) -> io::Result<T> {
     from_value(record, Unknown::Ignore).map_err(invalid)
 }
 
@@ -132,9 +134,9 @@ impl MeshRecords {
                     .or_default()
                     .push(intention);
             }
-            CA_ROOT => self.roots.push(typed(record)?),
-            CA_KEY => self.keys.push(typed(record)?),
-            _ => self.config = typed(record)?,
+            CA_ROOT => self.roots.push(decode_record(record)?),
+            CA_KEY => self.keys.push(decode_record(record)?),
+            _ => self.config = decode_record(record)?,
         }
         Ok(Vec::new())
     }
@@ -142,18 +144,22 @@ impl MeshRecords {
     pub fn finish(self, contents: &mut Contents) -> Vec<Row> {
         let mut rows = self.authority().unwrap_or_default();
         if rows.is_empty() {
-            self.roots
-                .iter()
-                .for_each(|_| contents.count_left_out(crate::CA_ROOTS, OTHER_CA));
+            for _ in &self.roots {
+                contents.count_left_out(crate::CA_ROOTS, OTHER_CA);
+            }
         }
-        for all in self.intentions.into_values() {
+
+        for intentions in self.intentions.into_values() {
             let ApiIntention {
                 destination_name,
                 create_index,
                 modify_index,
                 ..
-            } = all.first().cloned().unwrap_or_default();
-            let sources = all.into_iter().map(ApiIntention::into_source).collect();
+            } = intentions.first().cloned().unwrap_or_default();
+            let sources = intentions
+                .into_iter()
+                .map(ApiIntention::into_source)
+                .collect();
             let entry =
                 Entry::from(ServiceIntentions::new(&destination_name, sources)).with_defaults();
             rows.push(entry_row(
@@ -167,22 +173,24 @@ impl MeshRecords {
         rows
     }
 
+    /// Returns the rows of the archive's CA, or `None` if Tribune cannot take that CA over.
     fn authority(&self) -> Option<Vec<Row>> {
         let active = self.roots.iter().find(|root| root.active)?;
-        let of_settings = typed(self.config.config.clone().into()).ok();
-        let is_of_root = |key: &&KeyRecord| {
+        let key_in_settings = decode_record(self.config.config.clone().into()).ok();
+        let belongs_to_active_root = |key: &&KeyRecord| {
             key.root_cert.trim() == active.root_cert.trim() && key.intermediate_cert.is_empty()
         };
         let key = &self
             .keys
             .iter()
-            .chain(&of_settings)
-            .find(is_of_root)?
+            .chain(&key_in_settings)
+            .find(belongs_to_active_root)?
             .private_key;
         let is_p256 = active.private_key_type == "ec" && active.private_key_bits == 256;
         if self.config.provider != "consul" || !is_p256 || cluster_id(&active.root_cert).is_none() {
             return None;
         }
+
         let mut earlier: Vec<_> = self.roots.iter().filter(|root| !root.active).collect();
         earlier.order_by_key(|root| root.create_index);
         let rotated_s = earlier
@@ -191,12 +199,11 @@ impl MeshRecords {
             .max();
         let earlier = earlier.into_iter().map(|root| root_row(root, ""));
         let mut rows: Vec<_> = earlier.chain([root_row(active, key)]).collect();
+
         let mut config = self.config.config.clone();
         config.retain(|name, _| !self.config.added_by_tribune.contains(name));
-        if config
-            .shift_remove(EXPORTED_ROOT)
-            .is_some_and(|id| id == active.id)
-        {
+        let exported_root = config.shift_remove(EXPORTED_ROOT);
+        if exported_root.is_some_and(|id| id == active.id) {
             config.retain(|name, _| !ROOT_SETTINGS.contains(&name.as_str()));
         }
         let ca = MeshCa {
@@ -234,9 +241,9 @@ fn root_row(root: &RootRecord, key: &str) -> Row {
 
 fn read_entry(bytes: &[u8], contents: &mut Contents) -> io::Result<Vec<Row>> {
     let kind = &*read_kind(&mut { bytes })?;
-    if !Entry::KINDS.contains(&kind)
-        || ["bound-api-gateway", "sameness-group", "rate-limit"].contains(&kind)
-    {
+    let is_supported = Entry::KINDS.contains(&kind)
+        && !["bound-api-gateway", "sameness-group", "rate-limit"].contains(&kind);
+    if !is_supported {
         contents.count_left_out(
             &format!("{kind} entries"),
             "Tribune does not have this kind",
@@ -266,9 +273,10 @@ fn entry_row(entry: &Entry, indexes: Indexes) -> Row {
     }))
 }
 
-/// The roots and the settings. Consul makes its own record of the key from the settings.
+/// Writes the CA's roots and settings. No record of the private key is needed, because Consul
+/// creates one from the settings.
 pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()> {
-    // An earlier root may have signed until a moment ago.
+    // Inactive roots are marked as rotated out now, since they may have signed until a moment ago.
     let now_s = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
@@ -284,11 +292,27 @@ pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()>
             }
         })
         .unwrap_or_default();
-    for row in rows.iter().filter(|_| ca.primary.is_none()) {
+    if ca.primary.is_some() {
+        // The roots of a secondary datacenter are not exported.
+        return Ok(());
+    }
+
+    for row in rows {
         let Row::CaRoot(root) = row else { continue };
-        let cluster = cluster_id(&root.root_cert).unwrap_or_default();
+        let cluster = match cluster_id(&root.root_cert) {
+            Some(id) => id,
+            // The active root's cluster id goes into the CA settings, so it must not be empty.
+            None if root.active => {
+                return Err(invalid("the active CA root contains no cluster id"));
+            }
+            // An import does not require a cluster id in earlier roots.
+            None => String::new(),
+        };
         out.push(CA_ROOT);
-        let is_cross_signed = root.active && !ca.cross_signed.is_empty();
+        let mut intermediate_certs = Vec::new();
+        if root.active && !ca.cross_signed.is_empty() {
+            intermediate_certs.push(ca.cross_signed.clone());
+        }
         let record = RootRecord {
             id: root.id.clone(),
             name: root.name.clone(),
@@ -298,7 +322,7 @@ pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()>
             not_before: GoTime::from_unix_secs(root.not_before_s),
             not_after: GoTime::from_unix_secs(root.not_after_s),
             root_cert: root.root_cert.clone(),
-            intermediate_certs: Vec::from_iter(is_cross_signed.then(|| ca.cross_signed.clone())),
+            intermediate_certs,
             rotated_out_at: if root.active { GoTime::default() } else { now },
             active: root.active,
             private_key_type: root.private_key_type.clone(),
@@ -320,29 +344,26 @@ fn config_record(ca: &MeshCa, root: &CaRoot, cluster_id: String) -> ConfigRecord
         .config
         .as_ref()
         .and_then(|json| serde_json::from_str(json.expose()).ok());
-    let own: RawConfig = stored.unwrap_or_default();
-    let has = |name: &str| {
-        own.get(name)
-            .is_some_and(|value| !value.is_null() && value != "")
-    };
-    let added = ROOT_SETTINGS
+    let configured: RawConfig = stored.unwrap_or_default();
+    let has_root_cert = is_set(&configured, "RootCert");
+    let added_by_tribune = ROOT_SETTINGS
         .into_iter()
-        .filter(|name| !has(name) || !has("RootCert"));
-    let added_by_tribune = added.map(str::to_owned).collect();
-    let setting = |(name, text): (&str, &str)| (name.to_owned(), Value::from(text));
-    let defaults = [("LeafCertTTL", "72h"), ("IntermediateCertTTL", "8760h")].map(setting);
-    let pair = [
-        ("PrivateKey", root.signing_key.expose().as_str()),
-        ("RootCert", &root.root_cert),
-    ]
-    .map(setting);
-    let mark = (!has("RootCert")).then(|| setting((EXPORTED_ROOT, &root.id)));
-    let config = defaults
-        .into_iter()
-        .chain(own)
-        .chain(pair)
-        .chain(mark)
+        .filter(|name| !is_set(&configured, name) || !has_root_cert)
+        .map(str::to_owned)
         .collect();
+
+    let mut config = RawConfig::new();
+    config.insert("LeafCertTTL".to_owned(), "72h".into());
+    config.insert("IntermediateCertTTL".to_owned(), "8760h".into());
+    config.extend(configured);
+    config.insert(
+        "PrivateKey".to_owned(),
+        root.signing_key.expose().as_str().into(),
+    );
+    config.insert("RootCert".to_owned(), root.root_cert.as_str().into());
+    if !has_root_cert {
+        config.insert(EXPORTED_ROOT.to_owned(), root.id.as_str().into());
+    }
     ConfigRecord {
         cluster_id,
         provider: "consul".to_owned(),
@@ -351,20 +372,18 @@ fn config_record(ca: &MeshCa, root: &CaRoot, cluster_id: String) -> ConfigRecord
     }
 }
 
-/// The id in the URI of a root.
+fn is_set(config: &RawConfig, name: &str) -> bool {
+    config
+        .get(name)
+        .is_some_and(|value| !value.is_null() && value != "")
+}
+
+/// Extracts the cluster id from the URI `spiffe://<id>.consul` in a root certificate.
 fn cluster_id(pem: &str) -> Option<String> {
-    let der = decode_base64(
-        &pem.lines()
-            .filter(|line| !line.starts_with('-'))
-            .collect::<String>(),
-    )
-    .ok()?;
-    Some(
-        String::from_utf8_lossy(&der)
-            .split_once("spiffe://")?
-            .1
-            .split_once(".consul")?
-            .0
-            .to_owned(),
-    )
+    let base64: String = pem.lines().filter(|line| !line.starts_with('-')).collect();
+    let der = decode_base64(&base64).ok()?;
+    let text = String::from_utf8_lossy(&der);
+    let (_, uri) = text.split_once("spiffe://")?;
+    let (id, _) = uri.split_once(".consul")?;
+    Some(id.to_owned())
 }

@@ -1,4 +1,5 @@
-//! Writes the entries and intentions that one version of Consul can hold, and names what it loses.
+//! Writes the configuration entries and intentions that a given version of Consul supports, and
+//! reports what is lost.
 //!
 //! Invariant: no intention allows more in Consul than it did here.
 
@@ -20,7 +21,7 @@ use super::msgpack::put;
 use super::version::ConsulVersion;
 use super::{INTENTION, SYSTEM_METADATA};
 
-/// Returns one sentence for each loss.
+/// Appends the entries as Consul records. Returns one sentence for each thing that is lost.
 pub(super) fn write(
     out: &mut Vec<u8>,
     rows: &[Arc<EntryRow>],
@@ -31,12 +32,16 @@ pub(super) fn write(
     for row in rows.iter().filter(|row| !kind::OWN.contains(&&*row.kind)) {
         let EntryRow { kind, name, .. } = &**row;
         if kind == kind::INTENTIONS {
-            intentions.extend(restricted(row, version, &mut losses));
+            if let Some(supported) = restricted(row, version, &mut losses) {
+                intentions.push(supported);
+            }
         } else if version.has_kind(kind) {
             put_record(out, row)?;
-            losses.extend(ignored_fields(row, version).into_iter().map(|field| {
-                format!("{kind} {name:?} loses {field}: Consul {version} has no such field")
-            }));
+            for field in ignored_fields(row, version) {
+                losses.push(format!(
+                    "{kind} {name:?} loses {field}: Consul {version} has no such field"
+                ));
+            }
         } else {
             losses.push(format!(
                 "{kind} {name:?} is left out: Consul {version} has no such kind"
@@ -59,8 +64,9 @@ fn ignored_fields(row: &EntryRow, version: ConsulVersion) -> Vec<String> {
     ignored
 }
 
-/// An entry of intentions without the conditions that the version would ignore. None if no
-/// intention remains.
+/// Restricts an intentions entry to what this version of Consul can enforce. An intention with an
+/// unsupported condition becomes a denial, and one with an unsupported peer is dropped. Returns
+/// `None` if no intention remains.
 fn restricted(
     row: &EntryRow,
     version: ConsulVersion,
@@ -128,21 +134,18 @@ fn missing_feature(
     }
 }
 
-/// Every version reads the older form, with one record and an id for each intention.
+/// Writes the intentions. If possible it uses the legacy form, one record with an id for each
+/// intention, because every version of Consul reads that form.
 fn write_intentions(
     out: &mut Vec<u8>,
     rows: &[Arc<EntryRow>],
     version: ConsulVersion,
 ) -> io::Result<()> {
     let all = Intention::all(rows);
-    let fits_older_form = |Intention {
-                               source, needs_jwt, ..
-                           }: &Intention| {
-        let is_plain = source.permissions.is_empty() && source.peer.is_empty() && !needs_jwt;
-        is_plain && !source.legacy_id.is_empty()
-    };
-    if version >= ConsulVersion::INTENTION_ENTRIES && !all.iter().all(fits_older_form) {
-        rows.iter().try_for_each(|row| put_record(out, row))?;
+    if version >= ConsulVersion::INTENTION_ENTRIES && !all.iter().all(fits_legacy_form) {
+        for row in rows {
+            put_record(out, row)?;
+        }
         out.push(SYSTEM_METADATA);
         return put(
             out,
@@ -155,7 +158,7 @@ fn write_intentions(
             ..intention.shown()
         };
         if record.id.is_empty() {
-            record.id = id_of(&record);
+            record.id = derived_id(&record);
         }
         out.push(INTENTION);
         put_with_times(out, &json!(record))?;
@@ -163,8 +166,17 @@ fn write_intentions(
     Ok(())
 }
 
-/// The same in each export, so that two snapshots can be compared.
-fn id_of(intention: &ApiIntention) -> String {
+fn fits_legacy_form(intention: &Intention) -> bool {
+    let source = &intention.source;
+    source.permissions.is_empty()
+        && source.peer.is_empty()
+        && !intention.needs_jwt
+        && !source.legacy_id.is_empty()
+}
+
+/// Derives an intention's id from its source and destination. The id is the same in every export,
+/// so that two snapshots can be compared.
+fn derived_id(intention: &ApiIntention) -> String {
     let names = format!("{}\n{}", intention.source_name, intention.destination_name);
     let hash = digest::digest(&digest::SHA256, names.as_bytes());
     uuid::Uuid::from_bytes(hash.as_ref().first_chunk().copied().unwrap_or_default()).to_string()

@@ -1,5 +1,5 @@
-//! The rows in Consul's archives: a header, and then records. Each is a byte for its type and one
-//! value in MessagePack.
+//! The format of `state.bin` in Consul's archives: a header followed by records. Each record is one
+//! byte for its type and one MessagePack value.
 //!
 //! Source: archives of Consul 1.8.7 and 1.23, compared with the answers of their HTTP API.
 
@@ -15,7 +15,7 @@ mod spelling;
 pub(crate) mod version;
 pub(crate) mod write;
 
-/// The version of Consul's archives.
+/// The format version in the `meta.json` of Consul's archives.
 pub(crate) const VERSION: u64 = 1;
 
 const REGISTER: u8 = 0;
@@ -37,7 +37,8 @@ const NO_LEGACY: &str = "they are older than Consul 1.4";
 const NO_PEERING: &str = "Tribune has no cluster peering";
 const INTERNAL: Option<(&str, &str)> = Some((crate::INTERNAL_RECORDS, "only Consul needs them"));
 
-/// A number and a name. If a restore leaves such records out: what they are, and why.
+/// A record type's code and name. If a restore leaves such records out, the third field holds their
+/// label in the report and the reason.
 type RecordType = (u8, &'static str, Option<(&'static str, &'static str)>);
 
 const RECORD_TYPES: &[RecordType] = &[
@@ -64,7 +65,7 @@ const RECORD_TYPES: &[RecordType] = &[
     (29, "ChunkingState", INTERNAL),
     (30, "FederationState", INTERNAL),
     (SYSTEM_METADATA, "SystemMetadata", INTERNAL),
-    // The rows of services have their virtual addresses too.
+    // Virtual IP records are redundant, because each service row contains its virtual address.
     (32, "ServiceVirtualIP", INTERNAL),
     (33, "FreeVirtualIP", INTERNAL),
     (35, "Peering", Some(("peering records", NO_PEERING))),
@@ -87,6 +88,6 @@ const RECORD_TYPES: &[RecordType] = &[
 pub(crate) fn record_name(kind: tribune_state::acl::AclKind) -> &'static str {
     RECORD_TYPES
         .iter()
-        .find(|known| known.0 == acl::code(kind))
-        .map_or("", |known| known.1)
+        .find(|(code, _, _)| *code == acl::code(kind))
+        .map_or("", |(_, name, _)| *name)
 }

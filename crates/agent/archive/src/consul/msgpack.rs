@@ -1,5 +1,5 @@
-//! MessagePack as Consul has it: texts and bytes are one type, and keys of maps may be any value.
-//! Values become JSON, so that the decoder of the HTTP API can read them.
+//! Consul's dialect of MessagePack: strings and bytes are one type, and a map key may be any value.
+//! Values are converted to JSON, so that the decoder of the HTTP API can read them.
 
 use std::io::{self, Read};
 
@@ -11,22 +11,22 @@ use tribune_state::backup::ROW_BYTES_MAX;
 use super::head::{Head, HeadInput};
 use crate::error::invalid;
 
-/// Deeper than any configuration of a proxy.
+/// The limit on nesting, which is deeper than any real proxy configuration.
 const DEPTH_MAX: usize = 64;
-/// A value of one byte takes hundreds as JSON.
+/// The most values in one record. A value of one byte can take hundreds of bytes of memory as JSON.
 const VALUES_MAX: usize = 200_000;
 
 /// Reads the values of one record.
 pub(crate) struct Decoder<'a> {
     input: &'a mut dyn Read,
-    /// What was read so far.
+    /// The number of bytes read so far.
     pub bytes: usize,
     values: usize,
     /// The names of the fields that hold a time.
     pub times: &'static [&'static str],
 }
 
-/// A value, or the beginning of one with so many parts.
+/// A complete scalar or string, or the start of an array or map with the number of its elements.
 enum Start {
     Plain(Value),
     Bytes(Vec<u8>),
@@ -48,7 +48,7 @@ impl<'a> Decoder<'a> {
         self.nested(0)
     }
 
-    /// A string that need not be UTF-8.
+    /// Reads a string that need not be valid UTF-8. Nil counts as an empty string.
     pub fn bytes(&mut self) -> io::Result<Vec<u8>> {
         match self.head()? {
             Start::Bytes(bytes) => Ok(bytes),
@@ -57,7 +57,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// The number of pairs that follow.
+    /// Reads the start of a map, and returns the number of key-value pairs that follow.
     pub fn map(&mut self) -> io::Result<usize> {
         match self.head()? {
             Start::Map(pairs) => Ok(pairs),
@@ -75,7 +75,7 @@ impl<'a> Decoder<'a> {
         self.rest(head, depth)
     }
 
-    /// A value that may be wrapped in a string.
+    /// Reads a value that is either encoded directly, or encoded and then wrapped in a string.
     pub fn embedded(&mut self) -> io::Result<Value> {
         match self.head()? {
             Start::Bytes(bytes) => Decoder {
@@ -91,7 +91,8 @@ impl<'a> Decoder<'a> {
         if !self.times.contains(&name) || depth > DEPTH_MAX {
             return self.nested(depth);
         }
-        // Metadata may have such a name too. A time begins with its version.
+        // A metadata key may have the same name as a timestamp field. A real timestamp is
+        // recognised by its first byte, which is the version of Go's binary time format.
         match self.head()? {
             Start::Bytes(bytes) if matches!(*bytes, [1 | 2, ..]) => {
                 Ok(time(&bytes)?.to_string().into())
@@ -108,7 +109,7 @@ impl<'a> Decoder<'a> {
             Start::Map(pairs) => {
                 let mut map = Map::new();
                 for number in 0..pairs {
-                    // Only records that are not stored have other keys than texts.
+                    // Keys that are not strings occur only in records that Tribune discards.
                     let key = match self.nested(depth + 1)? {
                         Value::String(key) => key,
                         _ => number.to_string(),
@@ -116,7 +117,7 @@ impl<'a> Decoder<'a> {
                     let value = self.field(&key, depth + 1)?;
                     map.insert(key, value);
                 }
-                // Consul writes them in any order.
+                // Consul writes the keys of a map in any order.
                 map.sort_keys();
                 Ok(map.into())
             }
@@ -128,18 +129,17 @@ impl<'a> Decoder<'a> {
         if self.values > VALUES_MAX {
             return Err(invalid(format!("it has more than {VALUES_MAX} values")));
         }
-        Ok(Start::Plain(
-            match Head::read(self)?.with_whole_float_as_integer() {
-                Head::Nil => Value::Null,
-                Head::Bool(flag) => flag.into(),
-                Head::Unsigned(number) => number.into(),
-                Head::Signed(number) => number.into(),
-                Head::Float(number) => number.into(),
-                Head::Bytes(length) => return self.text(length),
-                Head::Array(items) => return Ok(Start::Array(items)),
-                Head::Map(pairs) => return Ok(Start::Map(pairs)),
-            },
-        ))
+        let scalar = match Head::read(self)?.with_whole_float_as_integer() {
+            Head::Nil => Value::Null,
+            Head::Bool(flag) => flag.into(),
+            Head::Unsigned(number) => number.into(),
+            Head::Signed(number) => number.into(),
+            Head::Float(number) => number.into(),
+            Head::Bytes(length) => return self.text(length),
+            Head::Array(items) => return Ok(Start::Array(items)),
+            Head::Map(pairs) => return Ok(Start::Map(pairs)),
+        };
+        Ok(Start::Plain(scalar))
     }
 
     fn text(&mut self, length: usize) -> io::Result<Start> {
@@ -150,7 +150,8 @@ impl<'a> Decoder<'a> {
             )));
         }
         let mut bytes = vec![0; length];
-        self.fill(&mut bytes).map(|()| Start::Bytes(bytes))
+        self.fill(&mut bytes)?;
+        Ok(Start::Bytes(bytes))
     }
 
     fn fill(&mut self, buffer: &mut [u8]) -> io::Result<()> {
@@ -171,7 +172,8 @@ impl HeadInput for Decoder<'_> {
 
     fn take<const N: usize>(&mut self) -> io::Result<[u8; N]> {
         let mut bytes = [0; N];
-        self.fill(&mut bytes).map(|()| bytes)
+        self.fill(&mut bytes)?;
+        Ok(bytes)
     }
 
     fn unknown_marker(byte: u8) -> io::Error {
@@ -191,7 +193,9 @@ pub(crate) fn put(out: &mut Vec<u8>, value: &Value) -> io::Result<()> {
         Value::String(text) => put_bytes(out, text.as_bytes())?,
         Value::Array(items) => {
             encode::write_array_len(out, items.len().try_into().map_err(invalid)?)?;
-            items.iter().try_for_each(|item| put(out, item))?;
+            for item in items {
+                put(out, item)?;
+            }
         }
         Value::Object(pairs) => {
             encode::write_map_len(out, pairs.len().try_into().map_err(invalid)?)?;
@@ -210,7 +214,7 @@ pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Rows keep only milliseconds.
+/// Decodes a timestamp in Go's binary format, and truncates it to the milliseconds that rows store.
 pub(super) fn time(bytes: &[u8]) -> io::Result<GoTime> {
     if bytes.is_empty() {
         return Ok(GoTime::default());
@@ -221,11 +225,6 @@ pub(super) fn time(bytes: &[u8]) -> io::Result<GoTime> {
 
 pub(super) fn put_time(out: &mut Vec<u8>, text: &str) -> io::Result<()> {
     let unix_ms = text.parse::<GoTime>().map_err(invalid)?.unix_ms();
-    put_bytes(
-        out,
-        &unix_ms
-            .map(GoTime::from_unix_ms)
-            .unwrap_or_default()
-            .to_binary(),
-    )
+    let time = unix_ms.map(GoTime::from_unix_ms).unwrap_or_default();
+    put_bytes(out, &time.to_binary())
 }

@@ -1,6 +1,7 @@
-//! Reads the records of Consul. An unknown one is an error, since it may hold data.
+//! Reads the records of a Consul archive. An unknown record type is an error, since skipping it
+//! could lose data.
 //!
-//! Invariant: no error quotes a value of a record that is left out: those have the secrets.
+//! Invariant: no error quotes a value from a record that is left out, as such records hold secrets.
 
 use std::io::{self, BufRead};
 
@@ -17,7 +18,7 @@ use super::{
 use crate::error::invalid;
 use crate::{Contents, Row};
 
-/// The types of Consul Enterprise begin here.
+/// Record types with this code or a higher one belong to Consul Enterprise.
 const ENTERPRISE: u8 = 64;
 
 pub(crate) fn read(
@@ -26,7 +27,8 @@ pub(crate) fn read(
     visit: &mut dyn FnMut(Row) -> io::Result<()>,
 ) -> io::Result<()> {
     let header = Decoder::new(state).value().and_then(expect_map);
-    header.map_err(|why| invalid(format!("the header of state.bin: {why}")))?;
+    header.map_err(|error| invalid(format!("the header of state.bin: {error}")))?;
+
     let mut number = 0_u64;
     let mut mesh = super::mesh::MeshRecords::default();
     let mut spellings = Spellings::default();
@@ -44,7 +46,7 @@ pub(crate) fn read(
                  damaged, or from {source}"
             )));
         };
-        let failed = |why| invalid(format!("record {number} of state.bin ({name}): {why}"));
+        let failed = |error| invalid(format!("record {number} of state.bin ({name}): {error}"));
         let mut decoder = Decoder::new(state);
         let rows = match code {
             CONFIG_ENTRY | INTENTION | CA_ROOT | CA_KEY | CA_CONFIG => {
@@ -59,10 +61,11 @@ pub(crate) fn read(
             visit(row)?;
         }
         contents.count_record(name, decoder.bytes as u64 + 1);
-        if let Some((what, why)) = left_out {
-            contents.count_left_out(what, why);
+        if let Some((label, reason)) = left_out {
+            contents.count_left_out(label, reason);
         }
     }
+
     for row in mesh.finish(contents) {
         row.check().map_err(invalid)?;
         contents.count_taken(&row);
@@ -76,32 +79,25 @@ fn record(code: u8, decoder: &mut Decoder<'_>, contents: &mut Contents) -> io::R
         .into_iter()
         .find(|kind| acl::code(*kind) == code)
     {
-        let row = acl::read(kind, decoder)?;
-        if row.is_none() {
+        let Some(row) = acl::read(kind, decoder)? else {
             contents.count_left_out("legacy ACL tokens", NO_LEGACY);
-        }
-        return Ok(Vec::from_iter(row));
+            return Ok(Vec::new());
+        };
+        return Ok(vec![row]);
     }
     Ok(match code {
         INDEX => {
             let record = decoder.value()?;
-            let index = record
-                .get("Key")
-                .filter(|key| *key == acl::BOOTSTRAP)
-                .and(record.get("Value"));
-            index
-                .and_then(Value::as_u64)
-                .map(|index| Row::AclBootstrap(Index(index)))
-                .into_iter()
-                .collect::<Vec<_>>()
+            let is_bootstrap = record.get("Key").is_some_and(|key| key == acl::BOOTSTRAP);
+            match record.get("Value").and_then(Value::as_u64) {
+                Some(index) if is_bootstrap => vec![Row::AclBootstrap(Index(index))],
+                _ => Vec::new(),
+            }
         }
         REGISTER => {
             let record = expect_map(decoder.value()?)?;
-            if record
-                .get("PeerName")
-                .and_then(Value::as_str)
-                .is_none_or(str::is_empty)
-            {
+            let peer = record.get("PeerName").and_then(Value::as_str);
+            if peer.is_none_or(str::is_empty) {
                 return rows::register(record);
             }
             contents.count_left_out("nodes, services and checks of peers", NO_PEERING);
@@ -112,8 +108,11 @@ fn record(code: u8, decoder: &mut Decoder<'_>, contents: &mut Contents) -> io::R
         COORDINATES => rows::coordinates(decoder.value()?)?,
         PREPARED_QUERY => vec![rows::prepared_query(decoder.value()?)?],
         AUTOPILOT => vec![rows::autopilot(decoder.value()?)?],
-
-        _ => decoder.value().map(|_| Vec::new())?,
+        _ => {
+            // The record is not restored, but has to be read to reach the next one.
+            decoder.value()?;
+            Vec::new()
+        }
     })
 }
 

@@ -1,4 +1,5 @@
-//! Turns records of Consul into rows. A missing field is zero, and an unknown one is skipped.
+//! Converts Consul's records into rows. A missing field gets its zero value, and an unknown field
+//! is skipped.
 
 use std::io;
 use std::sync::Arc;
@@ -68,7 +69,8 @@ pub(super) fn decode_with<T>(
     decoder: fn(Value, Unknown) -> Result<T, DecodeError>,
 ) -> io::Result<T> {
     refuse_enterprise(&record)?;
-    decoder(record, Unknown::Ignore).map_err(|why| invalid(format!("a field is invalid: {why}")))
+    decoder(record, Unknown::Ignore)
+        .map_err(|error| invalid(format!("a field is invalid: {error}")))
 }
 
 fn refuse_enterprise(record: &Value) -> io::Result<()> {
@@ -76,15 +78,13 @@ fn refuse_enterprise(record: &Value) -> io::Result<()> {
         .into_iter()
         .flatten()
     {
-        let named = |field| part.get(field).and_then(Value::as_str).unwrap_or_default();
-        if ["Namespace", "Partition"]
-            .map(named)
-            .iter()
-            .any(|name| !["", "default"].contains(name))
-        {
-            return Err(invalid(
-                "it has a namespace or partition of Consul Enterprise",
-            ));
+        for field in ["Namespace", "Partition"] {
+            let name = part.get(field).and_then(Value::as_str).unwrap_or_default();
+            if !["", "default"].contains(&name) {
+                return Err(invalid(
+                    "it has a namespace or partition of Consul Enterprise",
+                ));
+            }
         }
     }
     Ok(())
@@ -98,7 +98,8 @@ pub(super) fn require(text: &str, what: &str) -> io::Result<()> {
     }
 }
 
-/// A node has a record of its own. Its service and check records repeat its fields.
+/// Converts a `Register` record. Service and check records repeat the fields of their node, so only
+/// a record without a service or check yields a node row.
 pub(super) fn register(record: Value) -> io::Result<Vec<Row>> {
     let record = decode_with(record, shared::registration_from_value)?;
     require(&record.node, "the name of the node")?;
@@ -120,13 +121,11 @@ pub(super) fn register(record: Value) -> io::Result<Vec<Row>> {
             .definition
             .script_args
             .take_if(|words| words.is_empty());
-        rows.push(Row::Check(Arc::new(
-            HealthCheck {
-                node: record.node.clone(),
-                ..check
-            }
-            .into(),
-        )));
+        let check = HealthCheck {
+            node: record.node.clone(),
+            ..check
+        };
+        rows.push(Row::Check(Arc::new(check.into())));
     }
     if rows.is_empty() {
         let node = Node {
@@ -149,12 +148,14 @@ pub(super) fn register(record: Value) -> io::Result<Vec<Row>> {
 fn instance(node: &str, mut service: NodeService) -> io::Result<Row> {
     require(&service.id, "the id of the service")?;
     require(&service.service, "the name of the service")?;
-    // The API leaves these out if they are empty.
+    // The API omits these proxy fields when they are empty, so store them as absent.
     let proxy = &mut service.proxy;
-    proxy.envoy_extensions.take_if(|all| all.is_empty());
-    proxy.config.take_if(|all| all.is_empty());
-    proxy.upstreams.take_if(|all| all.is_empty());
-    proxy.expose.paths.take_if(|all| all.is_empty());
+    proxy
+        .envoy_extensions
+        .take_if(|extensions| extensions.is_empty());
+    proxy.config.take_if(|config| config.is_empty());
+    proxy.upstreams.take_if(|upstreams| upstreams.is_empty());
+    proxy.expose.paths.take_if(|paths| paths.is_empty());
     let row = ServiceRow {
         node: node.into(),
         uuid: Uuid::new_v4(),
@@ -163,14 +164,17 @@ fn instance(node: &str, mut service: NodeService) -> io::Result<Row> {
     Ok(Row::Service(Arc::new(row)))
 }
 
-/// Most records are keys, so they are read without a JSON value.
-pub(super) fn key(decoder: &mut Decoder<'_>) -> io::Result<Row> {
-    let number = |decoder: &mut Decoder<'_>, name: &str| match decoder.value()? {
+fn read_number(decoder: &mut Decoder<'_>, field: &str) -> io::Result<u64> {
+    match decoder.value()? {
         Value::Null => Ok(0),
         value => value
             .as_u64()
-            .ok_or_else(|| invalid(format!("the field {name} is not a number"))),
-    };
+            .ok_or_else(|| invalid(format!("the field {field} is not a number"))),
+    }
+}
+
+/// Reads a KV record. Most records are of this type, so it is decoded without the detour via JSON.
+pub(super) fn key(decoder: &mut Decoder<'_>) -> io::Result<Row> {
     let mut record = KeyRecord::default();
     let mut others = Map::new();
     for _ in 0..decoder.map()? {
@@ -178,17 +182,17 @@ pub(super) fn key(decoder: &mut Decoder<'_>) -> io::Result<Row> {
             b"Key" => record.key = decoder.bytes()?,
             b"Value" => record.value = decoder.bytes()?,
             b"Session" => record.session = decoder.bytes()?,
-            b"Flags" => record.flags = number(decoder, "Flags")?,
-            b"LockIndex" => record.lock_index = number(decoder, "LockIndex")?,
-            b"CreateIndex" => record.create_index = number(decoder, "CreateIndex")?,
-            b"ModifyIndex" => record.modify_index = number(decoder, "ModifyIndex")?,
+            b"Flags" => record.flags = read_number(decoder, "Flags")?,
+            b"LockIndex" => record.lock_index = read_number(decoder, "LockIndex")?,
+            b"CreateIndex" => record.create_index = read_number(decoder, "CreateIndex")?,
+            b"ModifyIndex" => record.modify_index = read_number(decoder, "ModifyIndex")?,
             name => _ = others.insert(String::from_utf8_lossy(name).into(), decoder.value()?),
         }
     }
     refuse_enterprise(&others.into())?;
     let KeyRecord { key, value, .. } = &record;
     require(&String::from_utf8_lossy(key), "the name of the key")?;
-    // A write with `cas=0` takes a key with the index 0 for an absent one.
+    // The modify index must be at least 1, or a write with `cas=0` would treat the key as absent.
     let index = Index(record.modify_index.max(1));
     let session = Uuid::try_parse_ascii(&record.session).ok().map(SessionId);
     let lock = Lock {
@@ -232,37 +236,34 @@ pub(super) fn session(record: Value) -> io::Result<Row> {
         node_checks: record.node_checks.map(ids),
         service_checks: record
             .service_checks
-            .map(|all| all.into_iter().map(pair).collect()),
+            .map(|checks| checks.into_iter().map(pair).collect()),
         checks: ids(record.checks),
         create_index: Index(record.create_index),
         modify_index: Index(record.modify_index),
     })))
 }
 
-/// A coordinate with other dimensions is of no use. Its agent measures a new one.
 pub(super) fn coordinates(record: Value) -> io::Result<Vec<Row>> {
-    let row = |entry: CoordinateEntry| {
-        let point = entry.coord?;
-        let error = point.error;
-        let adjustment = point.adjustment;
-        let height = point.height;
-        let coordinate = Coordinate {
-            vec: point.vec.try_into().ok()?,
-            error,
-            adjustment,
-            height,
-        };
-        let row = CoordinateRow {
-            node: entry.node.into(),
-            segment: entry.segment,
-            coordinate,
-        };
-        Some(Row::Coordinate(Arc::new(row)))
+    let entries: Vec<CoordinateEntry> = decode(record)?;
+    Ok(entries.into_iter().filter_map(coordinate_row).collect())
+}
+
+/// Returns `None` if the coordinate is missing or has the wrong number of dimensions. Nothing is
+/// lost, because the node's agent measures a new one.
+fn coordinate_row(entry: CoordinateEntry) -> Option<Row> {
+    let point = entry.coord?;
+    let coordinate = Coordinate {
+        vec: point.vec.try_into().ok()?,
+        error: point.error,
+        adjustment: point.adjustment,
+        height: point.height,
     };
-    Ok(decode::<Vec<CoordinateEntry>>(record)?
-        .into_iter()
-        .filter_map(row)
-        .collect())
+    let row = CoordinateRow {
+        node: entry.node.into(),
+        segment: entry.segment,
+        coordinate,
+    };
+    Some(Row::Coordinate(Arc::new(row)))
 }
 
 pub(super) fn autopilot(record: Value) -> io::Result<Row> {

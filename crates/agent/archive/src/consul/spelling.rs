@@ -1,5 +1,6 @@
-//! Consul finds services and checks by their ids in any case, and Tribune only as they are spelled.
-//! So a check in Consul's archive may name its service in another case, and a session its checks.
+//! Consul looks up service and check ids case-insensitively, whereas Tribune matches them exactly.
+//! In a Consul archive, a check may therefore refer to its service in a different case, and a
+//! session to its checks. This module corrects such references.
 //!
 //! Invariant: only references change, and only those that no row matches exactly.
 
@@ -16,11 +17,11 @@ use crate::Row;
 /// The ids of the rows that were read so far. Consul writes a row before those that refer to it.
 #[derive(Default)]
 pub(super) struct Spellings {
-    /// The names of the nodes are in lower case.
+    /// The ids on each node, keyed by the lowercased node name.
     by_node: HashMap<NodeName, NodeIds>,
 }
 
-/// Each pair has an id in lower case, and then the id as it is spelled.
+/// The service and check ids of one node, each as a pair of the lowercased and the original id.
 #[derive(Default)]
 struct NodeIds {
     services: SortedSet<(ServiceId, ServiceId)>,
@@ -28,7 +29,7 @@ struct NodeIds {
 }
 
 impl Spellings {
-    /// Remembers the id of a row, and spells its references as the rows that they refer to.
+    /// Remembers the id of a row, and corrects the case of its references to earlier rows.
     pub fn align(&mut self, row: &mut Row) {
         match row {
             Row::Service(service) => {
@@ -47,10 +48,15 @@ impl Spellings {
                     return;
                 };
                 let session = Arc::make_mut(session);
-                let of_node = session.node_checks.as_deref_mut().unwrap_or_default();
-                let of_services = session.service_checks.as_deref_mut().unwrap_or_default();
-                let of_services = of_services.iter_mut().map(|(id, _)| id);
-                for id in session.checks.iter_mut().chain(of_node).chain(of_services) {
+                let node_checks = session.node_checks.as_deref_mut().unwrap_or_default();
+                let service_checks = session.service_checks.as_deref_mut().unwrap_or_default();
+                let service_checks = service_checks.iter_mut().map(|(id, _)| id);
+                for id in session
+                    .checks
+                    .iter_mut()
+                    .chain(node_checks)
+                    .chain(service_checks)
+                {
                     respell(id, &ids.checks, CheckId::folded);
                 }
             }
@@ -66,7 +72,7 @@ fn respell<Id: Clone + Default + Ord>(
     fold: fn(&Id) -> Id,
 ) {
     let folded = fold(id);
-    // An archive that Tribune has written for Consul may have several spellings of one id.
+    // An exact match wins: an archive exported by Tribune may contain ids that differ only in case.
     if known.contains(&(folded.clone(), id.clone())) {
         return;
     }

@@ -8,26 +8,27 @@ use std::str::FromStr;
 
 use tribune_mesh_model::kind;
 
-/// A major and a minor version. It has a feature only if all of its patch releases do.
+/// A major and minor version of Consul. A version counts as supporting a feature only if all of its
+/// patch releases do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConsulVersion(u16, u16);
 
 impl ConsulVersion {
-    /// Stands for a version that has everything.
+    /// A placeholder for a version that supports every feature.
     pub const NEWEST: ConsulVersion = ConsulVersion(u16::MAX, 0);
     pub const OLDEST: ConsulVersion = ConsulVersion(1, 8);
     pub(super) const INTENTION_ENTRIES: ConsulVersion = ConsulVersion(1, 9);
     pub(super) const PEERS: ConsulVersion = ConsulVersion(1, 13);
     pub(super) const JWT: ConsulVersion = ConsulVersion(1, 16);
     pub(super) const TEMPLATED_POLICIES: ConsulVersion = ConsulVersion(1, 17);
-    /// They came with 1.20.1.
+    /// Header matches with `Contains` or `IgnoreCase` came with 1.20.1, so 1.20.0 lacks them.
     pub(super) const LOOSE_HEADER_MATCHES: ConsulVersion = ConsulVersion(1, 21);
 
     pub const fn new(major: u16, minor: u16) -> ConsulVersion {
         ConsulVersion(major, minor)
     }
 
-    /// Unlike `parse`, it also accepts a version that is too old.
+    /// Parses a version such as `v1.21.4`. Unlike `parse`, this accepts versions before `OLDEST`.
     pub fn of(text: &str) -> Option<ConsulVersion> {
         let mut numbers = text
             .trim()
@@ -37,29 +38,32 @@ impl ConsulVersion {
         Some(ConsulVersion(numbers.next()?.ok()?, numbers.next()?.ok()?))
     }
 
-    /// False for a kind of entry whose record would make this version crash.
+    /// Returns whether this version knows a kind of entry. An unknown kind would make Consul crash.
     pub(super) fn has_kind(self, kind: &str) -> bool {
         let first = match kind {
             _ if FIELDS_OF_OLDEST.iter().any(|(known, _)| *known == kind) => Self::OLDEST,
             kind::INTENTIONS => Self::INTENTION_ENTRIES,
             kind::MESH => ConsulVersion(1, 10),
-            // Peering was a beta in 1.13, and its exports named a peer by another field.
+            // Peering was in beta in 1.13, whose exported services used another field for the peer.
             kind::EXPORTS => ConsulVersion(1, 14),
             "api-gateway" | "bound-api-gateway" | "http-route" | "tcp-route"
             | "inline-certificate" => ConsulVersion(1, 15),
             "jwt-provider" | "sameness-group" => Self::JWT,
             "file-system-certificate" => ConsulVersion(1, 19),
-            // Not from a source: any other kind is assumed to be as new as the latest release.
+            // We have no source for other kinds, so assume that they need the latest release.
             _ => ConsulVersion(2, 1),
         };
         self >= first
     }
 
-    /// True for a field that this version is known to ignore, such as `Routes[0].Destination.X`.
-    /// Only the fields of 1.8 are listed. A field within an ignored one does not count again.
+    /// Returns whether this version is known to ignore a field, such as `Routes[0].Destination.X`.
+    /// We only have the list of fields for 1.8. Fields nested in an ignored field return false, so
+    /// that a loss is reported only once.
     pub(super) fn ignores_field(self, kind: &str, path: &str) -> bool {
-        let fields = FIELDS_OF_OLDEST.iter().find(|(known, _)| *known == kind);
-        let Some((_, fields)) = fields.filter(|_| self == Self::OLDEST) else {
+        if self != Self::OLDEST {
+            return false;
+        }
+        let Some((_, fields)) = FIELDS_OF_OLDEST.iter().find(|(known, _)| *known == kind) else {
             return false;
         };
         let is_known = |path: &str| {
@@ -81,6 +85,7 @@ fn is_within(inner: &str, outer: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
+/// Removes the list positions from a path, so that `Routes[0].Match` becomes `Routes.Match`.
 fn without_positions(path: &str) -> String {
     path.split('[')
         .map(|part| part.split_once(']').map_or(part, |(_, rest)| rest))
@@ -116,7 +121,8 @@ impl fmt::Display for ConsulVersion {
     }
 }
 
-/// The kinds of 1.8, with their fields. It knows each of these with all its parts.
+/// The kinds of entries that Consul 1.8 supports, with their fields. A listed field includes all
+/// fields nested in it.
 const FIELDS_OF_OLDEST: [(&str, &str); 7] = [
     (kind::DEFAULTS, "Protocol MeshGateway Expose ExternalSNI"),
     (kind::PROXY_DEFAULTS, "Config MeshGateway Expose"),

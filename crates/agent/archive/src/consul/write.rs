@@ -1,4 +1,4 @@
-//! Writes the rows of an archive as records of Consul.
+//! Converts an archive from Tribune's format to Consul's.
 
 use std::collections::HashMap;
 use std::io::{self, BufWriter, Read, Seek, Write};
@@ -20,9 +20,9 @@ use super::{
 use crate::error::invalid;
 use crate::{ArchiveWriter, Meta, Row, to_json};
 
-/// The rows of Consul's index table that get the index of the archive, so that the index of no
-/// read goes back. The last is the counter of serial numbers: Consul takes an index for each
-/// certificate, so all that it has ever issued are lower.
+/// The rows of Consul's index table that are set to the archive's index, so that no read sees its
+/// index go back. The last row is the counter for certificate serial numbers: Consul uses up one
+/// index for each certificate, so every serial number issued so far is below the archive's index.
 const INDEX_ROWS: [&str; 15] = [
     "kvs",
     "nodes",
@@ -41,8 +41,8 @@ const INDEX_ROWS: [&str; 15] = [
     "connect-ca-builtin-serial",
 ];
 
-/// Up to this many keys get a tombstone each, and then only the first key of a directory. Consul
-/// takes about as long to restore a tombstone as a key.
+/// Up to this many keys get a tombstone each. After that, only the first key of each directory gets
+/// one, because Consul takes about as long to restore a tombstone as a key.
 const KEYS_WITH_TOMBSTONE_MAX: usize = 10_000;
 
 /// An archive in Consul's format, and its [`losses`].
@@ -51,11 +51,11 @@ pub struct Converted {
     pub losses: Vec<String>,
 }
 
-/// Writes an archive that this version of Consul restores, and returns its [`losses`]. It reads
-/// the input twice, since the size comes first.
+/// Writes an archive that this version of Consul can restore, and returns its [`losses`]. The input
+/// is read twice, because the size of the records has to be written before the records.
 ///
 /// # Errors
-/// What is wrong with the input, or the error of the output.
+/// If the input is not a valid archive, or writing to `out` fails.
 pub fn convert(
     input: &mut (impl Read + Seek),
     meta: Meta,
@@ -64,19 +64,22 @@ pub fn convert(
 ) -> io::Result<Vec<String>> {
     input.rewind()?;
     if meta.version <= VERSION {
-        return io::copy(input, out).map(|_| Vec::new());
+        // The archive is already in Consul's format.
+        io::copy(input, out)?;
+        return Ok(Vec::new());
     }
     let Written { size, losses, .. } = records(input, version, &mut io::sink())?;
     input.rewind()?;
     let mut writer = BufWriter::new(begin(out, meta, size)?);
     records(input, version, &mut writer)?;
-    writer.into_inner()?.finish().map(|_| losses)
+    writer.into_inner()?.finish()?;
+    Ok(losses)
 }
 
-/// As [`convert`], but it verifies and converts in one pass, and holds all records in memory.
+/// Like [`convert`], but verifies and converts in one pass, and holds all records in memory.
 ///
 /// # Errors
-/// What is wrong with the archive.
+/// If the archive is invalid or cannot be converted.
 pub fn convert_in_memory(mut archive: &[u8], version: ConsulVersion) -> io::Result<Converted> {
     let mut state = Vec::new();
     let Written { meta, size, losses } = records(&mut archive, version, &mut state)?;
@@ -88,7 +91,7 @@ pub fn convert_in_memory(mut archive: &[u8], version: ConsulVersion) -> io::Resu
     })
 }
 
-/// Writes all that comes before the records.
+/// Starts a Consul archive by writing its metadata and the header of `state.bin`.
 fn begin<W: Write>(out: W, meta: Meta, records_bytes: u64) -> io::Result<ArchiveWriter<W>> {
     let mut header = Vec::new();
     put(&mut header, &json!({ "LastIndex": meta.index }))?;
@@ -102,18 +105,18 @@ fn begin<W: Write>(out: W, meta: Meta, records_bytes: u64) -> io::Result<Archive
     Ok(writer)
 }
 
-/// One sentence for each thing in an archive that this version of Consul cannot hold.
+/// Returns one sentence for each thing in an archive that this version of Consul cannot store.
 ///
 /// # Errors
-/// What is wrong with the archive.
+/// If the archive is invalid or cannot be converted.
 pub fn losses(input: &mut dyn Read, version: ConsulVersion) -> io::Result<Vec<String>> {
     Ok(records(input, version, &mut io::sink())?.losses)
 }
 
 struct Written {
-    /// Of the input.
+    /// The metadata of the input archive.
     meta: Meta,
-    /// In bytes.
+    /// The total size of the written records in bytes.
     size: u64,
     losses: Vec<String>,
 }
@@ -136,15 +139,19 @@ fn records(
             Row::Key(row) => tombstones.cover(row.key()),
             Row::Entry(entry) => entries.push(entry),
             Row::CaRoot(_) | Row::MeshCa(_) => authority.push(row),
-            Row::Acl(row) => losses.extend(lost_templates(&row, version)),
+            Row::Acl(row) => {
+                if let Some(loss) = lost_templates(&row, version) {
+                    losses.push(loss);
+                }
+            }
             _ => {}
         }
         size += bytes.len() as u64;
         out.write_all(bytes.drain(..).as_slice())
     })?;
-    losses.append(&mut super::mesh_export::write(
-        &mut bytes, &entries, version,
-    )?);
+
+    let mesh_losses = super::mesh_export::write(&mut bytes, &entries, version)?;
+    losses.extend(mesh_losses);
     super::mesh::write_authority(&mut bytes, &authority)?;
     let index = contents.meta.index;
     tombstones.write(&mut bytes, index)?;
@@ -160,20 +167,21 @@ fn records(
     })
 }
 
-/// Consul gives a list of keys the highest index among those keys and the tombstones under its
-/// prefix. Without a tombstone that index would go back, and a watch would miss a deletion.
+/// The keys for which an export writes a tombstone. The index of a key listing in Consul is the
+/// highest among its keys and the tombstones under its prefix. Without a tombstone, that index
+/// would go back after a restore, and a watch would miss a deletion.
 ///
 /// Source: blocking queries of Consul 1.8.7 after a restore.
 #[derive(Default)]
 struct Tombstones(Vec<Vec<u8>>);
 
 impl Tombstones {
-    /// Keys arrive in sorted order.
+    /// Makes sure that a tombstone covers this key's directory. Keys must arrive in sorted order.
     fn cover(&mut self, key: &[u8]) {
         let directory_bytes = key
             .iter()
             .rposition(|byte| *byte == b'/')
-            .map_or(0, |at| at + 1);
+            .map_or(0, |slash| slash + 1);
         let directory = key.get(..directory_bytes).unwrap_or_default();
         let is_covered = self
             .0
@@ -188,9 +196,9 @@ impl Tombstones {
         for key in &self.0 {
             out.push(TOMBSTONE);
             rmp::encode::write_map_len(out, 2)?;
-            for text in [b"Key", key.as_slice(), b"ModifyIndex"] {
-                put_bytes(out, text)?;
-            }
+            put_bytes(out, b"Key")?;
+            put_bytes(out, key)?;
+            put_bytes(out, b"ModifyIndex")?;
             put(out, &index.into())?;
         }
         Ok(())
@@ -202,17 +210,18 @@ fn lost_templates(row: &AclRow, version: ConsulVersion) -> Option<String> {
         .grants()
         .iter()
         .any(|grant| matches!(grant, Grant::Template { .. }));
-    (has_template && version < ConsulVersion::TEMPLATED_POLICIES).then(|| {
-        let noun = if row.token().is_some() {
-            "token"
-        } else {
-            "role"
-        };
-        format!(
-            "the {noun} {} loses its templated policies: Consul {version} has none",
-            row.id
-        )
-    })
+    if !has_template || version >= ConsulVersion::TEMPLATED_POLICIES {
+        return None;
+    }
+    let noun = if row.token().is_some() {
+        "token"
+    } else {
+        "role"
+    };
+    Some(format!(
+        "the {noun} {} loses its templated policies: Consul {version} has none",
+        row.id
+    ))
 }
 
 type Nodes = HashMap<NodeName, Arc<NodeRow>>;
@@ -243,7 +252,8 @@ fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
     put(out, &record)
 }
 
-/// A registration with the fields of its node, and with the durations of its check as numbers.
+/// Completes a `Register` record: adds the fields of its node, and converts the durations of its
+/// check to numbers.
 fn with_node(mut record: Value, name: &NodeName, nodes: &Nodes) -> io::Result<Value> {
     let node = nodes.get(&name.folded());
     let node = node.ok_or_else(|| invalid(format!("node {name:?} is missing")))?;
@@ -253,23 +263,19 @@ fn with_node(mut record: Value, name: &NodeName, nodes: &Nodes) -> io::Result<Va
             *time = duration.0.into();
         }
     }
-    // Consul compares both names exactly.
+    // Consul compares the check's node name with the record's case-sensitively.
     if let Some(name) = record.pointer_mut("/Check/Node") {
         *name = node.node.as_str().into();
     }
     if let (Some(record), Value::Object(fields)) = (record.as_object_mut(), json!(node)) {
-        let renamed = |name: String| {
-            if name == "Meta" {
+        for (name, value) in fields {
+            let name = if name == "Meta" {
                 "NodeMeta".to_owned()
             } else {
                 name
-            }
-        };
-        record.extend(
-            fields
-                .into_iter()
-                .map(|(name, value)| (renamed(name), value)),
-        );
+            };
+            record.insert(name, value);
+        }
     }
     Ok(record)
 }
@@ -284,9 +290,11 @@ fn put_key(out: &mut Vec<u8>, row: &KvRow) -> io::Result<()> {
     ];
     out.push(KEY);
     rmp::encode::write_map_len(out, 7)?;
-    for text in [b"Key", row.key(), b"Session", session.as_bytes(), b"Value"] {
-        put_bytes(out, text)?;
-    }
+    put_bytes(out, b"Key")?;
+    put_bytes(out, row.key())?;
+    put_bytes(out, b"Session")?;
+    put_bytes(out, session.as_bytes())?;
+    put_bytes(out, b"Value")?;
     match row.value() {
         [] => put(out, &Value::Null)?,
         value => put_bytes(out, value)?,

@@ -1,8 +1,9 @@
-//! The hidden file in which a block remembers its keys, so that it never deletes another file, and
-//! notices a cluster that has lost them.
+//! The hidden file in which a `sync` block records its keys, so that it never deletes a file that
+//! it did not write, and notices when a cluster has lost the keys.
 //!
-//! For a directory it has the prefix, the names, and a line of JSON that earlier versions skip. For
-//! a template it is one comment, since a program may read all files next to its own.
+//! For a directory, the file contains the prefix, the names, and a line of JSON that earlier
+//! versions skip. For a template it is a single comment line, since a program may read every file
+//! next to its own.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use super::permissions::FileAccess;
 use super::{Changes, Folder, FolderError, RESERVED, check_names};
 
 const PREFIX_BYTES_SHOWN: usize = 200;
-/// As many as one push can delete.
+/// The most files whose permissions the ledger remembers, which is as many as one push can delete.
 const PRIVATE_MAX: usize = tribune_api::push::PUSH_KEYS_MAX;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -31,23 +32,24 @@ impl Ledger {
         format!("{RESERVED}files{}", folder.tag)
     }
 
+    /// Reads the ledger of a directory. A missing file yields an empty ledger.
+    ///
     /// # Errors
-    /// If it cannot be read, or the directory has the files of another prefix.
+    /// If the file cannot be read, or the directory holds the files of another prefix.
     pub fn read(folder: &mut Folder, prefix: &str) -> Result<Ledger, FolderError> {
         let name = Ledger::name(folder);
         let is_template = !folder.tag.is_empty();
         let text = folder.tree.text(&name)?.unwrap_or_default();
-        let json = text
-            .lines()
-            .find_map(|line| line.strip_prefix(if is_template { '#' } else { '/' }));
+        let json_marker = if is_template { '#' } else { '/' };
+        let json = text.lines().find_map(|line| line.strip_prefix(json_marker));
         let found = json
             .and_then(|json| serde_json::from_slice::<Ledger>(json.as_bytes()).ok())
-            .filter(|it| it.prefix == prefix);
+            .filter(|ledger| ledger.prefix == prefix);
         let mut ledger = Ledger {
             prefix: prefix.to_owned(),
             ..found.unwrap_or_default()
         };
-        if let Some((first, names)) = text.split_once('\n').filter(|_| !is_template) {
+        if !is_template && let Some((first, names)) = text.split_once('\n') {
             if first != format!("{prefix:?}") {
                 let path = folder.tree.path.display();
                 let first = first.get(..PREFIX_BYTES_SHOWN).unwrap_or(first);
@@ -64,30 +66,24 @@ impl Ledger {
         Ok(ledger)
     }
 
-    /// Adds its next version to the changes. A new index alone is not worth a write.
+    /// Adds the ledger's next version to `changes`, unless only the index of the keys has changed.
     pub fn update(mut self, folder: &Folder, keys: HeldKeys, changes: &mut Changes) {
-        let is_same = keys.names == self.keys.names
-            && (keys.names.is_empty() || keys.origin == self.keys.origin && changes.is_empty());
-        if is_same {
+        if self.is_up_to_date(&keys, changes) {
             return;
         }
-        let access = |name: &String| {
-            Some((
-                name.clone(),
-                FileAccess::of(&folder.tree.file(name).ok()?).ok()?,
-            ))
-        };
-        // Somebody may remove any of the files later.
-        let kept = changes
-            .written
-            .keys()
-            .chain(keys.names.iter().filter(|_| folder.tag.is_empty()));
-        let kept = kept.filter(|_| folder.permissions.mode.is_none());
-        let found = changes
-            .deleted
-            .iter()
-            .chain(kept)
-            .filter_map(access)
+
+        let mut names: Vec<&String> = changes.deleted.iter().collect();
+        // Without a configured mode, also record the files that stay, since somebody may remove
+        // any of them later.
+        if folder.permissions.mode.is_none() {
+            names.extend(changes.written.keys());
+            if folder.tag.is_empty() {
+                names.extend(&keys.names);
+            }
+        }
+        let found = names
+            .into_iter()
+            .filter_map(|name| Some((name.clone(), file_access(folder, name)?)))
             .collect_map();
         let earlier = self
             .private
@@ -97,12 +93,13 @@ impl Ledger {
         let private = private.map(|(name, access)| (name.clone(), *access));
         self.private = private.chain(earlier).take(PRIVATE_MAX).collect_map();
         self.keys = keys;
+
         let start = if folder.tag.is_empty() {
-            let names = String::from_iter(
-                std::mem::take(&mut self.keys.names)
-                    .into_iter()
-                    .map(|it| it + "\n"),
-            );
+            // The names are written one per line, and are therefore left out of the JSON.
+            let names: String = std::mem::take(&mut self.keys.names)
+                .into_iter()
+                .map(|name| name + "\n")
+                .collect();
             format!("{:?}\n{names}/", self.prefix)
         } else {
             "# ".to_owned()
@@ -110,4 +107,19 @@ impl Ledger {
         let text = format!("{start}{}\n", serde_json::json!(self));
         changes.written.insert(Ledger::name(folder), text.into());
     }
+
+    fn is_up_to_date(&self, keys: &HeldKeys, changes: &Changes) -> bool {
+        if keys.names != self.keys.names {
+            return false;
+        }
+        if keys.names.is_empty() {
+            return true;
+        }
+        keys.origin == self.keys.origin && changes.is_empty()
+    }
+}
+
+fn file_access(folder: &Folder, name: &str) -> Option<FileAccess> {
+    let file = folder.tree.file(name).ok()?;
+    FileAccess::of(&file).ok()
 }

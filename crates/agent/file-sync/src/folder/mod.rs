@@ -1,6 +1,6 @@
-//! Replaces the files of a directory, all or none. `moves` makes that hold after a failure or a
-//! crash, `tree` keeps names inside the directory, `spelling` keeps them apart, and `permissions`
-//! decides who may read them.
+//! Replaces the files of a directory, either all of them or none. The module `moves` guarantees
+//! that after a failure or crash, `tree` keeps names inside the directory, `spelling` handles names
+//! that a file system treats as equal, and `permissions` decides who may read the files.
 
 mod ledger;
 mod moves;
@@ -26,52 +26,56 @@ use self::spelling::{Removals, SpellingError, Spellings, paths};
 pub use self::tree::FolderError;
 use self::tree::{Tree, is_other_type, parents};
 
-/// The content of files by their names, which may have slashes.
+/// The contents of files, keyed by their relative paths.
 pub type Files = BTreeMap<String, Bytes>;
 
-/// Names that begin with this are not for keys.
+/// The prefix of Tribune's own hidden files. No path segment of a key may start with it.
 const RESERVED: &str = ".tribune-";
-/// The limits of Linux for one part of a name, and ours for the number of parts.
+/// Linux's limit for the length of one path segment.
 const PART_BYTES_MAX: usize = 255;
+/// Our own limit for the number of segments in a path.
 const PARTS_MAX: usize = 64;
-/// How long an update waits for another one of the same files.
+/// How long an update waits for another process that is updating the same files.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(30);
 const LOCK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Refuses names that are not plain paths inside a folder.
+/// Refuses names that are not plain relative paths inside a directory.
 ///
 /// # Errors
-/// The first such name.
+/// For the first name that is refused.
 pub fn check_names(files: &Files) -> Result<(), FolderError> {
     for name in files.keys() {
-        let why = match () {
-            () if name.split('/').any(|part| matches!(part, "" | "." | "..")) => {
-                "it has an empty path segment, \".\" or \"..\""
-            }
-            () if name.split('/').any(|part| part.len() > PART_BYTES_MAX) => {
-                "a path segment is too long"
-            }
-            () if name.split('/').count() > PARTS_MAX => "it has too many path segments",
-            () if name.contains(char::is_control) => "it has a control character",
-            () if name.split('/').any(|part| part.starts_with(RESERVED)) => {
-                "that name is reserved for Tribune"
-            }
-            () if parents(name).any(|parent| files.contains_key(parent)) => {
-                "one of its parent directories is also a key"
-            }
-            () => continue,
-        };
-        return Err(FolderError(format!("{name:?} cannot be a file: {why}")));
+        if let Some(problem) = name_problem(name, files) {
+            return Err(FolderError(format!("{name:?} cannot be a file: {problem}")));
+        }
     }
     Ok(())
 }
 
-/// Refuses names that would share a file or a directory with each other, or with the files `kept`
-/// below `root`. It only reads, so it knows only of ASCII letters, and only if the disk already
-/// has a name to try. [`Folder::compare`] has the last word.
+fn name_problem(name: &str, files: &Files) -> Option<&'static str> {
+    if name.split('/').any(|part| matches!(part, "" | "." | "..")) {
+        Some("it has an empty path segment, \".\" or \"..\"")
+    } else if name.split('/').any(|part| part.len() > PART_BYTES_MAX) {
+        Some("a path segment is too long")
+    } else if name.split('/').count() > PARTS_MAX {
+        Some("it has too many path segments")
+    } else if name.contains(char::is_control) {
+        Some("it has a control character")
+    } else if name.split('/').any(|part| part.starts_with(RESERVED)) {
+        Some("that name is reserved for Tribune")
+    } else if parents(name).any(|parent| files.contains_key(parent)) {
+        Some("one of its parent directories is also a key")
+    } else {
+        None
+    }
+}
+
+/// Refuses names that a case-insensitive file system would confuse with each other, or with the
+/// files `kept` below `root`. This check does not write, so it only detects clashes of ASCII
+/// letters, and only if the disk already holds a name to test with. [`Folder::compare`] is exact.
 ///
 /// # Errors
-/// The first such name.
+/// For the first name that clashes.
 pub fn check_spellings<'a>(
     root: &Path,
     files: &'a Files,
@@ -86,14 +90,16 @@ pub fn check_spellings<'a>(
 #[derive(Debug)]
 pub struct Folder {
     tree: Tree,
-    /// Writers of different files in one directory have different tags.
+    /// A suffix for the names of hidden files, so that several writers can share one directory. It
+    /// is empty if the writer manages the directory rather than a single file.
     tag: String,
     permissions: Permissions,
-    /// Who could read the private files, for when they return after a deletion.
+    /// The mode and owner of files that were not world-readable, to be reused if such a file is
+    /// deleted and later created again.
     private: BTreeMap<String, FileAccess>,
     /// The locked staging directory, once there is something to change.
     lock: Option<File>,
-    /// True if it had the files of an interrupted update.
+    /// True if an interrupted update was found and rolled back when the directory was locked.
     pub(crate) was_rolled_back: bool,
 }
 
@@ -102,9 +108,9 @@ pub struct Folder {
 pub struct Changes {
     pub written: Files,
     pub deleted: BTreeSet<String>,
-    /// New files and directories, each with the old spelling that must make way for it.
+    /// Maps a new file or directory to the old, differently spelled name that must make way for it.
     respelled: BTreeMap<String, String>,
-    /// True if nothing is known until the directory is locked and compared again.
+    /// True if the changes cannot be determined until the directory is locked and compared again.
     needs_lock: bool,
 }
 
@@ -113,7 +119,7 @@ impl Changes {
         self.written.is_empty() && self.deleted.is_empty() && !self.needs_lock
     }
 
-    /// The file, or the directory above it, that takes the place of another spelling.
+    /// Returns `name`, or the directory above it, if that replaces a differently spelled name.
     fn respelled_path<'a>(&self, name: &'a str) -> Option<&'a str> {
         paths(name).find(|path| self.respelled.contains_key(*path))
     }
@@ -123,15 +129,16 @@ impl Folder {
     /// Opens or creates a directory, and rolls back an update that was interrupted.
     ///
     /// # Errors
-    /// If that is not possible.
+    /// If the directory cannot be opened or created, or the rollback fails.
     pub fn open(path: &Path, tag: &str, permissions: Permissions) -> Result<Folder, FolderError> {
-        // The directory of a single file may get other files with other owners.
-        let of_root = if tag.is_empty() {
+        // A directory for a single file may also hold files of other owners, so it does not get
+        // the configured mode and owner.
+        let root_permissions = if tag.is_empty() {
             permissions
         } else {
             permissions.defaults()
         };
-        let tree = Tree::open(path, of_root)?;
+        let tree = Tree::open(path, root_permissions)?;
         let mut folder = Folder {
             tree,
             tag: tag.to_owned(),
@@ -146,22 +153,21 @@ impl Folder {
         Ok(folder)
     }
 
-    /// Creates the staging directory, and waits until no other update uses it. It stays until
-    /// [`Folder::finish`], so that the next process knows of an unfinished update. False if it is
-    /// locked already.
+    /// Creates the staging directory and locks it, waiting for any other update that uses it. The
+    /// directory stays until [`Folder::finish`], so that the next process can detect an unfinished
+    /// update. Returns false if this `Folder` already held the lock.
     ///
     /// # Errors
-    /// If the disk fails.
+    /// If the disk fails, or another process holds the lock for too long.
     pub fn lock(&mut self) -> Result<bool, FolderError> {
         let name = staging_name(&self.tag);
         let began = Instant::now();
         while self.lock.is_none() {
             let failed = |error| self.tree.failure("", &error);
             let staging = self.tree.hidden_directory(&name).map_err(failed)?;
-            // Some network file systems have no locks.
-            if !matches!(staging.try_lock(), Err(TryLockError::WouldBlock))
-                && self.tree.is_in_place(&name, &staging).map_err(failed)?
-            {
+            // Any other locking error is ignored, because some network file systems have no locks.
+            let is_busy = matches!(staging.try_lock(), Err(TryLockError::WouldBlock));
+            if !is_busy && self.tree.is_in_place(&name, &staging).map_err(failed)? {
                 self.lock = Some(staging);
                 self.was_rolled_back = Moves::recover(self)?;
                 return Ok(true);
@@ -174,8 +180,8 @@ impl Folder {
         Ok(false)
     }
 
-    /// The files that differ, and the files in `old` that are gone. Only the changes of a locked
-    /// directory may be applied.
+    /// Finds the files that differ from the disk, and the names in `old` that are no longer wanted.
+    /// The result may be applied only if the directory was locked before the comparison.
     ///
     /// # Errors
     /// If a name is refused, or a file cannot be read.
@@ -203,14 +209,12 @@ impl Folder {
                 continue;
             }
             let deleted = &changes.deleted;
-            let is_replaced =
-                || parents(name).any(|parent| deleted.contains(parent)) || self.goes(name, deleted);
             match self.is_current(name, content) {
                 Ok(true) => continue,
                 Ok(false) => {}
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                // A file becomes a directory, or a directory a file.
-                Err(error) if is_other_type(&error) && is_replaced() => {}
+                // A file becomes a directory, or a directory becomes a file.
+                Err(error) if is_other_type(&error) && self.is_replaced(name, deleted) => {}
                 Err(error) => return Err(self.tree.failure(name, &error)),
             }
             changes.written.insert(name.clone(), content.clone());
@@ -218,7 +222,8 @@ impl Folder {
         Ok(changes)
     }
 
-    /// None if that takes experiments with names, for which the directory must be locked.
+    /// Decides what an update removes. Returns `None` if that requires probing the file system with
+    /// test files, which is possible only while the directory is locked.
     fn removals(
         &self,
         files: &Files,
@@ -231,7 +236,10 @@ impl Folder {
                 .keys()
                 .chain(&gone)
                 .any(|name| spellings.has_alias(name));
-            return Ok((!has_alias).then(|| Removals {
+            if has_alias {
+                return Ok(None);
+            }
+            return Ok(Some(Removals {
                 deleted: gone,
                 ..Removals::default()
             }));
@@ -249,24 +257,33 @@ impl Folder {
         })
     }
 
-    /// True if this file, or each file of this directory, is deleted.
-    fn goes(&self, name: &str, deleted: &BTreeSet<String>) -> bool {
+    /// Returns true if the deletions remove what is in the way of a new file at `name`.
+    fn is_replaced(&self, name: &str, deleted: &BTreeSet<String>) -> bool {
+        parents(name).any(|parent| deleted.contains(parent)) || self.is_fully_deleted(name, deleted)
+    }
+
+    /// Returns true if this file, or every file below this directory, is in `deleted`.
+    fn is_fully_deleted(&self, name: &str, deleted: &BTreeSet<String>) -> bool {
         match self.tree.entries(name) {
-            Ok(entries) => entries.iter().all(|entry| self.goes(entry, deleted)),
+            Ok(entries) => entries
+                .iter()
+                .all(|entry| self.is_fully_deleted(entry, deleted)),
             Err(_) => deleted.contains(name),
         }
     }
 
     fn is_current(&self, name: &str, content: &[u8]) -> io::Result<bool> {
         let mut file = self.tree.file(name)?;
-        let found = file.metadata()?;
-        let is_alike = found.len() == content.len() as u64 && self.permissions.fit(&found);
-        let mut bytes = vec![0; if is_alike { content.len() } else { 0 }];
+        let metadata = file.metadata()?;
+        if metadata.len() != content.len() as u64 || !self.permissions.fit(&metadata) {
+            return Ok(false);
+        }
+        let mut bytes = vec![0; content.len()];
         file.read_exact(&mut bytes)?;
-        Ok(is_alike && bytes == content)
+        Ok(bytes == content)
     }
 
-    /// Writes a copy of all files for a check, and returns its directory.
+    /// Writes a copy of all files for the check command, and returns the copy's directory.
     pub(crate) fn stage_copy(&self, files: &Files) -> Result<PathBuf, FolderError> {
         let staging = staging_name(&self.tag);
         for (name, content) in files {
@@ -276,19 +293,22 @@ impl Folder {
         Ok(self.tree.path.join(staging))
     }
 
-    /// A program that reads its directory recursively must not find the copy.
+    /// Removes the copy made for the check command, so that a program that reads its directory
+    /// recursively does not find it.
     pub(crate) fn drop_copy(&self) {
+        if self.lock.is_none() {
+            return;
+        }
         let entries = self
             .tree
             .entries(&staging_name(&self.tag))
             .unwrap_or_default();
-        entries
-            .iter()
-            .filter(|_| self.lock.is_some())
-            .for_each(|entry| drop(self.tree.remove_all(entry)));
+        for entry in entries {
+            let _ = self.tree.remove_all(&entry);
+        }
     }
 
-    /// Writes the file that is to become `name`.
+    /// Writes a file at the temporary path `staged`, with the permissions that `name` should have.
     fn write_new(&self, staged: &str, name: &str, content: &[u8]) -> io::Result<File> {
         let file = self.tree.create(staged, self.permissions)?;
         let old = self.tree.file(name).ok();
@@ -305,10 +325,16 @@ impl Folder {
     pub fn apply(&self, changes: &Changes) -> Result<(), FolderError> {
         Moves::plan(self, changes)?.run(changes)?;
         for name in &changes.deleted {
-            // A directory with other permissions than a new one stays, or it would lose them.
-            let is_usual = |name: &&str| self.tree.has_new_permissions(name, self.permissions);
-            let mut usual = parents(name).rev().take_while(is_usual);
-            let _ = usual.try_for_each(|parent| self.tree.remove_empty(parent));
+            for parent in parents(name).rev() {
+                // Keep an empty directory with custom permissions, which it would otherwise lose.
+                if !self.tree.has_new_permissions(parent, self.permissions) {
+                    break;
+                }
+                let removed = self.tree.remove_empty(parent);
+                if removed.is_err() {
+                    break;
+                }
+            }
         }
         Ok(())
     }
@@ -321,7 +347,7 @@ impl Folder {
     }
 }
 
-/// True if an earlier process has not finished an update.
+/// Returns true if a staging directory exists, which means that an earlier update did not finish.
 pub(crate) fn has_staging(folder: &Path, tag: &str) -> bool {
     folder.join(staging_name(tag)).exists()
 }

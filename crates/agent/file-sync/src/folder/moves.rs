@@ -1,11 +1,14 @@
 //! An update as a list of renames that can be rolled back. A rename cannot cross a mount, so new
 //! files wait in a hidden directory next to their destination, and old ones are kept there.
 //!
-//! The list is written first, as `plan`. It is named `intent` exactly while files may be mixed:
-//! whoever finds that name rolls back. The remaining files show how far each move has got.
+//! The list is first written to a file named `plan`. That file is renamed to `intent` for exactly
+//! as long as old and new files may be mixed, so a process that finds `intent` must roll back. The
+//! remaining hidden files show which moves have been made.
+//!
 //! Invariant: a rollback needs no new file, and may itself be interrupted.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 
@@ -18,14 +21,14 @@ use super::spelling::paths;
 use super::tree::{parents, split};
 use super::{Changes, Folder, FolderError, Permissions, RESERVED};
 
-/// Above so many files, one wait for each disk is shorter than one for each file.
+/// With more files than this, syncing each whole file system once is faster than syncing each file.
 const SINGLE_SYNCS_MAX: usize = 64;
 
-/// In this order for one name.
+/// What a move does. Several moves of the same name run in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Action {
     Delete,
-    /// A file, or a new directory with all of its files.
+    /// Adds a file, or a new directory with all of its files.
     Add,
     Replace,
 }
@@ -41,7 +44,7 @@ impl<'a> Moves<'a> {
             folder
                 .tree
                 .type_of(name)
-                .map_err(|it| folder.tree.failure(name, &it))
+                .map_err(|error| folder.tree.failure(name, &error))
         };
         let old_spellings: SortedSet<&str> =
             changes.respelled.values().map(String::as_str).collect();
@@ -50,11 +53,12 @@ impl<'a> Moves<'a> {
             if paths(name).any(|path| old_spellings.contains(path)) {
                 continue;
             }
-            let goes_with_parent = parents(name).any(|it| changes.written.contains_key(it));
-            if !goes_with_parent && type_of(name)?.is_some_and(|it| it != FileType::Directory) {
+            let goes_with_parent = parents(name).any(|parent| changes.written.contains_key(parent));
+            if !goes_with_parent && type_of(name)?.is_some_and(|kind| kind != FileType::Directory) {
                 all.insert((name.clone(), Action::Delete));
             }
         }
+
         for name in changes.written.keys() {
             if let Some(path) = changes.respelled_path(name) {
                 all.insert((path.to_owned(), Action::Add));
@@ -69,7 +73,8 @@ impl<'a> Moves<'a> {
             };
             all.extend(actions.iter().map(|action| (name.to_owned(), *action)));
         }
-        // These go first, wherever their new spellings are sorted.
+
+        // Old spellings must be deleted first, wherever their new spellings come in the sort order.
         let first = old_spellings
             .into_iter()
             .map(|name| (name.to_owned(), Action::Delete));
@@ -80,14 +85,23 @@ impl<'a> Moves<'a> {
     }
 
     pub fn run(&self, changes: &Changes) -> Result<(), FolderError> {
-        let done = self.prepare(changes).and_then(|()| {
-            (0..self.all.len()).try_for_each(|number| self.go(number, false))?;
-            self.rename_list("intent", "plan")
-        });
-        done.and(Moves::recover(self.folder)).map(drop)
+        let result = self.prepare_and_move(changes);
+        // This rolls back after a failure, and only removes the hidden files after a success.
+        let recovered = Moves::recover(self.folder);
+        result?;
+        recovered?;
+        Ok(())
     }
 
-    /// Rolls back an update that has not reached its end, and removes its hidden files. False
+    fn prepare_and_move(&self, changes: &Changes) -> Result<(), FolderError> {
+        self.prepare(changes)?;
+        for number in 0..self.all.len() {
+            self.go(number, false)?;
+        }
+        self.rename_list("intent", "plan")
+    }
+
+    /// Rolls back an unfinished update, and removes the hidden files of any update. Returns false
     /// if there was nothing to roll back.
     pub fn recover(folder: &Folder) -> Result<bool, FolderError> {
         let tree = &folder.tree;
@@ -100,83 +114,101 @@ impl<'a> Moves<'a> {
             .clone()
             .or(tree.text(&moves.list("plan")).ok().flatten())
             .unwrap_or_default();
-        // A plan that was cut short has no other files yet.
+        // An unreadable plan counts as empty: if writing it was interrupted, no other file exists.
         moves.all = serde_json::from_slice(text.as_bytes()).unwrap_or_default();
-        if moves
+        let has_unsafe_name = moves
             .all
             .iter()
-            .any(|(name, _)| name.split('/').any(|it| matches!(it, "" | "." | "..")))
-        {
+            .any(|(name, _)| name.split('/').any(|part| matches!(part, "" | "." | "..")));
+        if has_unsafe_name {
             moves.all.clear();
         }
+
         if intent.is_some() {
-            (0..moves.all.len())
-                .rev()
-                .try_for_each(|number| moves.go(number, true))?;
+            for number in (0..moves.all.len()).rev() {
+                moves.go(number, true)?;
+            }
             moves.rename_list("intent", "plan")?;
         }
+
         folder.drop_copy();
-        // The one with the list goes last.
-        moves
-            .directories()
-            .iter()
-            .rev()
-            .try_for_each(|(name, hidden)| {
-                tree.remove_all(hidden)
-                    .map_err(|it| tree.failure(name, &it))
-            })?;
+        // Go in reverse order, so that the hidden directory with the list of moves is removed last.
+        for (name, hidden) in moves.directories().iter().rev() {
+            tree.remove_all(hidden)
+                .map_err(|error| tree.failure(name, &error))?;
+        }
         Ok(intent.is_some())
     }
 
-    /// Does all that needs space, and then records the intent.
+    /// Does all the work that needs disk space, and then renames `plan` to `intent`.
     pub fn prepare(&self, changes: &Changes) -> Result<(), FolderError> {
         let tree = &self.folder.tree;
         for (name, hidden) in self.directories() {
-            let create = || {
-                tree.hidden_directory(&hidden)?;
-                if name.is_empty() {
-                    let mut list = tree.create(&self.list("plan"), Permissions::default())?;
-                    list.write_all(&serde_json::to_vec(&self.all)?)?;
-                    sync_all(&list)?;
-                }
-                Ok(())
-            };
-            create().map_err(|error| tree.failure(name, &error))?;
+            self.create_hidden_directory(name, &hidden)
+                .map_err(|error| tree.failure(name, &error))?;
         }
+
         let syncs_each = changes.written.len() <= SINGLE_SYNCS_MAX;
-        let sync = if syncs_each { sync_all } else { write_out };
         for (number, (name, action)) in self.all.iter().enumerate() {
             let [new, old] = self.hidden_names(number, name);
             if *action == Action::Replace {
                 self.keep_old(name, &old)
                     .map_err(|error| tree.failure(name, &error))?;
             }
+            if *action == Action::Delete {
+                continue;
+            }
+            // `0` follows `/` in ASCII, so this range covers all files below the directory `name`.
             let below = changes
                 .written
                 .range(format!("{name}/")..format!("{name}0"));
             let files = changes.written.get_key_value(name).into_iter().chain(below);
-            for (file, content) in files.filter(|_| *action != Action::Delete) {
+            for (file, content) in files {
                 let staged = file.replacen(name, &new, 1);
-                let write = || {
-                    let written = self.folder.write_new(&staged, file, content)?;
-                    if syncs_each || NEEDS_WRITE_OUT {
-                        sync(&written)?;
-                        parents(&staged)
-                            .filter(|it| it.len() >= new.len())
-                            .try_for_each(|parent| sync(&tree.directory(parent)?))?;
-                    }
-                    Ok(())
-                };
-                write().map_err(|error| tree.failure(file, &error))?;
+                self.stage_file(&staged, file, content, &new, syncs_each)
+                    .map_err(|error| tree.failure(file, &error))?;
             }
         }
         if !syncs_each {
-            self.sync(true)?;
+            self.sync_file_systems()?;
         }
         self.rename_list("plan", "intent")
     }
 
-    /// Links the old file, or else copies it.
+    /// Creates the hidden directory for `directory`. The top one also gets the list of moves.
+    fn create_hidden_directory(&self, directory: &str, hidden: &str) -> io::Result<()> {
+        let tree = &self.folder.tree;
+        tree.hidden_directory(hidden)?;
+        if directory.is_empty() {
+            let mut list = tree.create(&self.list("plan"), Permissions::default())?;
+            list.write_all(&serde_json::to_vec(&self.all)?)?;
+            sync_all(&list)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the future file `name` to the path `staged`. `move_source` is what the move will
+    /// rename: either `staged` itself or a new directory above it.
+    fn stage_file(
+        &self,
+        staged: &str,
+        name: &str,
+        content: &[u8],
+        move_source: &str,
+        syncs_each: bool,
+    ) -> io::Result<()> {
+        let written = self.folder.write_new(staged, name, content)?;
+        if syncs_each || NEEDS_WRITE_OUT {
+            let sync = if syncs_each { sync_all } else { write_out };
+            sync(&written)?;
+            for parent in parents(staged).filter(|parent| parent.len() >= move_source.len()) {
+                sync(&self.folder.tree.directory(parent)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Preserves the file `name` at the path `old` for a rollback, by a hard link or else a copy.
     fn keep_old(&self, name: &str, old: &str) -> io::Result<()> {
         let tree = &self.folder.tree;
         match tree.link(name, old) {
@@ -193,7 +225,7 @@ impl<'a> Moves<'a> {
         }
     }
 
-    /// Makes one move, or takes it back if it was made.
+    /// Makes the move with this number. If `is_back` is true, undoes it instead, if it was made.
     pub fn go(&self, number: usize, is_back: bool) -> Result<(), FolderError> {
         let Some((name, action)) = self.all.get(number) else {
             return Ok(());
@@ -214,36 +246,51 @@ impl<'a> Moves<'a> {
         rename().map_err(|error| tree.failure(name, &error))
     }
 
-    /// Durably, and after all that was done before.
+    /// Renames the list of moves durably, after making all earlier renames durable.
     fn rename_list(&self, from: &str, to: &str) -> Result<(), FolderError> {
-        self.sync(false)?;
+        self.sync_directories()?;
         let tree = &self.folder.tree;
         let renamed = tree.rename(&self.list(from), &self.list(to));
         renamed
             .and_then(|()| sync_all(&tree.directory(&self.hidden(""))?))
-            .map_err(|it| tree.failure("", &it))
+            .map_err(|error| tree.failure("", &error))
     }
 
-    /// Syncs the directories of the moves, or the whole disks that they are on.
-    fn sync(&self, syncs_disks: bool) -> Result<(), FolderError> {
+    fn sync_directories(&self) -> Result<(), FolderError> {
+        self.for_each_directory(&mut |directory| sync_all(directory))
+    }
+
+    /// Syncs each file system that a move touches, once.
+    fn sync_file_systems(&self) -> Result<(), FolderError> {
+        let mut devices = BTreeSet::new();
+        self.for_each_directory(&mut |directory| {
+            let is_new_device = devices.insert(directory.metadata()?.dev());
+            if is_new_device {
+                sync_file_system(directory)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Calls `visit` for each directory with a move, and for its hidden directory.
+    fn for_each_directory(
+        &self,
+        visit: &mut dyn FnMut(&File) -> io::Result<()>,
+    ) -> Result<(), FolderError> {
         let tree = &self.folder.tree;
-        let mut disks = BTreeSet::new();
         for (name, hidden) in self.directories() {
-            // A tmpfs has lost its directories after a power cut.
-            let mut both = [name, &hidden]
-                .into_iter()
-                .flat_map(|it| tree.directory(it));
-            let synced = both.try_for_each(|directory| match syncs_disks {
-                true if disks.insert(directory.metadata()?.dev()) => sync_file_system(&directory),
-                true => Ok(()),
-                false => sync_all(&directory),
-            });
-            synced.map_err(|error| tree.failure(name, &error))?;
+            for path in [name, &hidden] {
+                // A directory may be missing: a tmpfs loses its directories in a power cut.
+                let Ok(directory) = tree.directory(path) else {
+                    continue;
+                };
+                visit(&directory).map_err(|error| tree.failure(name, &error))?;
+            }
         }
         Ok(())
     }
 
-    /// The top and each directory with a move, with their hidden directories.
+    /// Returns the top directory and each directory with a move, paired with its hidden directory.
     fn directories(&self) -> Vec<(&str, String)> {
         let names = self.all.iter().map(|(name, _)| split(name).0).chain([""]);
         let names: SortedSet<&str> = names.collect();
@@ -253,7 +300,8 @@ impl<'a> Moves<'a> {
             .collect()
     }
 
-    /// Its name has the depth, since another block may keep a subdirectory.
+    /// Returns the path of the hidden directory in `directory`. Its name includes the depth, so it
+    /// cannot clash with that of another block whose destination is this subdirectory.
     fn hidden(&self, directory: &str) -> String {
         let tag = &self.folder.tag;
         match directory {

@@ -1,5 +1,5 @@
-//! The mode and the owner of new files. The settings win; for the rest, a file is like the one that
-//! it replaces.
+//! Decides the mode and owner of new files. Configured values take precedence. Whatever is not
+//! configured is taken from the file that is being replaced.
 //!
 //! Source: the manual pages inode(7) and chown(2).
 
@@ -18,7 +18,7 @@ const SET_GROUP_ID: u32 = 0o2000;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Permissions {
     pub(crate) mode: Option<u32>,
-    /// For a new file without `mode`. None leaves it to the umask.
+    /// The mode of a new file if `mode` is not set. If this is `None` too, the umask decides.
     pub(crate) default_mode: Option<u32>,
     pub(crate) owner: Owner,
 }
@@ -53,13 +53,14 @@ impl Permissions {
         }
     }
 
-    /// True if a file has all that the settings name.
+    /// Returns true if a file has the configured mode, user and group, as far as they are set.
     pub(super) fn fit(self, found: &Metadata) -> bool {
         self.mode.is_none_or(|mode| mode == found.mode() & 0o7777)
             && self.owner.user.is_none_or(|user| user == found.uid())
             && self.owner.group.is_none_or(|group| group == found.gid())
     }
 
+    /// Returns true if a directory has the mode and owner that it would get if it were created now.
     pub(super) fn fit_directory(self, found: &Metadata, parent: &Metadata) -> bool {
         let inherited = Inheritance::below(parent);
         self.directory_mode()
@@ -68,7 +69,8 @@ impl Permissions {
             && self.owner.group.unwrap_or(inherited.group) == found.gid()
     }
 
-    /// Whoever may read the files may enter their directories.
+    /// Derives the mode of directories from that of the files, so that whoever may read the files
+    /// may also enter their directories.
     pub(super) fn directory_mode(self) -> Option<u32> {
         self.mode
             .or(self.default_mode)
@@ -76,16 +78,18 @@ impl Permissions {
     }
 
     pub(super) fn set_on_directory(self, directory: &File) -> io::Result<()> {
-        let now = directory.metadata()?.mode() & 0o7777;
-        // Without membership in its group, any chmod would clear the bit for the group.
+        let current = directory.metadata()?.mode() & 0o7777;
+        // Skip an unneeded chmod: it would clear the set-group-ID bit if this user is not a member
+        // of the directory's group.
         let mode = self
             .directory_mode()
-            .map(|mode| mode | now & SET_GROUP_ID)
-            .filter(|it| *it != now);
+            .map(|mode| mode | current & SET_GROUP_ID)
+            .filter(|mode| *mode != current);
         self.set(directory, mode)
     }
 
-    /// `old` is the file that it replaces, and `deleted` describes one that had its name.
+    /// Sets the mode and owner of a new file. `old` is the file that it replaces. If there is none,
+    /// `deleted` may describe an earlier file with the same name.
     pub(super) fn set_on_file(
         self,
         file: &File,
@@ -97,11 +101,12 @@ impl Permissions {
             copy_access_list(old, file)?;
         }
         if let Some(FileAccess { mode, user, group }) = before {
-            // Only root may give a file away.
+            // Ignore a failure, because only root may change the owner of a file.
             let _ = fchown(file, Some(user), None);
-            let has_group_rights = (mode >> 3) & !mode & 0o7 != 0;
-            if fchown(file, None, Some(group)).is_err()
-                && has_group_rights
+            let group_has_extra_access = (mode >> 3) & !mode & 0o7 != 0;
+            let group_changed = fchown(file, None, Some(group));
+            if group_changed.is_err()
+                && group_has_extra_access
                 && self.mode.is_none()
                 && self.owner.group.is_none()
             {
@@ -110,10 +115,11 @@ impl Permissions {
                 )));
             }
         }
-        self.set(
-            file,
-            self.mode.or(before.map(|it| it.mode)).or(self.default_mode),
-        )
+        let mode = self
+            .mode
+            .or(before.map(|access| access.mode))
+            .or(self.default_mode);
+        self.set(file, mode)
     }
 
     fn set(self, file: &File, mode: Option<u32>) -> io::Result<()> {
@@ -121,8 +127,9 @@ impl Permissions {
         if self.owner != Owner::default() {
             fchown(file, user, group)?;
         }
-        mode.map_or(Ok(()), |mode| {
-            file.set_permissions(fs::Permissions::from_mode(mode))
-        })
+        if let Some(mode) = mode {
+            file.set_permissions(fs::Permissions::from_mode(mode))?;
+        }
+        Ok(())
     }
 }

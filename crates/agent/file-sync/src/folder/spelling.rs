@@ -1,9 +1,10 @@
-//! Keeps keys apart on a file system that ignores case or the form of accents, as a Mac's does.
+//! Keeps keys apart on a file system that ignores case or Unicode normalisation, as macOS does.
 //!
-//! The rules differ between file systems, so an update creates empty files in the staging
-//! directory, and sees under which other names they are found. It takes those rules for the whole
-//! tree. A preview may not write, so it finds only clashes of ASCII letters.
-//! Invariant: a key never changes or deletes what belongs to another spelling.
+//! The rules differ between file systems, so an update experiments: it creates empty files in the
+//! staging directory, and checks under which other names they can be found. It assumes the same
+//! rules for the whole tree. A preview may not write, so it finds only clashes of ASCII letters.
+//!
+//! Invariant: a key never changes or deletes a file that belongs to another spelling.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -18,12 +19,12 @@ use super::{Permissions, RESERVED};
 /// On a disk such as exFAT, macOS keeps the attributes of `NAME` in `._NAME`.
 const COMPANION_PREFIX: &str = "._";
 
-/// The calls that show how a file system compares names.
+/// The file system operations that reveal how names are compared.
 pub(super) trait Names {
-    /// The last parts of the names in a directory, as they are stored.
+    /// Returns the file names in a directory, spelled as the file system stores them.
     fn list(&self, directory: &str) -> io::Result<BTreeSet<String>>;
     fn exists(&self, name: &str) -> bool;
-    /// Creates an empty file, and its directories.
+    /// Creates an empty file, along with any missing parent directories.
     fn touch(&self, name: &str) -> io::Result<()>;
 }
 
@@ -57,7 +58,7 @@ pub(super) enum SpellingError {
     Io(#[from] io::Error),
 }
 
-/// What already has the name that a key needs, and what the user can do about it.
+/// The key or file that already occupies the name a key needs. The text tells the user what to do.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Occupant {
     #[error("{path:?} of the key {key:?}. Rename or delete one of the keys")]
@@ -71,27 +72,27 @@ pub(super) enum Occupant {
 /// What an update removes.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Removals {
-    /// Files, by the names that their directories list.
+    /// The files to delete, spelled as their directories list them.
     pub deleted: BTreeSet<String>,
-    /// New files and directories, each with the old spelling that must make way for it.
+    /// Maps a new file or directory to the old, differently spelled name that must make way for it.
     pub respelled: BTreeMap<String, String>,
 }
 
-/// What a path leads to.
+/// What a path resolves to on the disk.
 enum Found {
-    /// Nothing, or what was created with this spelling. It has this name in its directory.
-    Own(String),
-    /// What was created with another spelling.
-    Other(String),
+    /// The path is free, or was created with this spelling. Holds the path as the disk lists it.
+    SameSpelling(String),
+    /// The path resolves to an entry that was created with another spelling, which this holds.
+    OtherSpelling(String),
 }
 
-/// One look at the names of a directory tree.
+/// Examines the spellings in a directory tree. Listings are cached, so use it for one update only.
 pub(super) struct Spellings<'a, N> {
     names: &'a N,
     /// Experiments go below this directory, which the caller removes.
     scratch: &'a str,
     experiments: usize,
-    /// None for what cannot be listed.
+    /// The cached listing of each directory, or `None` if the directory could not be listed.
     listings: HashMap<String, Option<BTreeSet<String>>>,
 }
 
@@ -105,17 +106,18 @@ impl<'a, N: Names> Spellings<'a, N> {
         }
     }
 
-    /// True if it has created files.
+    /// Returns true if any experiment has created files below the scratch directory.
     pub fn has_written(&self) -> bool {
         self.experiments > 0
     }
 
-    /// True if a name, or a directory above it, is listed with another spelling. It only reads.
+    /// Returns true if a name, or a directory above it, exists under another spelling. This check
+    /// does not write to the disk.
     pub fn has_alias(&mut self, name: &str) -> bool {
         paths(name).any(|path| self.is_alias(path))
     }
 
-    /// Decides what must go, so that the files `wanted` exist and the files `gone` do not.
+    /// Decides what must be removed, so that the files `wanted` can exist and those `gone` do not.
     pub fn resolve(
         &mut self,
         wanted: &[&str],
@@ -124,19 +126,24 @@ impl<'a, N: Names> Spellings<'a, N> {
         self.check_keys(wanted)?;
         let mut removals = Removals::default();
         for name in gone {
-            if let (_, Found::Own(listed)) = self.find(name)? {
+            if let (_, Found::SameSpelling(listed)) = self.find(name)? {
                 removals.deleted.insert(listed);
             }
         }
-        let mut taken = Vec::new();
+
+        let mut occupied = Vec::new();
         for key in wanted {
             match self.find(key)? {
-                (_, Found::Own(listed)) => drop(removals.deleted.remove(&listed)),
-                (path, Found::Other(other)) => taken.push((key, path, other)),
+                (_, Found::SameSpelling(listed)) => {
+                    removals.deleted.remove(&listed);
+                }
+                (path, Found::OtherSpelling(other)) => occupied.push((key, path, other)),
             }
         }
-        for (key, path, other) in taken {
-            if !removals.respelled.contains_key(path) && !self.goes(&other, &removals.deleted) {
+        for (key, path, other) in occupied {
+            if !removals.respelled.contains_key(path)
+                && !self.is_fully_deleted(&other, &removals.deleted)
+            {
                 return Err(clash(key, path, Occupant::File(other)));
             }
             removals.respelled.insert(path.to_owned(), other);
@@ -146,7 +153,7 @@ impl<'a, N: Names> Spellings<'a, N> {
 
     /// Refuses two keys that would share a file or a directory.
     fn check_keys(&mut self, wanted: &[&str]) -> Result<(), SpellingError> {
-        // For each directory its paths, each with the first key that needs it.
+        // Maps each directory to the paths in it, and each path to the first key that needs it.
         let mut directories = SortedMap::<&str, SortedMap<&str, &str>>::new();
         for key in wanted {
             for path in paths(key) {
@@ -188,7 +195,8 @@ impl<'a, N: Names> Spellings<'a, N> {
         Ok(())
     }
 
-    /// Spares most file systems a file for each key.
+    /// Tests whether the file system ignores case or Unicode normalisation at all. Most do not,
+    /// and this one experiment then saves creating a test file for each key.
     fn ignores_spelling(&mut self) -> io::Result<bool> {
         let alone = self.create_alone("a\u{e9}")?;
         Ok(["A\u{e9}", "ae\u{301}"]
@@ -196,21 +204,21 @@ impl<'a, N: Names> Spellings<'a, N> {
             .any(|other| self.names.exists(&join(&alone, other))))
     }
 
-    /// Follows a name to its end, or to the first path that belongs to another spelling.
+    /// Resolves a name segment by segment, and stops at the first that has another spelling.
     fn find<'n>(&mut self, name: &'n str) -> io::Result<(&'n str, Found)> {
         let mut listed = String::new();
         for path in paths(name) {
             match self.find_last(&join(&listed, split(path).1))? {
-                Found::Own(own) => listed = own,
-                other @ Found::Other(_) => return Ok((path, other)),
+                Found::SameSpelling(stored) => listed = stored,
+                other @ Found::OtherSpelling(_) => return Ok((path, other)),
             }
         }
-        Ok((name, Found::Own(listed)))
+        Ok((name, Found::SameSpelling(listed)))
     }
 
     fn find_last(&mut self, path: &str) -> io::Result<Found> {
         if !self.is_alias(path) {
-            return Ok(Found::Own(path.to_owned()));
+            return Ok(Found::SameSpelling(path.to_owned()));
         }
         let names = self.names;
         let (directory, part) = split(path);
@@ -218,29 +226,28 @@ impl<'a, N: Names> Spellings<'a, N> {
         // Some file systems store another spelling than they were given: HFS+ decomposes accents.
         let stored = names.list(&alone)?;
         let Some(entries) = self.listing(directory) else {
-            return Ok(Found::Own(path.to_owned()));
+            return Ok(Found::SameSpelling(path.to_owned()));
         };
         let is_candidate = |entry: &&String| {
             entry.starts_with(COMPANION_PREFIX) == part.starts_with(COMPANION_PREFIX)
         };
-        if let Some(own) = stored.intersection(entries).find(is_candidate) {
-            return Ok(Found::Own(join(directory, own)));
+        if let Some(entry) = stored.intersection(entries).find(is_candidate) {
+            return Ok(Found::SameSpelling(join(directory, entry)));
         }
         let likely = entries
             .iter()
             .filter(|entry| entry.eq_ignore_ascii_case(part));
         let mut candidates = likely.chain(entries).filter(is_candidate);
-        Ok(
-            match candidates.find(|entry| names.exists(&join(&alone, entry))) {
-                Some(other) => Found::Other(join(directory, other)),
-                // Somebody has created it since the directory was listed.
-                None => Found::Own(path.to_owned()),
-            },
-        )
+        match candidates.find(|entry| names.exists(&join(&alone, entry))) {
+            Some(other) => Ok(Found::OtherSpelling(join(directory, other))),
+            // No listed entry matches, so the path was created after the directory was listed.
+            None => Ok(Found::SameSpelling(path.to_owned())),
+        }
     }
 
-    /// True if this file, or each file of this directory, is deleted. A companion goes with it.
-    fn goes(&self, name: &str, deleted: &BTreeSet<String>) -> bool {
+    /// Returns true if this file, or every file below this directory, is in `deleted`. A macOS
+    /// companion file `._NAME` is ignored, since it disappears together with `NAME`.
+    fn is_fully_deleted(&self, name: &str, deleted: &BTreeSet<String>) -> bool {
         let Ok(parts) = self.names.list(name) else {
             return deleted.contains(name);
         };
@@ -250,15 +257,16 @@ impl<'a, N: Names> Spellings<'a, N> {
         };
         parts
             .iter()
-            .all(|part| is_companion(part) || self.goes(&join(name, part), deleted))
+            .all(|part| is_companion(part) || self.is_fully_deleted(&join(name, part), deleted))
     }
 
     fn is_alias(&mut self, path: &str) -> bool {
         let (directory, part) = split(path);
-        // A directory may have many other files, so the listing comes last. Beyond ASCII, only it
-        // can tell, since a file system may ignore the form of accents but not case.
+        // Listing a large directory is slow, so cheap lookups come first. For a non-ASCII name only
+        // the listing can tell, since a file system may ignore normalisation but not case.
         let exists = |other: String| self.names.exists(&join(directory, &other));
-        (!part.is_ascii() || other_spellings(part).any(exists))
+        let may_be_alias = !part.is_ascii() || other_spellings(part).any(exists);
+        may_be_alias
             && self.names.exists(path)
             && self
                 .listing(directory)
@@ -272,7 +280,7 @@ impl<'a, N: Names> Spellings<'a, N> {
             .as_ref()
     }
 
-    /// Returns a new directory that has only this name.
+    /// Creates a scratch directory that contains only a file named `part`, and returns its path.
     fn create_alone(&mut self, part: &str) -> io::Result<String> {
         let directory = self.new_experiment();
         self.names.touch(&join(&directory, part))?;
@@ -293,7 +301,7 @@ pub(super) fn check_case<'n>(
     ignores_case: impl Fn(&str) -> bool,
 ) -> Result<(), SpellingError> {
     let folded = |path: &'n str| (split(path).0, split(path).1.to_ascii_lowercase());
-    // The first spelling of each path, and its key if it has one.
+    // The first spelling seen for each path, with the key that needs it (`None` for a kept file).
     let mut first: HashMap<_, _> = kept
         .flat_map(paths)
         .map(|path| (folded(path), (path, None)))
@@ -303,7 +311,11 @@ pub(super) fn check_case<'n>(
         for path in paths(key) {
             let (other, other_key) = *first.entry(folded(path)).or_insert((path, Some(key)));
             let directory = split(path).0;
-            if other != path && tried.insert(directory) && ignores_case(directory) {
+            if other == path {
+                continue;
+            }
+            let is_first_try = tried.insert(directory);
+            if is_first_try && ignores_case(directory) {
                 let other = match other_key {
                     Some(key) => Occupant::Key {
                         path: other.into(),
@@ -318,8 +330,8 @@ pub(super) fn check_case<'n>(
     Ok(())
 }
 
-/// True if reading shows that a directory ignores case. For one that is empty or does not exist
-/// yet, the directories above it on the same disk answer.
+/// Tests, without writing, whether a directory ignores case. If the directory is empty or does not
+/// exist yet, its ancestors on the same disk are tested instead.
 pub(super) fn ignores_case(directory: &Path) -> bool {
     let absolute = std::path::absolute(directory).unwrap_or_default();
     let Some(nearest) = absolute
@@ -337,7 +349,8 @@ pub(super) fn ignores_case(directory: &Path) -> bool {
         .unwrap_or(false)
 }
 
-/// None if the top directory has no name to try.
+/// Tests whether a name in the top directory can also be found in another case. Returns `None` if
+/// the directory contains no suitable name.
 fn finds_other_case(names: &impl Names) -> Option<bool> {
     let listed = names.list("").ok()?;
     let name = listed
@@ -347,16 +360,24 @@ fn finds_other_case(names: &impl Names) -> Option<bool> {
     Some(!listed.contains(&other) && names.exists(&other))
 }
 
-/// False if neither case nor accents can make one of these names equal to another, or to ours.
-fn may_clash<'n>(mut parts: impl Iterator<Item = &'n str>) -> bool {
+/// Returns false if neither case nor normalisation can make one of these names equal to another, or
+/// to a name reserved for Tribune.
+fn may_clash<'n>(parts: impl Iterator<Item = &'n str>) -> bool {
     let mut seen = BTreeSet::new();
-    parts.any(|part| {
-        !part.is_ascii() || looks_reserved(part) || !seen.insert(part.to_ascii_lowercase())
-    })
+    for part in parts {
+        if !part.is_ascii() || looks_reserved(part) {
+            return true;
+        }
+        let is_new = seen.insert(part.to_ascii_lowercase());
+        if !is_new {
+            return true;
+        }
+    }
+    false
 }
 
-/// A file system that finds an ASCII name under any other spelling finds it under one of these.
-/// The other case comes first.
+/// Returns test spellings of an ASCII name: first with swapped case, then with Unicode equivalents.
+/// If a file system finds the name under any other spelling, it finds it under one of these.
 ///
 /// Source: `UnicodeData.txt`, in which three characters are canonically equivalent to ASCII.
 fn other_spellings(part: &str) -> impl Iterator<Item = String> {
@@ -393,7 +414,7 @@ fn clash(key: &str, path: &str, other: Occupant) -> SpellingError {
     }
 }
 
-/// The directories above a name, and then the name.
+/// Returns the directories above a name, outermost first, and then the name itself.
 pub(super) fn paths(name: &str) -> impl Iterator<Item = &str> {
     parents(name).chain([name])
 }

@@ -1,7 +1,7 @@
-//! The files below one directory.
+//! File operations that are confined to one directory and its subdirectories.
 //!
-//! Invariant: every name is opened part by part, and no link is followed. So neither a key nor
-//! another user of the directory can point at a file outside it.
+//! Invariant: every path is opened one segment at a time, and no symbolic link is followed. So
+//! neither a key nor another user of the directory can point at a file outside it.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -15,10 +15,11 @@ use tribune_os::posix::fs::{self, AtFlags, Dir, FileType, Mode, OFlags};
 
 use super::Permissions;
 
-/// The longest of our own hidden files.
+/// At most this many bytes are read from one of Tribune's own hidden files.
 const TEXT_BYTES_MAX: u64 = 64 << 20;
 
-/// It names a file and the cause, and never contains a value.
+/// An error in updating a directory. The text gives the file and the cause, but never a key's
+/// value.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct FolderError(pub(crate) String);
@@ -30,24 +31,26 @@ pub(super) struct Tree {
 }
 
 impl Tree {
-    /// Creates the directory if it is missing.
+    /// Opens a directory, and creates it and its ancestors if they are missing.
     pub fn open(path: &Path, permissions: Permissions) -> Result<Tree, FolderError> {
-        let create = || {
-            let missing = path
-                .ancestors()
-                .take_while(|it| !it.as_os_str().is_empty() && !it.exists());
-            for directory in Vec::from_iter(missing).into_iter().rev() {
-                std::fs::create_dir_all(directory)?;
-                let permissions = if directory == path {
-                    permissions
-                } else {
-                    permissions.defaults()
-                };
-                permissions.set_on_directory(&Tree::existing(directory)?.root)?;
-            }
-            Tree::existing(path)
-        };
-        create().map_err(|error| failure(path, &error))
+        Tree::create_and_open(path, permissions).map_err(|error| failure(path, &error))
+    }
+
+    fn create_and_open(path: &Path, permissions: Permissions) -> io::Result<Tree> {
+        let missing: Vec<_> = path
+            .ancestors()
+            .take_while(|ancestor| !ancestor.as_os_str().is_empty() && !ancestor.exists())
+            .collect();
+        for directory in missing.into_iter().rev() {
+            std::fs::create_dir_all(directory)?;
+            let permissions = if directory == path {
+                permissions
+            } else {
+                permissions.defaults()
+            };
+            permissions.set_on_directory(&Tree::existing(directory)?.root)?;
+        }
+        Tree::existing(path)
     }
 
     /// Opens a directory without creating it.
@@ -63,8 +66,8 @@ impl Tree {
         self.descend(name, None)
     }
 
-    /// Opens or creates a directory for this user alone. Its files inherit the same group and
-    /// default ACL as the files next to it.
+    /// Opens or creates a directory that only this user can access. Files in it inherit the same
+    /// group and default ACL as the files next to the directory.
     pub fn hidden_directory(&self, name: &str) -> io::Result<File> {
         let (parent, last) = self.parent(name)?;
         match fs::mkdirat(parent, last, Mode::RWXU) {
@@ -73,12 +76,13 @@ impl Tree {
         }
     }
 
-    /// False if an open directory was removed. Not every file system shows that by its links.
+    /// Returns false if the open `directory` is no longer the one at `name`. Inodes are compared
+    /// too, because not every file system sets the link count of a removed directory to zero.
     pub fn is_in_place(&self, name: &str, directory: &File) -> io::Result<bool> {
         let opened = directory.metadata()?;
         match self.directory(name) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            there => Ok(opened.nlink() > 0 && there?.metadata()?.ino() == opened.ino()),
+            current => Ok(opened.nlink() > 0 && current?.metadata()?.ino() == opened.ino()),
         }
     }
 
@@ -94,7 +98,7 @@ impl Tree {
         }
     }
 
-    /// None if the file does not exist.
+    /// Reads a text file, or returns `None` if it does not exist.
     pub fn text(&self, name: &str) -> Result<Option<String>, FolderError> {
         let text = self
             .file(name)
@@ -105,7 +109,7 @@ impl Tree {
         }
     }
 
-    /// Creates a file, and its missing directories with these permissions.
+    /// Creates a new file. Any missing parent directories are created with `permissions`.
     pub fn create(&self, name: &str, permissions: Permissions) -> io::Result<File> {
         let (directory, last) = split(name);
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
@@ -113,7 +117,7 @@ impl Tree {
         Ok(fs::openat(parent, last, flags, files::mode(0o666))?.into())
     }
 
-    /// None if nothing has this name.
+    /// Returns the type of the entry at `name`, or `None` if there is no such entry.
     pub fn type_of(&self, name: &str) -> io::Result<Option<FileType>> {
         let found = self
             .parent(name)
@@ -126,9 +130,10 @@ impl Tree {
         }
     }
 
-    /// The full names of all that is in a directory.
+    /// Returns the paths of all entries in a directory, each prefixed with the directory's name.
     pub fn entries(&self, name: &str) -> io::Result<Vec<String>> {
-        // A copy of the root's handle would continue where the last listing ended.
+        // The root is opened again, as a duplicated handle would resume at the end of the last
+        // listing.
         let directory = if name.is_empty() {
             Dir::read_from(&self.root)
         } else {
@@ -137,8 +142,8 @@ impl Tree {
         let all: Vec<_> = directory?.collect::<Result<_, _>>()?;
         let names = all.iter().map(|entry| entry.file_name().to_string_lossy());
         Ok(names
-            .filter(|it| it != "." && it != "..")
-            .map(|it| format!("{name}/{it}"))
+            .filter(|entry| entry != "." && entry != "..")
+            .map(|entry| format!("{name}/{entry}"))
             .collect())
     }
 
@@ -169,32 +174,33 @@ impl Tree {
         match self.type_of(name)? {
             None => Ok(()),
             Some(FileType::Directory) => {
-                self.entries(name)?
-                    .iter()
-                    .try_for_each(|entry| self.remove_all(entry))?;
+                for entry in self.entries(name)? {
+                    self.remove_all(&entry)?;
+                }
                 self.remove_empty(name)
             }
-            Some(_) => self
-                .parent(name)
-                .and_then(|(parent, last)| Ok(fs::unlinkat(parent, last, AtFlags::empty())?)),
+            Some(_) => {
+                let (parent, last) = self.parent(name)?;
+                Ok(fs::unlinkat(parent, last, AtFlags::empty())?)
+            }
         }
     }
 
-    /// True if a directory would get its present permissions if it were created again.
+    /// Returns true if a directory would get its current permissions if it were created again.
     pub fn has_new_permissions(&self, name: &str, permissions: Permissions) -> bool {
-        let [own, parent] = [name, split(name).0].map(|it| self.directory(it)?.metadata());
-        own.is_ok_and(|own| parent.is_ok_and(|parent| permissions.fit_directory(&own, &parent)))
+        let metadata = |path: &str| self.directory(path)?.metadata();
+        match (metadata(name), metadata(split(name).0)) {
+            (Ok(directory), Ok(parent)) => permissions.fit_directory(&directory, &parent),
+            _ => false,
+        }
     }
 
     pub fn failure(&self, name: &str, error: &io::Error) -> FolderError {
-        failure(
-            &if name.is_empty() {
-                self.path.clone()
-            } else {
-                self.path.join(name)
-            },
-            error,
-        )
+        if name.is_empty() {
+            failure(&self.path, error)
+        } else {
+            failure(&self.path.join(name), error)
+        }
     }
 
     fn parent<'a>(&self, name: &'a str) -> io::Result<(File, &'a str)> {
@@ -202,7 +208,8 @@ impl Tree {
         Ok((self.directory(directory)?, last))
     }
 
-    /// With permissions, it creates the parts that are missing.
+    /// Opens a directory one segment at a time. If `permissions` is given, missing segments are
+    /// created with them.
     fn descend(&self, name: &str, permissions: Option<Permissions>) -> io::Result<File> {
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let mut parent = self.root.try_clone()?;
@@ -210,20 +217,25 @@ impl Tree {
             .and_then(Permissions::directory_mode)
             .unwrap_or(0o777);
         for part in name.split('/').filter(|part| !part.is_empty()) {
-            let is_new = permissions.is_some()
-                && match fs::mkdirat(&parent, part, files::mode(mode)) {
-                    Err(Errno::EXIST) => false,
-                    made => made.map(|()| true)?,
-                };
-            let is_link = || {
-                let found = fs::statat(&parent, part, AtFlags::SYMLINK_NOFOLLOW);
-                found.is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::Symlink)
-            };
+            let mut is_new = false;
+            if permissions.is_some() {
+                match fs::mkdirat(&parent, part, files::mode(mode)) {
+                    Ok(()) => is_new = true,
+                    Err(Errno::EXIST) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
             let opened = fs::openat(&parent, part, flags, Mode::empty());
             parent = opened
-                .map_err(|error| if is_link() { Errno::LOOP } else { error })?
+                .map_err(|error| {
+                    if is_symlink(&parent, part) {
+                        Errno::LOOP
+                    } else {
+                        error
+                    }
+                })?
                 .into();
-            if let Some(permissions) = permissions.filter(|_| is_new) {
+            if is_new && let Some(permissions) = permissions {
                 permissions.set_on_directory(&parent)?;
             }
         }
@@ -231,12 +243,17 @@ impl Tree {
     }
 }
 
-/// The directory of a name, and its last part.
+fn is_symlink(parent: &File, name: &str) -> bool {
+    let status = fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW);
+    status.is_ok_and(|status| FileType::from_raw_mode(status.st_mode) == FileType::Symlink)
+}
+
+/// Splits a path into its directory and its last segment.
 pub(super) fn split(name: &str) -> (&str, &str) {
     name.rsplit_once('/').unwrap_or(("", name))
 }
 
-/// The directories above a name, the outermost first.
+/// Returns the directories above a path, outermost first.
 pub(super) fn parents(name: &str) -> impl DoubleEndedIterator<Item = &str> {
     name.match_indices('/').filter_map(|(at, _)| name.get(..at))
 }
@@ -249,12 +266,12 @@ pub(super) fn is_other_type(error: &io::Error) -> bool {
 }
 
 fn failure(path: &Path, error: &io::Error) -> FolderError {
-    let why = match Errno::from_io_error(error) {
+    let reason = match Errno::from_io_error(error) {
         Some(Errno::LOOP) => "it is a link, or is below one".to_owned(),
         Some(Errno::XDEV | Errno::BUSY) => {
             "it is a mount point: mount its directory instead".to_owned()
         }
         _ => io_text(error),
     };
-    FolderError(format!("cannot write {}: {why}", path.display()))
+    FolderError(format!("cannot write {}: {reason}", path.display()))
 }

@@ -1,5 +1,7 @@
 //! Reads the instances and nodes of the whole catalog from one stream of the feed.
-//! Invariant: an update has whole writes or a whole snapshot, even if a stream breaks among them.
+//!
+//! Invariant: an update contains only complete writes or a complete snapshot, even if the stream
+//! breaks in the middle of one.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -16,14 +18,16 @@ use tribune_client::raw::{EventReader, EventStream, RawEvent};
 use tribune_routes::settings::Settings;
 
 use super::mirror::{ResetCause, Row, RowId, Update};
-use super::{CatalogError, News, Reader};
+use super::{CatalogError, CatalogEvent, Reader};
 use crate::agent_api::{PAUSE_MAX, Parts};
 
-/// The pause after a first failure. It doubles with each further one.
+/// The pause after the first failed request. It doubles with each further failure.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// A client agent hears from its server every five seconds.
+/// An agent that has had no contact with a leader for this long counts as cut off. Normally, a
+/// client agent hears from its server every five seconds.
 const AGE_MS_MAX: u64 = 15_000;
-/// A new cluster lists its servers within this time. If it still shows nothing, the token is why.
+/// If the catalog stays empty for this long, the token must be hiding it, because even a new
+/// cluster lists its servers sooner.
 const EMPTY_TIME_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -31,37 +35,38 @@ pub(super) struct CatalogFeed {
     events: EventReader<Response>,
     collector: Collector,
     has_snapshot: bool,
-    /// True if a server without a leader may answer.
+    /// True if the next stream allows a stale read, which a server without a leader can answer.
     is_stale: bool,
 }
 
 struct Response(Parts);
 
-/// Collects events until they are complete.
+/// Collects feed events until they form a complete write or snapshot.
 #[derive(Default)]
 struct Collector {
     update: Update,
-    /// The start of the last snapshot, until an instance is seen.
+    /// When the last snapshot started, as long as no instance has been seen since.
     empty_since: Option<Instant>,
-    /// True if the last bookmark says that the agent's own data may be old.
+    /// True if the last bookmark event showed that the agent has lost contact with the leader.
     is_cut_off: bool,
 }
 
 impl CatalogFeed {
-    /// Follows one stream until it fails. The next call resumes, if that is possible.
+    /// Follows one stream until it fails. The next call resumes at the same position, if possible.
     pub async fn follow(&mut self, reader: &Reader) -> CatalogError {
         let Err(error) = self.read(reader).await;
         if error.denial().is_some() || !matches!(error, CatalogError::Request(_)) {
             self.events.rewind();
             self.has_snapshot = false;
         }
-        // Without a leader, the catalog of any server is better than none.
+        // If there is no leader and no snapshot yet, try a stale read on every other attempt: the
+        // catalog of any server is better than none.
         self.is_stale = !self.is_stale && !self.has_snapshot && error.status() == Some(500);
         self.collector.is_cut_off = false;
         error
     }
 
-    /// The next stream uses the current token.
+    /// Closes the current stream, so that the next one is opened with the current token.
     pub fn close(&mut self) {
         self.events.close();
     }
@@ -69,45 +74,56 @@ impl CatalogFeed {
     async fn read(&mut self, reader: &Reader) -> Result<Infallible, CatalogError> {
         let pause = |failures: u32| PAUSE_MAX.min(PAUSE_MIN * (1 << failures.min(8)));
         loop {
-            // With room for the update first, dropping this future loses nothing.
-            let room = reader.news.reserve().await;
+            // Reserve space in the channel first, so that dropping this future loses no update.
+            let permit = reader.sender.reserve().await;
             let is_stale = self.is_stale;
             let open = |from| ready(Ok(Response::open(reader, from, is_stale)));
             let event = self.events.next(open, pause).await?;
             if let Some(update) = self.collector.add(&event, &reader.settings)? {
-                // A server that has never had a leader has an empty catalog.
+                // Do not trust an empty stale snapshot: its server may never have had a leader.
                 if is_stale && !self.has_snapshot && self.collector.empty_since.is_some() {
                     return Err(CatalogError::CutOff);
                 }
                 self.has_snapshot = true;
-                if let Some(room) = room.ok().filter(|_| !update.is_empty()) {
-                    room.send(News::Update(update));
+                if let Ok(permit) = permit
+                    && !update.is_empty()
+                {
+                    permit.send(CatalogEvent::Update(update));
                 }
             }
-            match self.collector.empty_since {
-                _ if self.collector.is_cut_off => reader.report(Some(CatalogError::CutOff)),
-                None => reader.report(None),
-                Some(since) if since.elapsed() >= EMPTY_TIME_MAX => {
+
+            if self.collector.is_cut_off {
+                reader.report(Some(CatalogError::CutOff));
+            } else if let Some(since) = self.collector.empty_since {
+                if since.elapsed() >= EMPTY_TIME_MAX {
                     reader.report(Some(CatalogError::SeesNothing));
                 }
-                Some(_) => {}
+            } else {
+                reader.report(None);
             }
-            // In an agent, the events of a snapshot are ready at once.
+            // Yield now and then: within an agent, all events of a snapshot are ready at once.
             tokio::task::coop::consume_budget().await;
         }
     }
 }
 
 impl Response {
-    /// The request is sent with the first read, so the limit on silence covers it too.
+    /// Prepares a stream of the feed. The request is sent only at the first read, so the timeout
+    /// for a silent stream covers the request too.
     fn open(reader: &Reader, from: String, is_stale: bool) -> Response {
         let mut params = vec![
             ("topic", "services".to_owned()),
             ("topic", "nodes".to_owned()),
         ];
-        let optional = [("from", from), ("dc", reader.datacenter.clone())];
-        params.extend(optional.into_iter().filter(|(_, value)| !value.is_empty()));
-        params.extend(is_stale.then(|| ("stale", "true".to_owned())));
+        if !from.is_empty() {
+            params.push(("from", from));
+        }
+        if !reader.datacenter.is_empty() {
+            params.push(("dc", reader.datacenter.clone()));
+        }
+        if is_stale {
+            params.push(("stale", "true".to_owned()));
+        }
         let api = reader.api.clone();
         let opened = stream::once(async move { api.stream("/v1/feed", params).await });
         Response(opened.try_flatten().boxed())
@@ -121,18 +137,18 @@ impl EventStream for Response {
 }
 
 impl Collector {
-    /// Returns the update, if this event completes a write or a snapshot.
+    /// Adds an event, and returns the collected update if the event completes a write or snapshot.
     fn add(
         &mut self,
         event: &RawEvent,
         settings: &Settings,
     ) -> Result<Option<Update>, CatalogError> {
-        let is_whole = match event.name.as_str() {
+        let is_complete = match event.name.as_str() {
             "reset" => {
-                // A snapshot that breaks off starts again with another reason.
-                let is_of_rights = decode::<Reset>(event)?.reason == "rights"
+                // An interrupted snapshot restarts with another reason, so keep the earlier cause.
+                let have_permissions_changed = decode::<Reset>(event)?.reason == "rights"
                     || self.update.reset == Some(ResetCause::Rights);
-                let cause = if is_of_rights {
+                let cause = if have_permissions_changed {
                     ResetCause::Rights
                 } else {
                     ResetCause::Other
@@ -153,7 +169,7 @@ impl Collector {
                     ..
                 } = decode(event)?;
                 let row = after.and_then(|row| Row::of(row, settings));
-                // A snapshot need not name what it lacks.
+                // A snapshot replaces everything, so it needs no entries for absent instances.
                 if row.is_some() || self.update.reset.is_none() {
                     self.update.rows.push((RowId { node, id: name }, row));
                 }
@@ -180,10 +196,13 @@ impl Collector {
                 self.is_cut_off = !known_leader || last_contact > AGE_MS_MAX;
                 self.update.is_empty()
             }
-            // A later agent may have more.
+            // Ignore other kinds of events, which a newer agent may send.
             _ => false,
         };
-        Ok((is_whole && event.id.is_some()).then(|| std::mem::take(&mut self.update)))
+        if !is_complete || event.id.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(std::mem::take(&mut self.update)))
     }
 }
 
@@ -206,9 +225,9 @@ mod tests {
     const RESET: &str = "event: reset\nid: 0\ndata: {}\n\n";
     const READY: &str = "event: ready\nid: 1-a\ndata: {}\n\n";
 
-    /// The news of the first minute, and the problem at its end.
-    async fn news_of(agent: FakeAgent) -> (Vec<News>, Option<Arc<CatalogError>>) {
-        let (news, mut received) = mpsc::channel(1);
+    /// The events of the first minute, and the problem at its end.
+    async fn events_of(agent: FakeAgent) -> (Vec<CatalogEvent>, Option<Arc<CatalogError>>) {
+        let (sender, mut received) = mpsc::channel(1);
         let (problem, last_problem) = watch::channel(None);
         let (settings, datacenter) = Default::default();
         let mut tasks = JoinSet::new();
@@ -217,7 +236,7 @@ mod tests {
                 api: Arc::new(agent),
                 settings,
                 datacenter,
-                news,
+                sender,
                 problem,
             }
             .run(),
@@ -239,7 +258,7 @@ mod tests {
                     Err(Error::refusal(500, b"No cluster leader"))
                 }
             });
-            assert_eq!(news_of(agent).await.0.len(), expected, "{rows}");
+            assert_eq!(events_of(agent).await.0.len(), expected, "{rows}");
         }
     }
 
@@ -262,9 +281,9 @@ mod tests {
                 },
             )
         });
-        let (news, _) = news_of(agent).await;
-        let [_, News::Update(write)] = &*news else {
-            panic!("{news:?}")
+        let (events, _) = events_of(agent).await;
+        let [_, CatalogEvent::Update(write)] = &*events else {
+            panic!("{events:?}")
         };
         assert_eq!(
             write.nodes,
@@ -286,8 +305,11 @@ mod tests {
             ),
         ] {
             let agent = FakeAgent::streaming(move |_| Err(Error::refusal(403, text.as_bytes())));
-            let (news, problem) = news_of(agent).await;
-            assert!(matches!(news.first(), Some(News::Refused)), "{text}");
+            let (events, problem) = events_of(agent).await;
+            assert!(
+                matches!(events.first(), Some(CatalogEvent::Refused)),
+                "{text}"
+            );
             let denial = problem.unwrap().denial().unwrap();
             assert_eq!(denial, expected);
             assert_eq!(

@@ -13,16 +13,17 @@ use tribune_client::raw::{Call, Fetched};
 use tribune_routes::tags::has_routing_tags;
 
 use super::mirror::{ResetCause, Row, RowId, Update};
-use super::{CatalogError, News, Reader};
+use super::{CatalogError, CatalogEvent, Reader};
 
 const READS_AT_ONCE_MAX: usize = 8;
-/// The pause after each round, which reads everything.
+/// The pause after each round, which limits the load because every round reads the whole catalog.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 
 const SERVICES: &str = "/v1/catalog/services";
 const CHECKS: &str = "/v1/health/state/any";
 
-/// Sends a snapshot, and waits until it is outdated or the agent ends the wait.
+/// Reads and sends one snapshot of the catalog, and then waits until the catalog changes or the
+/// agent's blocking query times out.
 pub(super) async fn round(reader: &Reader) -> Result<(), CatalogError> {
     let checks_index = fetch(reader, Call::new("GET", CHECKS, "")).await?.index;
     let services = fetch(reader, Call::new("GET", SERVICES, "")).await?;
@@ -41,40 +42,45 @@ pub(super) async fn round(reader: &Reader) -> Result<(), CatalogError> {
         .buffered(READS_AT_ONCE_MAX)
         .try_concat()
         .await?;
-    let row_of = |row: CheckServiceNode| {
-        let id = RowId {
-            node: row.node.node.to_lowercase(),
-            id: row.service.id.clone(),
-        };
-        (id, Row::of(row, &reader.settings))
-    };
-    let rows = instances.into_iter().map(row_of).collect();
+    let rows = instances
+        .into_iter()
+        .map(|instance| keyed_row(instance, reader))
+        .collect();
     let nodes = list::<Node>(reader, Call::new("GET", "/v1/catalog/nodes", "")).await?;
     let nodes: Vec<_> = nodes
         .into_iter()
         .map(|node| (node.node.to_lowercase(), true))
         .collect();
-    reader.report((names.is_empty() || nodes.is_empty()).then_some(CatalogError::SeesNothing));
+    let sees_nothing = names.is_empty() || nodes.is_empty();
+    reader.report(sees_nothing.then_some(CatalogError::SeesNothing));
+
     let cause = if services.is_filtered {
         ResetCause::Rights
     } else {
         ResetCause::Other
     };
-    // The receiver ends this task when it ends itself.
-    let _ = reader
-        .news
-        .send(News::Update(Update {
-            reset: Some(cause),
-            rows,
-            nodes,
-        }))
-        .await;
+    let snapshot = Update {
+        reset: Some(cause),
+        rows,
+        nodes,
+    };
+    // A closed channel needs no handling, because the receiver stops this task when it goes away.
+    let _ = reader.sender.send(CatalogEvent::Update(snapshot)).await;
+
     sleep(ROUND_PAUSE).await;
     let after = |path, index: u64| fetch(reader, Call::new("GET", path, "").with("index", index));
     tokio::select! {
         answer = after(SERVICES, services.index.max(1)) => answer.map(drop),
         answer = after(CHECKS, checks_index.max(1)) => answer.map(drop),
     }
+}
+
+fn keyed_row(instance: CheckServiceNode, reader: &Reader) -> (RowId, Option<Row>) {
+    let id = RowId {
+        node: instance.node.node.to_lowercase(),
+        id: instance.service.id.clone(),
+    };
+    (id, Row::of(instance, &reader.settings))
 }
 
 async fn list<T: DeserializeOwned>(reader: &Reader, call: Call) -> Result<Vec<T>, CatalogError> {
@@ -132,7 +138,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn without_a_feed_the_tagged_services_are_read_after_each_change() {
         let index = watch::Sender::new(1);
-        let (news, mut received) = mpsc::channel(1);
+        let (sender, mut received) = mpsc::channel(1);
         let indexes = index.subscribe();
         let agent = FakeAgent::reading(move |target| answer(indexes.clone(), target).map(Ok));
         let api = Arc::new(agent);
@@ -143,14 +149,14 @@ mod tests {
                 api,
                 settings,
                 datacenter,
-                news,
+                sender,
                 problem,
             }
             .run(),
         );
         let mut mirror = super::super::mirror::Mirror::default();
         for port in [1, 2] {
-            let Some(News::Update(update)) = received.recv().await else {
+            let Some(CatalogEvent::Update(update)) = received.recv().await else {
                 panic!("no update")
             };
             mirror.apply(update, &mut Default::default());

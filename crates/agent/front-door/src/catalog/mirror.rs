@@ -1,5 +1,5 @@
-//! The instances with routing tags, by service. It is pure: updates go in, and the services that
-//! have changed come out.
+//! A local copy of the catalog's instances that have routing tags, indexed by service. This module
+//! does no I/O: updates go in, and the names of the changed services come out.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::Bound;
@@ -13,16 +13,17 @@ use tribune_sorted::{SortedMap, SortedSet};
 #[derive(Debug, Default)]
 pub(crate) struct Mirror {
     rows: HashMap<RowId, Row>,
-    /// One set for all services, since a map for each would be larger than its few rows.
+    /// An index of the instances by service name. One set serves all services, since a separate map
+    /// for each would be larger than its few rows.
     by_service: SortedSet<(String, RowId)>,
-    /// All nodes of the catalog, in lower case.
+    /// The lowercased names of all nodes in the catalog.
     nodes: BTreeSet<String>,
 }
 
 /// Identifies an instance, as the feed does.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct RowId {
-    /// In lower case.
+    /// The lowercased name of the instance's node.
     pub node: String,
     pub id: String,
 }
@@ -31,20 +32,22 @@ pub(crate) struct RowId {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Row(SharedRow);
 
-/// Whole writes, or a whole snapshot.
+/// A change of the catalog: one or more complete writes, or a complete snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct Update {
-    /// Set if it replaces everything.
+    /// Set if this update is a snapshot, which replaces everything known so far.
     pub reset: Option<ResetCause>,
-    /// In their order. None for an instance that is gone, or has no routing tags.
+    /// The changed instances, in order. The row is `None` if the instance is gone or has no routing
+    /// tags.
     pub rows: Vec<(RowId, Option<Row>)>,
-    /// Each with whether it exists.
+    /// The names of the changed nodes, each with whether the node now exists.
     pub nodes: Vec<(String, bool)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ResetCause {
-    /// The token may read other rows now. A node that it cannot see has not left.
+    /// The token's permissions may have changed, so a missing node may just be hidden, and does not
+    /// count as having left.
     Rights,
     Other,
 }
@@ -53,7 +56,8 @@ pub(crate) enum ResetCause {
 pub(crate) type Changed = SortedMap<String, BTreeSet<String>>;
 
 impl Row {
-    /// None if it declares no route. A sidecar does not, although it inherits its service's tags.
+    /// Returns `None` if the instance declares no route. A sidecar never declares one, although it
+    /// inherits the tags of its service.
     pub fn of(row: CheckServiceNode, settings: &Settings) -> Option<Row> {
         let service = &row.service;
         if service.kind == "connect-proxy" || !has_routing_tags(service.tags.as_ref()?, settings) {
@@ -70,7 +74,7 @@ impl Update {
 }
 
 impl Mirror {
-    /// Adds what has changed to `changed`.
+    /// Applies an update, and adds the services that it affects to `changed`.
     pub fn apply(&mut self, update: Update, changed: &mut Changed) {
         let Update {
             reset,
@@ -101,7 +105,9 @@ impl Mirror {
                     .remove(&(service.service.clone(), id.clone()));
                 let has_left = reset != Some(ResetCause::Rights) && !self.nodes.contains(&id.node);
                 let left = changed.entry(service.service.clone()).or_default();
-                left.extend(has_left.then(|| node.node.clone()));
+                if has_left {
+                    left.insert(node.node.clone());
+                }
             }
             if let Some(row) = row {
                 let name = row.0.row().service.service.clone();
@@ -112,7 +118,7 @@ impl Mirror {
         }
     }
 
-    /// The service of each instance.
+    /// Returns the service name of each instance, so a name may appear several times.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.by_service.iter().map(|(name, _)| name)
     }

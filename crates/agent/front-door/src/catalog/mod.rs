@@ -1,4 +1,5 @@
 //! Follows the instances that have routing tags, with one request however many services there are.
+//!
 //! Invariant: a failure sends no update, so routes stay while the agent or the servers are down.
 
 mod feed;
@@ -16,24 +17,24 @@ use self::feed::CatalogFeed;
 use self::mirror::Update;
 use crate::agent_api::{AgentApi, Denial};
 
-/// Before the whole catalog is read again after a failure.
+/// The pause after a failure, before the whole catalog is read again.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
 
 /// Reads the catalog for one front door.
 pub(crate) struct Reader {
     pub api: Arc<dyn AgentApi>,
     pub settings: Arc<Settings>,
-    /// Empty for the agent's own.
+    /// The datacenter to read, or an empty string for the agent's own.
     pub datacenter: String,
-    pub news: mpsc::Sender<News>,
-    /// Why the routes may be outdated or incomplete.
+    pub sender: mpsc::Sender<CatalogEvent>,
+    /// The current error, if any, because of which the routes may be outdated or incomplete.
     pub problem: watch::Sender<Option<Arc<CatalogError>>>,
 }
 
 #[derive(Debug)]
-pub(crate) enum News {
+pub(crate) enum CatalogEvent {
     Update(Update),
-    /// The agent answers 403. A snapshot follows once that ends.
+    /// The agent answers with status 403. A snapshot follows once it permits the read again.
     Refused,
 }
 
@@ -50,7 +51,7 @@ pub(crate) enum CatalogError {
 }
 
 impl Reader {
-    /// Never returns.
+    /// Reads the catalog and sends its changes. Never returns.
     pub async fn run(self) {
         let mut feed = CatalogFeed::default();
         let mut tokens = self.api.tokens();
@@ -66,7 +67,7 @@ impl Reader {
     async fn read(&self, feed: &mut CatalogFeed) {
         let mut error = feed.follow(self).await;
         let has_feed = error.status() != Some(404);
-        // The feed has its own pause after a request that fails.
+        // After a failed request the feed pauses by itself. Any other failure needs a pause here.
         let must_pause = !has_feed || !matches!(error, CatalogError::Request(_));
         if !has_feed {
             *feed = CatalogFeed::default();
@@ -76,7 +77,7 @@ impl Reader {
             error = failure;
         }
         if error.denial().is_some() {
-            let _ = self.news.send(News::Refused).await;
+            let _ = self.sender.send(CatalogEvent::Refused).await;
         }
         self.report(Some(error));
         if must_pause {
@@ -84,38 +85,46 @@ impl Reader {
         }
     }
 
-    /// Logs a problem when it begins and when it ends.
+    /// Publishes the current problem, and logs when a problem starts, changes or is resolved.
     fn report(&self, problem: Option<CatalogError>) {
-        let class = |error: &CatalogError| {
-            (
-                matches!(error, CatalogError::SeesNothing),
-                error.status(),
-                error.denial(),
-            )
-        };
-        let is_new = self.problem.borrow().as_deref().map(class) != problem.as_ref().map(class);
-        match problem.as_ref().filter(|_| is_new) {
-            None if is_new => tracing::info!("a load balancer is reading the catalog again"),
-            None => {}
-            Some(CatalogError::SeesNothing) => tracing::warn!(
-                "a load balancer has no routes from tags: its token needs to read the services and \
-                 their nodes (on an agent, the dns token)"
-            ),
-            Some(error) => match error.denial() {
-                Some(denial) => {
-                    tracing::error!(%error, "a load balancer cannot read the catalog: {denial}");
-                }
-                None => tracing::warn!(
-                    %error,
-                    "a load balancer cannot read the catalog; it keeps the routes that it knows"
-                ),
-            },
+        let is_new = self.problem.borrow().as_deref().map(CatalogError::class)
+            != problem.as_ref().map(CatalogError::class);
+        if is_new {
+            log_problem(problem.as_ref());
         }
         self.problem.send_replace(problem.map(Arc::new));
     }
 }
 
+fn log_problem(problem: Option<&CatalogError>) {
+    match problem {
+        None => tracing::info!("a load balancer is reading the catalog again"),
+        Some(CatalogError::SeesNothing) => tracing::warn!(
+            "a load balancer has no routes from tags: its token needs to read the services and \
+             their nodes (on an agent, the dns token)"
+        ),
+        Some(error) => match error.denial() {
+            Some(denial) => {
+                tracing::error!(%error, "a load balancer cannot read the catalog: {denial}");
+            }
+            None => tracing::warn!(
+                %error,
+                "a load balancer cannot read the catalog; it keeps the routes that it knows"
+            ),
+        },
+    }
+}
+
 impl CatalogError {
+    /// Returns a value that is equal for errors that count as the same problem in the log.
+    fn class(&self) -> (bool, Option<u16>, Option<Denial>) {
+        (
+            matches!(self, CatalogError::SeesNothing),
+            self.status(),
+            self.denial(),
+        )
+    }
+
     fn status(&self) -> Option<u16> {
         match self {
             CatalogError::Request(error) => error.status(),
