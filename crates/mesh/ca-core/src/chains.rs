@@ -1,6 +1,7 @@
-//! Decides which certificates follow a leaf after a rotation or a move of the primary.
+//! Decides which CA certificates are sent along with a leaf certificate after the root has been
+//! rotated, or after another datacenter has become the primary.
 //!
-//! Invariant: a new leaf leads to a root that every datacenter has, even one that is cut off.
+//! Invariant: a new leaf chains to a root that every datacenter trusts, even one that is cut off.
 
 use tribune_state::connect::{CaRoot, PublicCaRoot, Trust};
 
@@ -8,9 +9,10 @@ use crate::CaSite;
 use crate::datacenters::{self, PrimaryReport, WanDatacenters};
 use crate::site::made_at_s;
 
-/// The start of the name in a secondary datacenter's certificate.
+/// The prefix of the subject name in a secondary datacenter's intermediate certificate.
 pub const INTERMEDIATE_NAME_START: &str = "sec-";
-/// webpki follows six certificates above a leaf, and a secondary's intermediate is one of them.
+/// The maximum number of cross-signed roots in a chain. The `webpki` library follows at most six
+/// certificates above a leaf, and a secondary datacenter's intermediate takes one of those places.
 pub const CROSS_SIGNATURES_MAX: usize = 5;
 
 /// A rotation would leave these datacenters unable to verify new certificates.
@@ -23,11 +25,12 @@ pub const CROSS_SIGNATURES_MAX: usize = 5;
 )]
 pub struct LaggingDatacenters(pub Vec<String>);
 
-/// Returns the certificates that will lead from a new root to the earlier ones, as one PEM text.
-/// `cross_signature` is the new root, signed by the active one.
+/// Returns the certificates that link a new root to the earlier roots, as one PEM string.
+/// `cross_signature` is the new root, signed by the currently active root.
 ///
 /// # Errors
-/// If the chain would no longer lead to a root that some datacenter has.
+/// Fails if the chain has to be shortened, and would then no longer reach the root that another
+/// datacenter last confirmed.
 pub fn plan_rotation(
     site: CaSite<'_>,
     wan: &WanDatacenters,
@@ -36,7 +39,8 @@ pub fn plan_rotation(
     let own = Trust::of_own_roots(site.view.connect());
     let mut chain = vec![cross_signature];
     chain.extend(own.chain.iter().cloned());
-    // A signature by a retired root is of no use.
+    // Drop the signatures by retired roots from the end of the chain, since nobody trusts
+    // those roots.
     while chain.len() > 1
         && chain
             .last()
@@ -44,8 +48,12 @@ pub fn plan_rotation(
     {
         chain.pop();
     }
-    // The chain of a promoted root begins with a former intermediate, which may not sign a CA.
-    let is_promoted = own.active().is_some_and(|root| is_of_promotion(site, root));
+
+    // The chain of a root that a promotion created starts with a former intermediate. That
+    // certificate may not sign a CA, so the new chain cannot continue through it.
+    let is_promoted = own
+        .active()
+        .is_some_and(|root| is_from_promotion(site, root));
     let length_max = if is_promoted { 1 } else { CROSS_SIGNATURES_MAX };
     let is_cut_short = chain.len() > length_max;
     chain.truncate(length_max);
@@ -58,7 +66,7 @@ pub fn plan_rotation(
     Ok(chain.concat())
 }
 
-/// The datacenters that have confirmed none of the roots to which `chain` leads.
+/// Returns the datacenters that have not confirmed any of the roots to which `chain` leads.
 fn unreached_datacenters(
     site: CaSite<'_>,
     wan: &WanDatacenters,
@@ -72,11 +80,12 @@ fn unreached_datacenters(
     unreached.into_keys().collect()
 }
 
-/// Checks that a secondary may replace its own root. Its new key needs a new intermediate, which
-/// comes from the primary's active root.
+/// Checks that a secondary datacenter may replace its own root. The new key needs a new
+/// intermediate certificate, which the primary signs with its active root.
 ///
 /// # Errors
-/// If that root may be from a promotion, and another datacenter lacks it.
+/// Fails if a promotion may have created the primary's active root, and another datacenter has not
+/// confirmed that root yet.
 pub fn check_new_key(
     site: CaSite<'_>,
     received: PrimaryReport<'_>,
@@ -85,7 +94,7 @@ pub fn check_new_key(
     let primary_root = our_trust
         .active()
         .filter(|root| received.report.active.as_ref() == Some(&root.id));
-    let leads_to_earlier_roots = primary_root.is_some_and(|root| !is_of_promotion(site, root));
+    let leads_to_earlier_roots = primary_root.is_some_and(|root| !is_from_promotion(site, root));
     let lagging = received.report.lagging_except(received.secondary);
     if leads_to_earlier_roots || lagging.is_empty() {
         return Ok(());
@@ -93,8 +102,9 @@ pub fn check_new_key(
     Err(LaggingDatacenters(lagging))
 }
 
-/// The chain with which a secondary may go on signing; none if it needs a new certificate.
-/// `is_awaited` says whether another datacenter may still lack the primary's active root.
+/// Returns the chain with which a secondary datacenter may continue to sign, or `None` if it needs
+/// a new intermediate certificate. `is_awaited` is true if another datacenter may not have the
+/// primary's active root yet.
 pub fn reusable_chain(
     site: CaSite<'_>,
     primary_trust: &Trust,
@@ -111,21 +121,27 @@ pub fn reusable_chain(
     if has_primary_root && site.is_issued_by(signer, primary_root) {
         return Some(chain_for_intermediate(site, signer.clone(), primary_trust));
     }
-    // A certificate below a promoted root leads to no earlier root, so every datacenter must have
-    // the promoted root first.
+
+    // A certificate issued under a root from a promotion does not chain to any earlier root, so the
+    // secondary keeps its old chain until every datacenter has had time to learn the promoted root.
     let age_s = site
         .now_s
         .saturating_sub(made_at_s(primary_root.not_before_s));
     let is_new = age_s < (site.service_life / 2).as_secs().cast_signed();
-    let must_wait = is_of_promotion(site, primary_root) && (is_new || is_awaited);
+    let must_wait = is_from_promotion(site, primary_root) && (is_new || is_awaited);
     let is_trusted = chain
         .iter()
         .any(|pem| issuer(site, pem, primary_trust).is_some());
-    (must_wait && is_trusted).then_some(chain)
+    if must_wait && is_trusted {
+        Some(chain)
+    } else {
+        None
+    }
 }
 
-/// True if the secondary's certificate from the primary's active root is not valid yet, as when the
-/// primary's clock was ahead. The secondary keeps it only until it gets one that is valid.
+/// Returns true if the secondary's intermediate comes from the primary's active root, but is not
+/// valid yet. This happens if the primary's clock was ahead when it signed. The secondary keeps
+/// such an intermediate only until it gets a valid one.
 pub fn has_early_signer(site: CaSite<'_>, primary_trust: &Trust) -> bool {
     let Some(primary_root) = primary_trust.active() else {
         return false;
@@ -136,23 +152,24 @@ pub fn has_early_signer(site: CaSite<'_>, primary_trust: &Trust) -> bool {
         .is_some_and(|pem| site.is_issued_by(pem, primary_root) && site.is_early(pem))
 }
 
-/// The chain of a secondary whose certificate, `signer`, comes from the primary's active root.
+/// Returns the full chain of a secondary datacenter whose intermediate, `signer`, was issued by the
+/// primary's active root.
 pub fn chain_for_intermediate(
     site: CaSite<'_>,
     signer: String,
     primary_trust: &Trust,
 ) -> Vec<String> {
     let mut chain = vec![signer];
-    if !primary_trust
+    let is_promoted = primary_trust
         .active()
-        .is_some_and(|root| is_of_promotion(site, root))
-    {
+        .is_some_and(|root| is_from_promotion(site, root));
+    if !is_promoted {
         chain.extend(primary_trust.chain.iter().cloned());
     }
     chain
 }
 
-/// The id of the nearest trusted root to which a service's new certificate leads.
+/// Returns the id of the nearest trusted root to which a new service certificate chains.
 pub(crate) fn signing_root(site: CaSite<'_>) -> Option<String> {
     let trust = site.view.trust();
     let nearest = signing_chain(site)
@@ -161,19 +178,20 @@ pub(crate) fn signing_root(site: CaSite<'_>) -> Option<String> {
     nearest.or(trust.active()).map(|root| root.id.clone())
 }
 
-/// The certificate with which this datacenter signs for services, and the ones above it.
+/// Returns the CA certificate with which this datacenter signs service certificates, followed by
+/// the certificates above it.
 fn signing_chain(site: CaSite<'_>) -> Vec<String> {
     let mut chain = site.view.trust().chain;
     if site.view.mesh_ca().primary.is_none()
-        && let Some(own) = site.view.connect().active()
+        && let Some(own_root) = site.view.connect().active()
     {
-        chain.insert(0, own.root_cert.clone());
+        chain.insert(0, own_root.root_cert.clone());
     }
     chain
 }
 
-/// The trusted root that has signed a certificate. An operator's own roots may all have one name,
-/// so the active root comes first.
+/// Returns the trusted root that issued a certificate. Issuers are matched by name, and the roots
+/// that an operator supplies may all have the same name, so the active root is tried first.
 fn issuer<'a>(site: CaSite<'_>, pem: &str, trust: &'a Trust) -> Option<&'a PublicCaRoot> {
     let mut roots = trust
         .active()
@@ -182,18 +200,19 @@ fn issuer<'a>(site: CaSite<'_>, pem: &str, trust: &'a Trust) -> Option<&'a Publi
     roots.find(|root| site.is_issued_by(pem, root))
 }
 
-/// True for a root that a promotion has made from an intermediate. Its cross-signature is that
-/// intermediate, which may sign only leaves.
-fn is_of_promotion(site: CaSite<'_>, root: &PublicCaRoot) -> bool {
+/// Returns true for a root that a promotion created from a secondary's intermediate. The former
+/// intermediate serves as the root's cross-signature, although it may sign only leaf certificates.
+fn is_from_promotion(site: CaSite<'_>, root: &PublicCaRoot) -> bool {
     let facts = site.reader.read(&root.root_cert);
     facts.is_some_and(|facts| facts.subject.starts_with(INTERMEDIATE_NAME_START))
 }
 
-/// True for a certificate of the root's key in the first half of its life.
-fn can_sign(site: CaSite<'_>, own: &CaRoot, pem: &str) -> bool {
+/// Returns true if the certificate `pem` belongs to the key of `own_root`, and is still in the
+/// first half of its lifetime.
+fn can_sign(site: CaSite<'_>, own_root: &CaRoot, pem: &str) -> bool {
     let Some(facts) = site.reader.read(pem) else {
         return false;
     };
-    site.reader.is_of_key(own, pem)
+    site.reader.is_of_key(own_root, pem)
         && !site.is_past_half_life(facts.not_before_s, facts.not_after_s)
 }

@@ -1,4 +1,4 @@
-//! The other datacenters that a CA must consider, and what each reports of its roots.
+//! Tracks the other datacenters that a CA must consider, and which roots each of them reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,13 +21,14 @@ pub struct WanDatacenters {
 /// The reports of the datacenters that have answered, by name.
 pub type Reports = BTreeMap<String, RootReport>;
 
-/// What a datacenter says of the mesh's roots. Its fields never change: servers exchange it.
+/// The mesh roots that one datacenter trusts and needs. Servers exchange this report, so its fields
+/// must never change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootReport {
-    /// The ids of the roots that its proxies trust.
+    /// The ids of the roots that the datacenter's proxies trust.
     pub trusted: BTreeSet<String>,
     pub active: Option<String>,
-    /// The ids of the roots on which the certificates of its services may depend.
+    /// The ids of the roots on which the datacenter's service certificates may still depend.
     pub needed: BTreeSet<String>,
     pub datacenters: Confirmations,
 }
@@ -44,7 +45,8 @@ impl RootReport {
         }
     }
 
-    /// The report for a datacenter with an earlier version, which cannot say what it needs.
+    /// Builds the report for a datacenter that runs an earlier version. Such a datacenter cannot
+    /// say which roots it needs, so every root that it trusts counts as needed.
     pub fn of_trust(trust: &Trust) -> RootReport {
         let trusted = trust.roots.iter().map(|root| root.id.clone()).collect_set();
         RootReport {
@@ -63,12 +65,14 @@ impl RootReport {
         lagging.into_keys().collect()
     }
 
-    /// True if the datacenter is in the primary's mesh, but has another active root.
+    /// Returns true if the reporting datacenter belongs to the primary's mesh, but has a different
+    /// active root.
     pub(crate) fn lags_behind(&self, primary: &RootReport) -> bool {
         self.shares_mesh_with(primary) && self.active != primary.active
     }
 
-    /// False for a datacenter without the mesh, and for one that has a mesh of its own.
+    /// Returns true if the reporting datacenter has a root in common with the primary. That is not
+    /// so if the datacenter has the mesh disabled, or runs a separate mesh.
     pub(crate) fn shares_mesh_with(&self, primary: &RootReport) -> bool {
         self.trusted
             .union(&self.needed)
@@ -76,7 +80,8 @@ impl RootReport {
     }
 }
 
-/// The datacenters of the ledger and of the pool.
+/// Returns every datacenter in the CA's ledger or the WAN pool, with the root that it has
+/// confirmed, if any.
 pub fn known(site: CaSite<'_>, wan: &WanDatacenters) -> Confirmations {
     let mut known = site.ledger().datacenters.clone();
     for name in &wan.all {
@@ -85,18 +90,19 @@ pub fn known(site: CaSite<'_>, wan: &WanDatacenters) -> Confirmations {
     known
 }
 
-/// Adds the pool's datacenters to the ledger, where they stay until an operator removes them. A new
-/// leader starts with the default.
+/// Adds the datacenters of the WAN pool to the CA's ledger, where they stay until an operator
+/// removes them. A new leader starts with the default value.
 #[derive(Debug, Default)]
 pub struct Enrollment {
-    /// The pool's datacenters that this leader has seen in the ledger. If the ledger lacks one of
-    /// them now, an operator has removed it, and the pool is about to follow.
+    /// The datacenters of the WAN pool that this leader has seen in the ledger. If one of
+    /// them is now missing from the ledger, an operator has removed it, and it will soon
+    /// leave the pool too.
     enrolled: BTreeSet<String>,
 }
 
 impl Enrollment {
-    /// Returns the writes that are due. A failed datacenter is added like any other, but one that
-    /// was removed is added again only if it is alive.
+    /// Returns the commands that add missing datacenters to the ledger. A failed datacenter is
+    /// added like any other, but one that an operator removed is added again only if it is alive.
     pub fn step(&mut self, site: CaSite<'_>, wan: &WanDatacenters) -> Vec<Command> {
         if !site.has_ledger() || !site.has_mesh {
             return Vec::new();
@@ -114,17 +120,18 @@ impl Enrollment {
     }
 }
 
-/// The writes with which the primary records who has learned its active root.
+/// Returns the commands with which the primary records which datacenters have learned its active
+/// root.
 pub fn writes_to_confirm(site: CaSite<'_>, reports: &Reports) -> Vec<Command> {
     if !site.has_ledger() || !site.owns_mesh_roots() {
         return Vec::new();
     }
-    let own = RootReport::of(site);
+    let own_report = RootReport::of(site);
     let mut commands = Vec::new();
     for (name, report) in reports {
-        let is_recorded = site.ledger().datacenters.get(name) == Some(&own.active);
-        if !is_recorded && !report.lags_behind(&own) {
-            commands.push(put(name, own.active.clone()));
+        let is_recorded = site.ledger().datacenters.get(name) == Some(&own_report.active);
+        if !is_recorded && !report.lags_behind(&own_report) {
+            commands.push(put(name, own_report.active.clone()));
         }
     }
     commands
@@ -138,7 +145,8 @@ pub struct PrimaryReport<'a> {
     pub report: &'a RootReport,
 }
 
-/// The writes that give a secondary the primary's list, which it needs if it is promoted.
+/// Returns the commands that copy the primary's list of datacenters into a secondary's ledger. The
+/// secondary needs that list if it is ever promoted to primary.
 pub fn writes_to_copy(
     site: CaSite<'_>,
     wan: &WanDatacenters,
@@ -150,6 +158,7 @@ pub fn writes_to_copy(
     let mut wanted = received.report.datacenters.clone();
     wanted.remove(received.secondary);
     wanted.insert(received.primary.to_owned(), received.report.active.clone());
+
     let recorded = &site.ledger().datacenters;
     let mut commands = Vec::new();
     for name in recorded.keys() {

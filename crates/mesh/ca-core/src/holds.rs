@@ -1,8 +1,9 @@
-//! How long a datacenter needs a root for the certificates that it has signed.
+//! Tracks how long a datacenter still needs a root for the certificates that it has signed. The
+//! remaining time is called a hold, and is stored in the CA's replicated ledger.
 //!
 //! Before a server signs, it makes sure that the root is held for longer than the certificate's
-//! life. The leader counts each hold down by its monotonic clock, so neither a shorter life in the
-//! settings nor a wrong wall clock can end a hold early.
+//! lifetime. The leader counts each hold down by its monotonic clock, so neither a shorter lifetime
+//! in the settings nor a wrong wall clock can end a hold early.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,19 +16,22 @@ use tribune_state::connect::{LeafKind, LedgerChange, RootUse};
 use crate::site::made_at_s;
 use crate::{CaSite, chains, change_ledger};
 
-/// The leader writes its progress at least this often, so an election loses no more than this.
+/// The longest step of a hold's countdown. The leader records its progress after each step, so an
+/// election loses no more progress than this.
 const STEP_MS_MAX: u64 = 3_600_000;
-/// A hold this short protects no certificate any more, and ends in one step.
+/// A hold this short no longer protects any certificate, so the countdown ends it in one step.
 const LAST_STEP_MS: u64 = 3000;
 
-// These three belong together. A server signs only under a hold of one and a half lives. One step
-// of the countdown takes off at most a third of that, which leaves the life of the certificate.
+// The next three constants depend on each other. A server signs only while the root is held for at
+// least 1.5 certificate lifetimes. One step of the countdown removes at most a third of a hold,
+// which still leaves one full lifetime.
 const SIGNING_HOLD_HALF_LIVES: u64 = 3;
 const STEP_DIVISOR: u64 = 3;
-/// A replaced root stays for twice the life of a certificate, as it does in Consul.
+/// A replaced root stays trusted for twice the lifetime of a certificate, as it does in Consul.
 const FULL_HOLD_LIVES: u64 = 2;
 
-/// The write that must precede a signature; none if the root is held for long enough.
+/// Returns the command that must be applied before the server signs a certificate of this kind, or
+/// `None` if the root is already held for long enough.
 pub fn before_signing(site: CaSite<'_>, kind: LeafKind) -> Option<Command> {
     if !site.has_ledger() {
         return None;
@@ -46,13 +50,14 @@ pub fn before_signing(site: CaSite<'_>, kind: LeafKind) -> Option<Command> {
     Some(change_ledger(LedgerChange::Extend { root_use, hold_ms }))
 }
 
-/// What a leader remembers between its steps. A new leader starts with the default.
+/// The leader's progress in counting down the holds on roots. A new leader starts with the default
+/// value.
 #[derive(Debug, Default)]
 pub struct Countdown {
     readings: SortedMap<RootUse, Reading>,
 }
 
-/// A hold, and the time when the leader first saw it with this value.
+/// The value of a hold, and the time when the leader first saw that value.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     hold_ms: u64,
@@ -60,7 +65,7 @@ struct Reading {
 }
 
 impl Countdown {
-    /// Returns the writes that are due. `now` comes from the monotonic clock.
+    /// Returns the commands that extend or lower holds now. `now` comes from the monotonic clock.
     pub fn step(&mut self, site: CaSite<'_>, now: Duration) -> Vec<Command> {
         if !site.has_ledger() {
             return Vec::new();
@@ -68,17 +73,21 @@ impl Countdown {
         let holds_ms = &site.ledger().holds_ms;
         let current = current_uses(site);
         let mut changes = Vec::new();
-        // An old root that the ledger does not know gets its first hold.
+
+        // A root that is still trusted but no longer signs gets its first hold, if it has none yet.
         for root_use in trusted_uses(site) {
             if !current.contains(&root_use) && !holds_ms.contains_key(&root_use) {
                 let hold_ms = first_hold_ms(site, root_use.kind);
                 changes.push(LedgerChange::Extend { root_use, hold_ms });
             }
         }
-        // If a hold has changed, its step starts again.
+
+        // If the value of a hold has changed, the timer for its current step starts again.
         self.readings
             .retain(|root_use, reading| holds_ms.get(root_use) == Some(&reading.hold_ms));
-        // The holds of the roots that sign are kept full, and the others are counted down.
+
+        // Keep the holds on the roots that currently sign at their full value, and count
+        // down the rest.
         for (root_use, &hold_ms) in holds_ms {
             let root_use = root_use.clone();
             let floor_ms = if current.contains(&root_use) {
@@ -105,7 +114,7 @@ impl Countdown {
         changes.into_iter().map(change_ledger).collect()
     }
 
-    /// The next value of a hold, once the time of one step has passed.
+    /// Returns the next value of a hold, or `None` until the time of one step has passed.
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
         let first_reading = Reading {
             hold_ms,
@@ -125,11 +134,12 @@ impl Countdown {
     }
 }
 
-/// The ids of the roots on which this datacenter's certificates of one kind may depend.
+/// Returns the ids of the roots on which this datacenter's certificates of one kind may depend.
 pub(crate) fn needed_roots(site: CaSite<'_>, kind: LeafKind) -> BTreeSet<String> {
     let holds_ms = &site.ledger().holds_ms;
     let mut needed = current_uses(site);
-    // Nothing is known of a root without a hold, so it may be needed.
+    // A trusted root without a hold counts as needed, because nothing is known about what
+    // it signed.
     let trusted = trusted_uses(site).into_iter();
     needed.extend(trusted.filter(|root_use| !holds_ms.contains_key(root_use)));
     let running = holds_ms.iter().filter(|(_, hold_ms)| **hold_ms > 0);
@@ -138,10 +148,11 @@ pub(crate) fn needed_roots(site: CaSite<'_>, kind: LeafKind) -> BTreeSet<String>
     of_kind.map(|root_use| root_use.root_id).collect_set()
 }
 
-/// The roots on which new certificates depend. Their holds stay full.
+/// Returns the roots on which newly signed certificates depend. The holds on these roots are not
+/// counted down below their full value.
 fn current_uses(site: CaSite<'_>) -> SortedSet<RootUse> {
-    let own = site.view.connect().active().map(|root| root.id.clone());
-    let mut uses: SortedSet<RootUse> = uses_of(own, LeafKind::Agent).collect();
+    let own_root_id = site.view.connect().active().map(|root| root.id.clone());
+    let mut uses: SortedSet<RootUse> = uses_of(own_root_id, LeafKind::Agent).collect();
     if site.has_mesh {
         let active = site.view.trust().active().map(|root| root.id.clone());
         uses.extend(uses_of(active, LeafKind::Service));
@@ -150,22 +161,24 @@ fn current_uses(site: CaSite<'_>) -> SortedSet<RootUse> {
     uses
 }
 
+/// Returns all roots that are trusted now: the datacenter's own for agent certificates, and the
+/// mesh's for service certificates.
 fn trusted_uses(site: CaSite<'_>) -> SortedSet<RootUse> {
-    let own = site
+    let own_root_ids = site
         .view
         .connect()
         .roots()
         .iter()
         .map(|root| root.id.clone());
-    let mut uses: SortedSet<RootUse> = uses_of(own, LeafKind::Agent).collect();
+    let mut uses: SortedSet<RootUse> = uses_of(own_root_ids, LeafKind::Agent).collect();
     if site.has_mesh {
-        let of_mesh = site
+        let mesh_root_ids = site
             .view
             .trust()
             .roots
             .into_iter()
             .map(|root| root.id.clone());
-        uses.extend(uses_of(of_mesh, LeafKind::Service));
+        uses.extend(uses_of(mesh_root_ids, LeafKind::Service));
     }
     uses
 }
@@ -179,10 +192,12 @@ fn uses_of(
         .map(move |root_id| RootUse { root_id, kind })
 }
 
-/// The hold of a root that the ledger does not know yet. An earlier version, or the cluster that
-/// saved a backup, may have signed under it, and has recorded only when those certificates end.
+/// Returns the initial hold for a root that is not in the ledger yet. An earlier version, or the
+/// cluster that saved a backup, may have signed certificates under that root. All that it has
+/// recorded about them is when the last one expires, so the hold lasts at least until then.
 fn first_hold_ms(site: CaSite<'_>, kind: LeafKind) -> u64 {
-    // A clock that shows a time before the creation of the active root is behind.
+    // If the wall clock shows a time before the active root was created, the clock is behind, so
+    // use the root's creation time instead.
     let active = site.view.connect().active();
     let now_s = active.map_or(site.now_s, |root| {
         site.now_s.max(made_at_s(root.not_before_s))

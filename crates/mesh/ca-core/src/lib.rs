@@ -1,6 +1,6 @@
-//! The decisions of the built-in CA: with which chain a datacenter signs, when a root is replaced
-//! or retired, and what a promotion does with the settings. The server carries them out, and so
-//! does the simulator. See ADR 8.
+//! The decisions of the built-in CA: which certificate chain a datacenter signs with, when a root
+//! is replaced or retired, and how a promotion changes the CA's settings. Both the server and the
+//! simulator carry out these decisions. See ADR 8.
 //!
 //! Invariant: a root stays trusted while a certificate in any datacenter depends on it.
 

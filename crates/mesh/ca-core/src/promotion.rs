@@ -1,33 +1,36 @@
-//! What a promotion means for the CA: the new primary's root, and the operator's settings.
+//! Decides what happens to the CA when a secondary datacenter is promoted to primary: which root
+//! the new primary creates, and which settings it inherits.
 //!
-//! The new primary takes over the settings of the old one. If that would override a setting of its
-//! own, or replace a key or a root of the operator, the promotion is refused.
+//! The new primary takes over the settings of the old one. The promotion is refused if that would
+//! override a setting of the new primary, or replace a key or a root that an operator supplied.
 
 use tribune_state::connect::{SettingValue, SharedSettings};
 
 use crate::CaSite;
 
-/// The root that a promoted datacenter must make.
+/// Describes the root that a datacenter must create when it is promoted to primary.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Successor {
-    /// The name of the datacenter's intermediate, which the root takes together with its key.
-    /// Without an intermediate, the root gets a new name and a new key.
+    /// The subject name of the datacenter's intermediate. The new root reuses that name and the
+    /// intermediate's key. Without an intermediate, the root gets a new name and a new key.
     pub name: Option<String>,
-    /// The certificates that lead from the new root to the earlier ones, as one PEM text.
+    /// The certificates that link the new root to the earlier roots, as one PEM string.
     pub cross_signed: String,
 }
 
-/// None if the datacenter still signs with a root of its own that the mesh trusts.
+/// Returns the root that this datacenter must create after its promotion, or `None` if it still
+/// signs with a root of its own that the mesh trusts.
 pub fn successor(site: CaSite<'_>) -> Option<Successor> {
-    let own = site.view.connect().active()?;
+    let own_root = site.view.connect().active()?;
     let our_trust = site.view.mesh_ca().primary.as_ref()?;
     let signer = our_trust
         .chain
         .first()
-        .filter(|pem| site.reader.is_of_key(own, pem));
-    let is_trusted = our_trust.roots.iter().any(|root| root.id == own.id);
-    // This is a former primary that is promoted again before it has got an intermediate.
-    if is_trusted && signer.is_none_or(|pem| *pem == own.root_cert) {
+        .filter(|pem| site.reader.is_of_key(own_root, pem));
+    let is_trusted = our_trust.roots.iter().any(|root| root.id == own_root.id);
+    // A former primary that is promoted again before it has received an intermediate keeps
+    // its root.
+    if is_trusted && signer.is_none_or(|pem| *pem == own_root.root_cert) {
         return None;
     }
     let Some(signer) = signer else {
@@ -43,7 +46,7 @@ pub fn successor(site: CaSite<'_>) -> Option<Successor> {
     })
 }
 
-/// The settings of the two datacenters in a promotion.
+/// The CA settings of the current primary, and of the datacenter that is promoted in its place.
 #[derive(Clone, Copy, Debug)]
 pub struct Handover<'a> {
     pub primary: &'a SharedSettings,
@@ -76,8 +79,8 @@ pub enum SettingsConflict {
 }
 
 impl<'a> Handover<'a> {
-    /// The settings that the promoted datacenter takes over. As always, a value that was set
-    /// through the API overrides the servers' files.
+    /// Returns the settings that the promoted datacenter inherits from the primary. A value that
+    /// was set through the API overrides one from the servers' configuration files.
     pub fn inherited(self) -> Vec<(&'a str, &'a SettingValue)> {
         let values = self
             .primary

@@ -1,7 +1,8 @@
 //! Decides when a replaced root is no longer trusted.
 //!
-//! A root is retired once its holds have run out in every datacenter. A datacenter that does not
-//! answer, or has not learned the active root, may need any of them.
+//! A root is retired once no datacenter has unexpired certificates that depend on it (see the
+//! module `holds`). A datacenter that does not answer, or has not learned the active root yet, may
+//! need any root.
 
 use std::collections::BTreeSet;
 
@@ -12,14 +13,16 @@ use tribune_state::connect::{ConnectCommand, LeafKind};
 use crate::datacenters::{self, Reports, RootReport, WanDatacenters};
 use crate::{CaSite, holds};
 
+/// The result of deciding which replaced roots to retire.
 #[derive(Debug)]
 pub struct Retirement {
     pub commands: Vec<Command>,
-    /// The datacenters whose silence keeps a root that could go otherwise.
+    /// The datacenters that have not answered, and so prevent the retirement of an unused root.
     pub silent: Vec<String>,
 }
 
-/// The datacenters whose reports the leader needs now. Most of the time there are none.
+/// Returns the datacenters that the leader must ask for a report on their roots now. The list is
+/// usually empty.
 pub fn datacenters_to_ask(site: CaSite<'_>, wan: &WanDatacenters) -> Vec<String> {
     if !site.has_ledger() || !site.owns_mesh_roots() {
         return Vec::new();
@@ -32,8 +35,8 @@ pub fn datacenters_to_ask(site: CaSite<'_>, wan: &WanDatacenters) -> Vec<String>
     known.into_keys().collect()
 }
 
-/// The datacenters without whose answer an old root cannot be retired. The list is empty while the
-/// primary still needs all its roots itself.
+/// Returns the datacenters that must answer before an old root can be retired. The list is empty
+/// while the primary itself still needs all of its roots.
 pub fn awaited_datacenters(site: CaSite<'_>, wan: &WanDatacenters) -> Vec<String> {
     if !site.has_ledger() || !site.owns_mesh_roots() || unused_here(site).is_empty() {
         return Vec::new();
@@ -41,7 +44,7 @@ pub fn awaited_datacenters(site: CaSite<'_>, wan: &WanDatacenters) -> Vec<String
     datacenters::known(site, wan).into_keys().collect()
 }
 
-/// Retires the roots that nobody needs, according to reports that have just arrived.
+/// Decides to retire the roots that no datacenter needs. `reports` must have just been received.
 pub fn decide(site: CaSite<'_>, wan: &WanDatacenters, reports: &Reports) -> Retirement {
     let mut unused = unused_here(site);
     let mut silent = Vec::new();
@@ -67,7 +70,7 @@ pub fn decide(site: CaSite<'_>, wan: &WanDatacenters, reports: &Reports) -> Reti
     }
 }
 
-/// The ids of the datacenter's own roots on which none of its own certificates depends.
+/// Returns the ids of this datacenter's own roots on which none of its certificates depends.
 fn unused_here(site: CaSite<'_>) -> BTreeSet<String> {
     let needed_by_agents = holds::needed_roots(site, LeafKind::Agent);
     let roots = site
@@ -80,13 +83,14 @@ fn unused_here(site: CaSite<'_>) -> BTreeSet<String> {
         .filter(|root| !needed_by_agents.contains(root))
         .collect_set();
     if site.owns_mesh_roots() {
-        // The primary judges its own report as it judges that of any other datacenter.
-        let own = RootReport::of(site);
-        unused.retain(|root| !is_needed(root, &own, &own));
+        // The primary applies the same rule to its own report as to that of any other datacenter.
+        let own_report = RootReport::of(site);
+        unused.retain(|root| !is_needed(root, &own_report, &own_report));
     }
     unused
 }
 
+/// Returns true if the datacenter that sent `report` may still need `root`.
 fn is_needed(root: &str, report: &RootReport, primary: &RootReport) -> bool {
     if !report.shares_mesh_with(primary) {
         return false;

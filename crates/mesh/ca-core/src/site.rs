@@ -1,4 +1,5 @@
-//! What the decisions know of a datacenter's CA. Keys and X.509 stay outside the core.
+//! The state of a datacenter's CA, as input for this crate's decisions. Keys and X.509 parsing stay
+//! outside the crate, behind the trait `CertificateReader`.
 
 use std::time::Duration;
 
@@ -18,18 +19,18 @@ pub struct CaSite<'a> {
     pub service_life: Duration,
     /// How long the certificates that this server signs for client agents are valid.
     pub agent_life: Duration,
-    /// The wall clock in seconds since 1970. It may be wrong.
+    /// The wall clock in seconds since 1970. The clock may be wrong.
     pub now_s: i64,
 }
 
-/// Reads certificates in PEM form. The simulator has its own, without cryptography.
+/// Reads certificates in PEM form. The simulator implements this trait without cryptography.
 pub trait CertificateReader: Sync {
     fn read(&self, pem: &str) -> Option<CertificateFacts>;
-    /// True if the key of `root` can sign with this certificate.
+    /// Returns true if the certificate `pem` belongs to the private key of `root`.
     fn is_of_key(&self, root: &CaRoot, pem: &str) -> bool;
 }
 
-/// The names in a certificate, and its validity in seconds since 1970.
+/// The names in a certificate, and its validity period in seconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateFacts {
     pub subject: String,
@@ -43,12 +44,14 @@ impl<'a> CaSite<'a> {
         self.view.connect().ledger()
     }
 
-    /// False until all servers of the datacenter can store the ledger.
+    /// Returns true once all servers of the datacenter run a version that can store the
+    /// CA's ledger.
     pub fn has_ledger(self) -> bool {
         self.view.system().level >= LEVEL_EXPIRY
     }
 
-    /// True if the mesh uses this datacenter's own roots, as it does if this is the primary.
+    /// Returns true if the mesh uses this datacenter's own roots, as it does in the primary
+    /// datacenter.
     pub fn owns_mesh_roots(self) -> bool {
         self.has_mesh && self.view.mesh_ca().primary.is_none()
     }
@@ -60,24 +63,25 @@ impl<'a> CaSite<'a> {
         }
     }
 
-    /// True for a certificate that is not valid yet.
+    /// Returns true for a certificate that is not valid yet.
     pub fn is_early(self, pem: &str) -> bool {
         self.reader
             .read(pem)
             .is_some_and(|facts| self.now_s < facts.not_before_s)
     }
 
-    /// True in the second half of the life of a certificate that this CA has made.
+    /// Returns true if a certificate that this CA issued is in the second half of its lifetime.
     pub(crate) fn is_past_half_life(self, not_before_s: i64, not_after_s: i64) -> bool {
         self.now_s >= made_at_s(not_before_s).midpoint(not_after_s)
     }
 }
 
+/// Returns when a certificate was issued. The CA backdates `not_before_s` to allow for clock skew.
 pub(crate) fn made_at_s(not_before_s: i64) -> i64 {
     not_before_s.saturating_add_unsigned(BACKDATING_S)
 }
 
-/// The command that writes a change of the ledger.
+/// Returns the Raft command that applies a change to the CA's ledger.
 pub fn change_ledger(change: LedgerChange) -> Command {
     Command::Connect(ConnectCommand::ChangeLedger(Box::new(change)))
 }

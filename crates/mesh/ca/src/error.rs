@@ -1,10 +1,10 @@
-//! Why the CA cannot take a setting, or cannot sign.
+//! The errors of the CA: a setting is invalid, or a certificate cannot be created.
 
 use tribune_pki::AuthorityError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
-    /// Source: recording connect/ca.
+    /// A value cannot be parsed. The message follows Consul's. Source: recording connect/ca.
     #[error(
         "error decoding config: decoding failed due to the following error(s):\n\n'{key}' {why}"
     )]
@@ -18,6 +18,8 @@ pub enum CaError {
     NotP256,
     #[error("RootCert must be one certificate with the URI spiffe://{0}.consul")]
     ForeignRoot(String),
+    #[error("cannot replace the root: its certificate has no spiffe:// URI with a trust domain")]
+    NoTrustDomain,
     #[error("the signing request is invalid: {0}")]
     InvalidRequest(rcgen::Error),
     #[error(transparent)]

@@ -1,6 +1,7 @@
 //! The certificate authority of the service mesh: its settings, signing, and the change of roots.
 //!
-//! It reads and makes certificates. `tribune-mesh-ca-core` decides, and the server stores them.
+//! This crate parses and creates certificates. `tribune-mesh-ca-core` decides when to do so, and
+//! the server stores the results.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 

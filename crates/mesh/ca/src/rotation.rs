@@ -1,4 +1,4 @@
-//! Reads certificates for the decisions about roots.
+//! Gives `tribune-mesh-ca-core` the facts about certificates that it needs to rotate roots.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use tribune_state::connect::CaRoot;
 
 use crate::signing;
 
-/// Reads real certificates.
+/// Reads X.509 certificates. The simulator uses another reader, without cryptography.
 #[derive(Clone, Copy, Debug)]
 pub struct X509Reader;
 
@@ -38,7 +38,7 @@ impl CertificateReader for X509Reader {
     }
 }
 
-/// The root that signs now.
+/// Returns this datacenter's active root, or an error message if the CA has no root yet.
 pub fn active_root(view: &View) -> Result<&Arc<CaRoot>, &'static str> {
     view.connect()
         .active()

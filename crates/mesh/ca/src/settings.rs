@@ -1,4 +1,4 @@
-//! The settings of the built-in CA, their limits, and the root that they ask for.
+//! Parses and validates the settings of the built-in CA, and creates a root that follows them.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -13,6 +13,7 @@ use tribune_pki::{Authority, PemPair, keys};
 use tribune_state::connect::{CaRoot, SettingValue, SharedSettings};
 
 use crate::CaError;
+use crate::signing::check_trust_domain;
 
 const YEAR: Duration = Duration::from_hours(8760);
 const LEAF_TTL_MIN: Duration = Duration::from_hours(1);
@@ -23,7 +24,7 @@ const LEAVES_PER_S: f64 = 50.0;
 pub struct CaSettings {
     pub lifetimes: Lifetimes,
     pub intermediate_ttl: Duration,
-    /// On each server; 0 for no limit.
+    /// How many leaf certificates each server may sign per second; 0 means no limit.
     pub leaves_per_s: f64,
     pub private_key: String,
     pub root_cert: String,
@@ -51,10 +52,10 @@ const KEYS: [(&str, Setting); 8] = [
 ];
 
 impl CaSettings {
-    /// `lifetimes` are the defaults from the configuration files.
+    /// Parses the CA's `Config`. `lifetimes` holds the defaults from the configuration files.
     ///
     /// # Errors
-    /// If a value cannot be used.
+    /// Fails if a value cannot be parsed, or asks for a kind of key that the CA does not support.
     pub fn parse(config: &RawConfig, lifetimes: Lifetimes) -> Result<CaSettings, CaError> {
         let mut settings = CaSettings {
             lifetimes,
@@ -62,34 +63,20 @@ impl CaSettings {
             leaves_per_s: LEAVES_PER_S,
             ..CaSettings::default()
         };
-        for (key, value) in config
-            .iter()
-            .filter(|(_, value)| !value.is_null() && *value != "")
-        {
+        for (key, value) in given_values(config) {
             let text = value
                 .as_str()
                 .map_or_else(|| value.to_string(), str::to_owned);
-            let invalid = |why: &dyn Display| CaError::InvalidSetting {
-                key: key.clone(),
-                why: why.to_string(),
-            };
-            let time = || match value.as_i64() {
-                Some(nanos) => Ok(GoDuration(nanos).to_std()),
-                None => text
-                    .parse()
-                    .map(GoDuration::to_std)
-                    .map_err(|why| invalid(&why)),
-            };
-            match KEYS
-                .iter()
-                .find(|(name, _)| is_same_field(name, key))
-                .map(|(_, setting)| setting)
-            {
-                Some(Setting::LeafTtl) => settings.lifetimes.leaf = time()?,
-                Some(Setting::RootTtl) => settings.lifetimes.root = time()?,
-                Some(Setting::IntermediateTtl) => settings.intermediate_ttl = time()?,
+            let known = KEYS.iter().find(|(name, _)| is_same_field(name, key));
+            match known.map(|(_, setting)| setting) {
+                Some(Setting::LeafTtl) => settings.lifetimes.leaf = parse_ttl(key, value, &text)?,
+                Some(Setting::RootTtl) => settings.lifetimes.root = parse_ttl(key, value, &text)?,
+                Some(Setting::IntermediateTtl) => {
+                    settings.intermediate_ttl = parse_ttl(key, value, &text)?
+                }
                 Some(Setting::Rate) => {
-                    settings.leaves_per_s = text.parse().map_err(|why| invalid(&why))?
+                    settings.leaves_per_s =
+                        text.parse().map_err(|error| invalid_setting(key, &error))?
                 }
                 Some(Setting::PrivateKey) => settings.private_key = text,
                 Some(Setting::RootCert) => settings.root_cert = text,
@@ -106,51 +93,58 @@ impl CaSettings {
         Ok(settings)
     }
 
-    /// Names the settings that have no effect, if there are any.
+    /// Returns a warning that lists the unknown keys in `config`, if there are any.
     pub fn warning(config: &RawConfig) -> Option<String> {
-        let given = config
-            .iter()
-            .filter(|(_, value)| !value.is_null() && *value != "");
         let is_unknown = |key: &&str| KEYS.iter().all(|(name, _)| !is_same_field(name, key));
-        let unknown: Vec<_> = given
+        let unknown: Vec<_> = given_values(config)
             .map(|(key, _)| key.as_str())
             .filter(is_unknown)
             .collect();
-        (!unknown.is_empty()).then(|| {
-            let unknown = unknown.join(", ");
-            let known = KEYS.map(|(name, _)| name).join(", ");
-            format!("these settings of the CA have no effect: {unknown}. It knows {known}")
-        })
+        if unknown.is_empty() {
+            return None;
+        }
+        let unknown = unknown.join(", ");
+        let known = KEYS.map(|(name, _)| name).join(", ");
+        Some(format!(
+            "these settings of the CA have no effect: {unknown}. It knows {known}"
+        ))
     }
 
-    /// The limits for what an operator sets.
-    pub fn check(&self, of_files: Lifetimes) -> Result<(), &'static str> {
+    /// Checks the settings that an operator has submitted against their limits.
+    /// `file_lifetimes` comes from the configuration files, whose leaf lifetime is accepted
+    /// even if it is below the minimum.
+    pub fn check(&self, file_lifetimes: Lifetimes) -> Result<(), &'static str> {
         let Lifetimes { leaf, root } = self.lifetimes;
-        Err(if leaf < LEAF_TTL_MIN && leaf != of_files.leaf {
-            "leaf cert TTL must be greater or equal than 1h0m0s"
-        } else if leaf > YEAR {
-            "leaf cert TTL must be at most 8760h0m0s"
-        } else if self.intermediate_ttl < leaf * 3 {
-            "IntermediateCertTTL must be at least three times LeafCertTTL"
-        } else if root < leaf * 2 {
-            "RootCertTTL must be at least twice LeafCertTTL"
-        } else if self.leaves_per_s != 0.0 && !(0.1..=1e6).contains(&self.leaves_per_s) {
-            "CSRMaxPerSecond must be from 0.1 to 1000000, or 0 for no limit"
-        } else if !self.root_cert.is_empty() && self.private_key.is_empty() {
-            "RootCert needs its PrivateKey"
-        } else {
-            return Ok(());
-        })
+        if leaf < LEAF_TTL_MIN && leaf != file_lifetimes.leaf {
+            return Err("leaf cert TTL must be greater or equal than 1h0m0s");
+        }
+        if leaf > YEAR {
+            return Err("leaf cert TTL must be at most 8760h0m0s");
+        }
+        if self.intermediate_ttl < leaf * 3 {
+            return Err("IntermediateCertTTL must be at least three times LeafCertTTL");
+        }
+        if root < leaf * 2 {
+            return Err("RootCertTTL must be at least twice LeafCertTTL");
+        }
+        if self.leaves_per_s != 0.0 && !(0.1..=1e6).contains(&self.leaves_per_s) {
+            return Err("CSRMaxPerSecond must be from 0.1 to 1000000, or 0 for no limit");
+        }
+        if !self.root_cert.is_empty() && self.private_key.is_empty() {
+            return Err("RootCert needs its PrivateKey");
+        }
+        Ok(())
     }
 
-    /// True if both have the same lifetimes and the same rate.
+    /// Returns true if both sets of settings have the same lifetimes and the same signing rate.
     pub fn has_values_of(&self, other: &CaSettings) -> bool {
         self.lifetimes == other.lifetimes
             && self.intermediate_ttl == other.intermediate_ttl
             && self.leaves_per_s == other.leaves_per_s
     }
 
-    /// What another datacenter may know of these settings. They were parsed from `config`.
+    /// Returns the part of these settings that is shared with other datacenters, which excludes the
+    /// private key. `config` must be the configuration from which `self` was parsed.
     pub fn shared(&self, config: &RawConfig, active: &CaRoot) -> SharedSettings {
         let time = |time: Duration| GoDuration::from(time).to_string();
         let mut values = BTreeMap::new();
@@ -162,13 +156,12 @@ impl CaSettings {
                 Setting::Rate => self.leaves_per_s.to_string(),
                 Setting::PrivateKey | Setting::RootCert | Setting::KeyKind => continue,
             };
-            let mut given = config
-                .iter()
-                .filter(|(_, value)| !value.is_null() && *value != "");
+            let mut given = given_values(config);
             let (json, is_from_files) = match given.rfind(|(key, _)| is_same_field(name, key)) {
                 Some((_, value)) => (value.to_string(), false),
-                // The other settings in the files apply to one datacenter. This one is the life of
-                // the roots, which all datacenters share.
+                // The root's lifetime is shared even if it comes from the configuration files,
+                // because all datacenters use the same roots. The other settings in the files apply
+                // to one datacenter.
                 None if matches!(setting, Setting::RootTtl) => {
                     (Value::from(normalized.as_str()).to_string(), true)
                 }
@@ -183,6 +176,7 @@ impl CaSettings {
                 },
             );
         }
+
         let own_key = keys::pkcs8(&self.private_key);
         SharedSettings {
             values,
@@ -191,29 +185,67 @@ impl CaSettings {
         }
     }
 
-    /// The root that follows `active`, with the key and the certificate of these settings, if any.
+    /// Creates the root that replaces `active`, in the same trust domain. The new root uses the
+    /// private key and the certificate from these settings, if the operator has supplied them.
+    ///
+    /// # Errors
+    /// Fails if `active` has no trust domain, or if the supplied key or certificate is unsuitable.
     pub fn new_root(&self, active: &CaRoot) -> Result<CaRoot, CaError> {
+        check_trust_domain(&active.root_cert)?;
+        // If the id in an imported root is not a UUID, the services' certificates use the
+        // nil UUID (see `signing::trust_domain`). The new root must use it too, or the
+        // trust domain would change.
         let cluster = built_in::cluster_of(&active.root_cert).unwrap_or_default();
-        let key = match &*self.private_key {
-            "" => None,
-            pem => Some(keys::to_pem(
-                "PRIVATE KEY",
-                &keys::pkcs8(pem).ok_or(CaError::NotP256)?,
-            )),
+
+        let key = if self.private_key.is_empty() {
+            None
+        } else {
+            let der = keys::pkcs8(&self.private_key).ok_or(CaError::NotP256)?;
+            Some(keys::to_pem("PRIVATE KEY", &der))
         };
-        let made = match (key, self.root_cert.trim()) {
-            (key, "") => built_in::root_spec(cluster, self.lifetimes.root).create(key.as_deref()),
-            (Some(key), pem)
-                if built_in::cluster_of(pem) == Some(cluster)
-                    && pem.matches("-----BEGIN").count() == 1 =>
-            {
-                Authority::load(pem.as_bytes(), key.as_bytes()).map(|_| PemPair {
-                    certificate: format!("{pem}\n"),
-                    key,
-                })
+
+        let pem = self.root_cert.trim();
+        if pem.is_empty() {
+            let created =
+                built_in::root_spec(cluster, self.lifetimes.root).create(key.as_deref())?;
+            return Ok(built_in::root_row(created)?);
+        }
+
+        let is_single_root_of_cluster =
+            built_in::cluster_of(pem) == Some(cluster) && pem.matches("-----BEGIN").count() == 1;
+        match key {
+            Some(key) if is_single_root_of_cluster => {
+                // Loading the CA checks that the key belongs to the certificate.
+                Authority::load(pem.as_bytes(), key.as_bytes())?;
+                let certificate = format!("{pem}\n");
+                Ok(built_in::root_row(PemPair { certificate, key })?)
             }
-            _ => return Err(CaError::ForeignRoot(cluster.to_string())),
-        };
-        Ok(made.and_then(built_in::root_row)?)
+            _ => Err(CaError::ForeignRoot(cluster.to_string())),
+        }
+    }
+}
+
+/// Returns the settings in `config` that have a value. `null` and `""` count as not set.
+fn given_values(config: &RawConfig) -> impl DoubleEndedIterator<Item = (&String, &Value)> {
+    config
+        .iter()
+        .filter(|(_, value)| !value.is_null() && *value != "")
+}
+
+/// Parses a lifetime, which is either a number of nanoseconds or a Go duration such as `72h`.
+/// `text` is `value` as a string.
+fn parse_ttl(key: &str, value: &Value, text: &str) -> Result<Duration, CaError> {
+    if let Some(nanos) = value.as_i64() {
+        return Ok(GoDuration(nanos).to_std());
+    }
+    text.parse()
+        .map(GoDuration::to_std)
+        .map_err(|error| invalid_setting(key, &error))
+}
+
+fn invalid_setting(key: &str, error: &dyn Display) -> CaError {
+    CaError::InvalidSetting {
+        key: key.to_owned(),
+        why: error.to_string(),
     }
 }

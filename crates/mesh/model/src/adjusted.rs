@@ -1,31 +1,29 @@
-//! The settings that proxies replace with the nearest value that they can use.
+//! Finds the settings that are out of range, which proxies replace with the nearest usable value.
 
 use crate::codec::{DurationForm, Field, Shape};
 use crate::plan::{DURATION_S_MAX, RETRIES_MAX, RING_SIZE_MAX};
 
-/// Says for each such field within `root` which value counts. Their paths begin with `path`.
+/// Returns a warning for each field within `root` whose value proxies replace with another one.
+/// `path` is the prefix of the field paths in the warnings.
 pub(crate) fn find(root: &dyn Field, path: &str) -> Vec<String> {
     let mut found = Vec::new();
     root.visit_fields(path, &mut |path, key, field| {
         let given = || field.encode(DurationForm::Nanos);
-        if let Some((least, most)) = bounds(key.name) {
-            let number = given()
-                .as_u64()
-                .filter(|number| !(least..=most).contains(number));
-            found.extend(number.map(|number| {
-                format!(
-                    "{path} is {number}, but proxies use {}",
-                    number.clamp(least, most)
-                )
-            }));
+        if let Some((min, max)) = bounds(key.name) {
+            if let Some(number) = given().as_u64()
+                && !(min..=max).contains(&number)
+            {
+                let used = number.clamp(min, max);
+                found.push(format!("{path} is {number}, but proxies use {used}"));
+            }
         } else if key.name == "RingHashConfig" {
             let sizes = given();
             let size = |name| sizes.get(name)?.as_u64();
-            if let (Some(least), Some(most)) = (size("MinimumRingSize"), size("MaximumRingSize"))
-                && least > most
+            if let (Some(min), Some(max)) = (size("MinimumRingSize"), size("MaximumRingSize"))
+                && min > max
             {
                 found.push(format!(
-                    "{path}.MinimumRingSize is {least}, but proxies use {most}"
+                    "{path}.MinimumRingSize is {min}, but proxies use {max}"
                 ));
             }
         } else if key.name == "TLSMinVersion" {
@@ -47,7 +45,8 @@ pub(crate) fn find(root: &dyn Field, path: &str) -> Vec<String> {
     found
 }
 
-/// The least and the most that a field with this key can be, if it is not zero.
+/// Returns the minimum and the maximum for the field with this key. Zero means that the field is
+/// not set, and is always allowed.
 fn bounds(key: &str) -> Option<(u64, u64)> {
     Some(match key {
         "NumRetries" => (1, RETRIES_MAX),

@@ -13,7 +13,7 @@ use crate::entry::{
 };
 
 objects! {
-    /// Each field that is set replaces what the entries say.
+/// Settings of a request for a chain. Each field that is set overrides the configuration entries.
     pub struct ChainOverrides {
         pub protocol: Keyword<Protocol> = "OverrideProtocol",
         pub connect_timeout: GoDuration = "OverrideConnectTimeout",

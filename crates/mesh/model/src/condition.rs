@@ -1,12 +1,12 @@
-//! The conditions on a request, in one form for routes and for the permissions of intentions.
+//! Conditions on an HTTP request, in a form that routes and the permissions of intentions share.
 
 use crate::entry::{HttpMatch, HttpPermission, Permission};
 
-/// All of them must hold.
+/// The conditions that a request must meet. A request matches only if it meets all of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestCondition {
     pub path: TextCondition,
-    /// Empty for any.
+    /// The HTTP methods that match. An empty list matches any method.
     pub methods: Vec<String>,
     pub headers: Vec<NamedCondition>,
     pub parameters: Vec<NamedCondition>,
@@ -21,25 +21,26 @@ pub struct NamedCondition {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TextCondition {
     pub test: TextTest,
-    /// It does not apply to a regular expression.
+    /// True to compare without regard to case. Regular expressions ignore this flag.
     pub ignores_case: bool,
     pub is_inverted: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum TextTest {
-    /// Any text matches.
+    /// Matches any value, as long as one is present.
     #[default]
     Present,
     Exact(String),
     Prefix(String),
     Suffix(String),
     Contains(String),
-    /// It must match the whole text.
+    /// A regular expression that must match the whole value.
     Regex(String),
 }
 
-/// The fields of an entry that each name a test. Validation lets it set only one.
+/// The fields of a configuration entry that each select a way to compare a string. Validation
+/// allows at most one of them to be set.
 #[derive(Clone, Copy, Default)]
 struct Tests<'a> {
     regex: &'a str,
@@ -51,14 +52,21 @@ struct Tests<'a> {
 
 impl From<Tests<'_>> for TextCondition {
     fn from(tests: Tests<'_>) -> TextCondition {
-        let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-        let test = (given(tests.regex).map(TextTest::Regex))
-            .or(given(tests.exact).map(TextTest::Exact))
-            .or(given(tests.prefix).map(TextTest::Prefix))
-            .or(given(tests.suffix).map(TextTest::Suffix))
-            .or(given(tests.contains).map(TextTest::Contains));
+        let test = if !tests.regex.is_empty() {
+            TextTest::Regex(tests.regex.to_owned())
+        } else if !tests.exact.is_empty() {
+            TextTest::Exact(tests.exact.to_owned())
+        } else if !tests.prefix.is_empty() {
+            TextTest::Prefix(tests.prefix.to_owned())
+        } else if !tests.suffix.is_empty() {
+            TextTest::Suffix(tests.suffix.to_owned())
+        } else if !tests.contains.is_empty() {
+            TextTest::Contains(tests.contains.to_owned())
+        } else {
+            TextTest::Present
+        };
         TextCondition {
-            test: test.unwrap_or_default(),
+            test,
             ..TextCondition::default()
         }
     }
@@ -155,7 +163,7 @@ impl Permission {
             .unwrap_or_default()
     }
 
-    /// An action that this version does not know denies.
+    /// Returns true unless the action is `allow`, so an action unknown to this version denies.
     pub fn denies(&self) -> bool {
         self.action != crate::entry::Action::Allow
     }

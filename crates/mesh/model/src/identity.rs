@@ -18,9 +18,9 @@ pub struct ServiceIdentity {
 }
 
 impl ServiceIdentity {
-    /// None for any other URI, such as that of an agent.
+    /// Parses the SPIFFE id of a service. Returns `None` for any other URI, such as an agent's.
     pub fn parse(uri: &str) -> Option<ServiceIdentity> {
-        let parts = Vec::from_iter(uri.strip_prefix("spiffe://")?.splitn(8, '/'));
+        let parts: Vec<_> = uri.strip_prefix("spiffe://")?.splitn(8, '/').collect();
         let [domain, "ns", _, "dc", datacenter, "svc", service] = *parts.as_slice() else {
             return None;
         };
@@ -51,7 +51,7 @@ impl fmt::Display for ServiceIdentity {
     }
 }
 
-/// The name of a service as the last segment of its id.
+/// Percent-encodes the name of a service for use as the last segment of its SPIFFE id.
 pub fn escaped_service(name: &str) -> String {
     utf8_percent_encode(name, ESCAPED).to_string()
 }

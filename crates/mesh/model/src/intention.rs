@@ -1,4 +1,4 @@
-//! One intention as `/v1/connect/intentions` has it, and what it decides.
+//! A single intention in the format of `/v1/connect/intentions`, and the verdicts of intentions.
 //!
 //! Source: recording intention/basic.
 
@@ -9,7 +9,8 @@ use crate::codec::{self, Decoder, Keyword, Opaque, objects};
 use crate::entry::{Action, DecodeError, IntentionSource, Permission, SourceType, StringMap};
 
 objects! {
-    /// Its `id` is empty if it was written by its names.
+/// An intention in the HTTP API. `id` is empty if the intention was created by its source and
+/// destination names.
     pub struct ApiIntention {
         pub created_at: String = "CreatedAt",
         pub updated_at: String = "UpdatedAt",
@@ -26,7 +27,7 @@ objects! {
         pub source_type: Keyword<SourceType> = "SourceType",
         pub action: Keyword<Action> = "Action",
         pub permissions: Vec<Permission> = "Permissions",
-        /// Consul accepts this and the next from old clients, and has never used them.
+/// Consul accepts `DefaultAddr` and `DefaultPort` from old clients, but has never used them.
         pub default_address: Opaque = "DefaultAddr",
         pub default_port: Opaque = "DefaultPort",
         pub meta: StringMap = "Meta",
@@ -38,11 +39,12 @@ objects! {
 }
 
 impl ApiIntention {
-    /// Reads one that another agent or a snapshot has. Only within a permission can an unknown key
-    /// restrict access, so others are left out.
+    /// Decodes an intention that comes from another agent or from a snapshot. Unknown keys
+    /// are ignored, except inside a permission, which is the only place where one could
+    /// restrict access.
     ///
     /// # Errors
-    /// If it cannot be read whole.
+    /// Fails if a value has the wrong type, or a permission contains an unknown key.
     pub fn decode(json: &Value) -> Result<ApiIntention, DecodeError> {
         let mut decoder = Decoder::for_entry();
         let intention = codec::decode(json, &mut decoder);
@@ -52,15 +54,15 @@ impl ApiIntention {
         DecodeError::check(decoder).map(|()| intention)
     }
 
-    /// The same for a string.
+    /// Parses an intention from a JSON string.
     ///
     /// # Errors
-    /// As for [`ApiIntention::decode`], or if the text is not JSON.
+    /// Fails if the string is not JSON, or if [`ApiIntention::decode`] fails.
     pub fn parse(json: &str) -> Result<ApiIntention, DecodeError> {
         ApiIntention::decode(&serde_json::from_slice(json.as_bytes())?)
     }
 
-    /// The intention as a part of its destination's entry.
+    /// Converts the intention into a source of its destination's `service-intentions` entry.
     pub fn into_source(self) -> IntentionSource {
         IntentionSource {
             name: self.source_name,
@@ -78,7 +80,8 @@ impl ApiIntention {
         }
     }
 
-    /// As the command line names it.
+    /// Returns the label that the command line shows for the intention, such as
+    /// `web => db (allow)`.
     pub fn label(&self) -> String {
         let action = match self.permissions.len() {
             0 => self.action.to_string(),
@@ -97,7 +100,7 @@ impl ApiIntention {
 pub enum Verdict {
     Allow,
     Deny,
-    /// Permissions decide on each request.
+    /// The intention's HTTP permissions allow or deny each request separately.
     #[serde(rename = "http")]
     ByRequest,
 }

@@ -1,8 +1,8 @@
 //! The types of the service mesh: configuration entries, the settings of proxies, intentions,
-//! discovery chains and plans. What they mean is decided in `tribune-mesh-rules`. See ADR 30.
+//! discovery chains and plans. `tribune-mesh-rules` contains the logic that uses them. See ADR 30.
 //!
-//! Invariant: JSON is decoded here, once. Other crates see it only where Consul leaves its form to
-//! the user.
+//! Invariant: JSON is decoded here, once. Other crates see raw JSON only in the fields whose
+//! structure Consul leaves to the user.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]

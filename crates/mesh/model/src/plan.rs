@@ -1,8 +1,9 @@
 //! What a proxy must do, in terms that belong to no particular proxy. An agent computes the plan,
 //! and streams it to the proxy with certificates and instances.
 //!
-//! Invariant: a proxy refuses a plan with a field that it does not know, which may restrict access.
-//! So it says which format it knows. The fields that only xDS needs are not in that stream.
+//! Invariant: a proxy refuses a plan with an unknown field, because that field may restrict access.
+//! Each proxy therefore tells its agent which format it supports. The fields that only xDS needs
+//! are not serialized.
 
 use serde::{Deserialize, Serialize};
 use tribune_api::duration::GoDuration;
@@ -16,30 +17,31 @@ use crate::entry::{
 };
 use crate::{Protocol, WILDCARD};
 
-/// The newest format of a plan. 2 has added `limits` and `trusted_proxies`, and 3 `version`,
-/// `is_partial`, `is_draining` and `is_probe`.
+/// The newest format of a plan. Format 2 added `limits` and `trusted_proxies`. Format 3 added
+/// `version`, `is_partial`, `is_draining` and `is_probe`.
 pub const FORMAT: u32 = 3;
 
-/// More retries would multiply the load on a service that is failing already.
+/// The maximum number of retries per request. More would multiply the load on a failing service.
 pub const RETRIES_MAX: u64 = 10;
 
 /// The largest hash ring that Envoy accepts.
 pub const RING_SIZE_MAX: u64 = 8 << 20;
 
-/// Envoy refuses durations that are much longer than these ten years.
+/// The longest duration that is sent to Envoy: ten years. Envoy refuses much longer durations.
 pub const DURATION_S_MAX: i64 = 3650 * 86_400;
 
-/// Among the statuses of a route's retries, this stands for a request that ends without a response.
+/// A pseudo status code in `Route::retry_statuses`, for a request that ends without a response.
 pub const RETRY_ON_RESET: u64 = 1000;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
-    /// The proxy reports this number once the plan is in effect; 0 if nobody waits for that.
+    /// The proxy reports this number once the plan is in effect; 0 if nobody waits for that report.
     #[serde(default, skip_serializing_if = "is_default")]
     pub version: u64,
-    /// True if it has only the listener for callers. A proxy whose token is revoked, or whose agent
-    /// lacks memory, takes the intentions from that, and keeps the rest of what it has.
+    /// True if the plan contains only the inbound listeners. A proxy gets such a plan if its token
+    /// is revoked or its agent is short of memory. The proxy then takes over the new intentions,
+    /// and keeps the rest of its current plan.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_partial: bool,
     /// True while the proxy is not registered.
@@ -47,16 +49,16 @@ pub struct Plan {
     pub is_draining: bool,
     pub listeners: Vec<Listener>,
     pub targets: Vec<Target>,
-    /// The services whose certificates the proxy shows.
+    /// The services whose certificates the proxy presents.
     pub identities: Vec<String>,
-    /// Further names in these certificates.
+    /// Additional DNS names for the certificates that the proxy presents.
     pub host_names: Vec<String>,
     pub access_log: LogSink,
     pub http: MeshHttp,
     pub warnings: Vec<String>,
     #[serde(default, skip_serializing_if = "Limits::is_default")]
     pub limits: Limits,
-    /// The clients of an ingress gateway whose `X-Forwarded-*` headers count.
+    /// The networks from which an ingress gateway trusts `X-Forwarded-*` headers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trusted_proxies: Vec<IpNet>,
     #[serde(skip)]
@@ -76,23 +78,25 @@ pub enum LogSink {
     File(String),
 }
 
-/// What only Envoy obeys.
+/// The settings of a plan that only Envoy uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EnvoySettings {
-    /// 0 turns Envoy's default off.
+    /// The idle timeout towards the local application. 0 disables Envoy's default timeout.
     pub local_idle_timeout_ms: Option<u64>,
-    /// This and the next are empty for the default format of the access log.
+    /// The text format of the access log. If both formats are empty, the log has the
+    /// default format.
     pub log_text_format: String,
     pub log_json_format: String,
-    /// The listeners at `::` that also serve IPv4. In the built-in proxy, all of them do.
+    /// The addresses of the listeners on `::` that also accept IPv4. In the built-in proxy, every
+    /// listener on `::` does.
     pub addresses_for_both_families: Vec<String>,
 }
 
-/// What a client without a sidecar gets instead of listeners.
+/// The routes for a client without a sidecar, whose plan contains no listeners.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DirectRoutes {
     pub routes: Vec<Route>,
-    /// The positions of the service's own instances, and then of the ones for failover.
+    /// Positions in `Plan::targets`: first the service's own instances, then its failover targets.
     pub own_targets: Vec<usize>,
 }
 
@@ -102,54 +106,56 @@ pub struct Listener {
     pub address: String,
     pub role: Role,
     pub needs_tls13: bool,
-    /// 0 for no limit.
+    /// The maximum number of open connections; 0 means no limit.
     pub connections_max: u64,
-    /// One, except at a terminating gateway.
+    /// The services behind this listener. Only a terminating gateway has more than one.
     pub sites: Vec<Site>,
-    /// True if its port is closed. Its open connections finish, and intentions still apply to them.
+    /// True if the listener's port is closed. Open connections may finish, and intentions still
+    /// apply to them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_draining: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
-    /// Services call with mutual TLS, and intentions decide.
+    /// Accepts calls from other services over mutual TLS, and enforces intentions on them.
     #[default]
     Inbound,
-    /// The application calls another service.
+    /// Accepts the local application's calls to another service.
     Upstream,
     Ingress,
     TlsIngress,
-    /// Anybody may call one path.
+    /// Exposes an HTTP path of the application to any caller, without mutual TLS.
     ExposedPath,
-    /// The same, only from this machine.
+    /// Exposes the path of a health check without mutual TLS, but only to callers on this machine.
     ExposedCheck,
     Metrics,
 }
 
-/// What a listener serves.
+/// One service behind a listener, with the intentions and routes for its traffic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Site {
     pub service: String,
-    /// The start of the name that callers ask for by TLS.
+    /// The prefix of the TLS server name (SNI) with which callers select this site.
     pub server_name: String,
     pub protocol: Protocol,
     #[serde(skip)]
     pub datacenter: String,
-    /// The first one for a caller decides.
+    /// The rules for callers. The first rule whose source matches a caller decides.
     pub intentions: Vec<Rule>,
-    /// The first one that matches is taken.
+    /// The routes for requests. A request takes the first route that matches.
     pub routes: Vec<Route>,
 }
 
-/// What a proxy needs of an intention.
+/// An intention, reduced to the fields that a proxy needs to enforce it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Rule {
     pub source: String,
-    /// What the log calls it.
+    /// The name of the rule in log lines.
     pub name: String,
-    /// With permissions, this is for the requests that none of them matches.
+    /// Whether the caller is allowed. If the rule has permissions, this applies only to the
+    /// requests that match none of them.
     pub allows: bool,
     pub permissions: Vec<Permission>,
 }
@@ -157,17 +163,18 @@ pub struct Rule {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Route {
-    /// It may begin or end with `*`. Empty for any host.
+    /// The host that the route matches, which may start or end with `*`. Empty matches any host.
     pub host: String,
     pub condition: HttpMatch,
     pub prefix_rewrite: String,
     pub retries: u64,
     pub retry_statuses: Vec<u64>,
     pub splits: Vec<Split>,
-    /// True if the proxy itself answers with 200, for the health check of a balancer before it.
+    /// True if the proxy itself answers with 200, for the health check of a load balancer
+    /// in front of the proxy.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_probe: bool,
-    /// The service that the client has asked for, whose chain has this route.
+    /// The service that the client asked for. This route comes from that service's discovery chain.
     #[serde(skip)]
     pub service: String,
     #[serde(skip)]
@@ -178,13 +185,13 @@ pub struct Route {
 #[serde(deny_unknown_fields)]
 pub struct Split {
     pub weight: u64,
-    /// Positions in the plan. The first with a healthy instance gets the traffic.
+    /// Positions in `Plan::targets`. The first target with a healthy instance gets the traffic.
     pub targets: Vec<usize>,
-    /// In the order in which they apply.
+    /// The changes to headers, in the order in which the proxy applies them.
     pub headers: Vec<HeaderRules>,
 }
 
-/// The changes that one split, route or gateway makes.
+/// The changes that one split, route or gateway makes to the headers of requests and responses.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HeaderRules {
@@ -199,20 +206,21 @@ pub struct HeaderRules {
 #[serde(deny_unknown_fields)]
 pub struct Target {
     pub source: Source,
-    /// The name to ask for by TLS. In the mesh, the trust domain follows it.
+    /// The TLS server name (SNI) to request. For a target in the mesh, the trust domain is
+    /// appended.
     pub server_name: String,
     pub needs_tls13: bool,
-    /// For instances outside the mesh.
+    /// The TLS files for connections to instances outside the mesh.
     pub files: TlsFiles,
     pub is_http2: bool,
     /// True to send the instance's own host name as `Host`, if it has one.
     pub rewrites_host: bool,
     #[serde(serialize_with = "as_text")]
     pub connect_timeout: GoDuration,
-    /// For the whole response, with all retries; 0 for no limit.
+    /// The time limit for the whole response, including all retries; 0 means no limit.
     #[serde(serialize_with = "as_text")]
     pub response_timeout: GoDuration,
-    /// For each instance; 0 for no limit.
+    /// The maximum number of concurrent requests to each instance; 0 means no limit.
     pub requests_max: u64,
     pub balancing: Balancing,
     #[serde(skip)]
@@ -223,7 +231,7 @@ pub struct Target {
     pub passive_check: PassiveHealthCheck,
 }
 
-/// Paths on the machine of the proxy. Without a CA, there is no TLS.
+/// Paths of TLS files on the proxy's machine. If `ca` is not set, the proxy connects without TLS.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "[String; 3]", into = "[String; 3]")]
 pub struct TlsFiles {
@@ -232,12 +240,12 @@ pub struct TlsFiles {
     pub key: Option<String>,
 }
 
-/// Where instances come from.
+/// Describes where the instances of a target come from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Source {
     pub kind: SourceKind,
-    /// Of a service or a prepared query, or a host and a port.
+    /// The name of a service or a prepared query, or `host:port` for `SourceKind::Address`.
     pub name: String,
     pub datacenter: String,
     pub filter: String,
@@ -246,21 +254,22 @@ pub struct Source {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SourceKind {
-    /// The application of a sidecar.
+    /// A fixed address: that of the local application behind a sidecar.
     #[default]
     Address,
     Mesh,
     PreparedQuery,
-    /// The instances behind a terminating gateway.
+    /// The service's own instances in the catalog, as a terminating gateway calls them.
     Catalog,
 }
 
 impl Plan {
-    /// Leaves out what a proxy that knows only this format would refuse.
+    /// Removes the parts of the plan that a proxy would refuse if it supports only `format`.
     pub fn adapt_to(&mut self, format: u32) {
         if format < 3 {
             self.version = 0;
-            // Its ports stay open: the connections of a closed one would get no new intentions.
+            // An older proxy keeps its ports open. If a listener were removed instead, its open
+            // connections would no longer get new intentions.
             self.set_draining(false);
             for site in self
                 .listeners
@@ -270,16 +279,18 @@ impl Plan {
                 site.routes.retain(|route| !route.is_probe);
             }
         }
-        if format < 2 && !(self.limits.is_default() && self.trusted_proxies.is_empty()) {
+        let uses_format_2 = !self.limits.is_default() || !self.trusted_proxies.is_empty();
+        if format < 2 && uses_format_2 {
             self.limits = Limits::default();
             self.trusted_proxies.clear();
-            let why =
+            let warning =
                 "its timeouts, limits and trusted_proxies need version 0.5: upgrade the proxy";
-            self.warnings.push(why.to_owned());
+            self.warnings.push(warning.to_owned());
         }
     }
 
-    /// Closes or opens the ports that others call. The application can always reach its upstreams.
+    /// Closes or reopens the ports for incoming calls. The upstream and metrics listeners always
+    /// stay open, so that the application can still reach its upstreams.
     pub fn set_draining(&mut self, is_draining: bool) {
         self.is_draining = is_draining;
         for listener in &mut self.listeners {
@@ -288,8 +299,9 @@ impl Plan {
         }
     }
 
-    /// Takes the intentions of a new plan, with the protocols that they need. A service that the
-    /// new one lacks denies all callers, unless its intentions are `unknown`.
+    /// Copies the intentions from the plan `new`, along with the protocols that they need. A
+    /// service that is missing from `new` denies all callers, unless it is listed in `unknown`, in
+    /// which case it keeps its current intentions.
     pub fn take_intentions(&mut self, new: &Plan, unknown: &[String]) {
         let inbound = self
             .listeners
@@ -320,13 +332,14 @@ impl Plan {
         }
     }
 
-    /// True if it has a listener that obeys intentions.
+    /// Returns true if the plan has an inbound listener, which enforces intentions.
     pub fn has_callers(&self) -> bool {
         self.listeners
             .iter()
             .any(|listener| listener.role == Role::Inbound)
     }
 
+    /// Reduces the plan to its inbound listeners, so that it updates only a proxy's intentions.
     pub fn make_partial(&mut self) {
         self.is_partial = true;
         self.listeners
@@ -334,7 +347,8 @@ impl Plan {
         self.warnings.clear();
     }
 
-    /// Replaces intentions for which the agent has no memory. Any of them may be a new deny.
+    /// Denies all callers. The agent does this when it has no memory to load the intentions,
+    /// because any of them could be a new deny.
     pub fn deny_for_lack_of_memory(&mut self) {
         let inbound = self
             .listeners
@@ -348,7 +362,7 @@ impl Plan {
         }
     }
 
-    /// What a proxy that has this plan does after it is sent a new one.
+    /// Returns the plan that is in effect after a proxy with this plan receives the plan `new`.
     pub fn followed_by(&self, new: Plan) -> Plan {
         if !new.is_partial {
             return new;
@@ -362,22 +376,13 @@ impl Plan {
         merged
     }
 
-    /// Drops the listeners that would give others a way to these ports of the agent.
+    /// Removes the listeners through which callers could reach these ports of the agent.
     pub fn close_routes_to(&mut self, ports: &[u16]) {
-        let is_agent = |source: &Source| {
-            source.kind == SourceKind::Address
-                && ports
-                    .iter()
-                    .any(|port| source.name.ends_with(&format!(":{port}")))
-        };
-        let leads_to_agent = |listener: &Listener| {
-            let routes = listener.sites.iter().flat_map(|site| &site.routes);
-            let mut targets = routes
-                .flat_map(|route| &route.splits)
-                .flat_map(|split| self.targets_of(split));
-            targets.any(|target| is_agent(&target.source))
-        };
-        let (closed, open): (Vec<_>, _) = self.listeners.iter().cloned().partition(leads_to_agent);
+        let (closed, open): (Vec<_>, _) = self
+            .listeners
+            .iter()
+            .cloned()
+            .partition(|listener| self.leads_to_ports(listener, ports));
         self.listeners = open;
         for Listener { address, .. } in closed {
             self.warnings.push(format!(
@@ -386,7 +391,21 @@ impl Plan {
         }
     }
 
-    /// In the order of failover.
+    /// Returns true if a route of `listener` leads to a fixed address with one of these ports.
+    fn leads_to_ports(&self, listener: &Listener, ports: &[u16]) -> bool {
+        let routes = listener.sites.iter().flat_map(|site| &site.routes);
+        let mut targets = routes
+            .flat_map(|route| &route.splits)
+            .flat_map(|split| self.targets_of(split));
+        targets.any(|Target { source, .. }| {
+            source.kind == SourceKind::Address
+                && ports
+                    .iter()
+                    .any(|port| source.name.ends_with(&format!(":{port}")))
+        })
+    }
+
+    /// Returns the targets of a split, in failover order.
     pub fn targets_of<'a>(&'a self, split: &'a Split) -> impl Iterator<Item = &'a Target> {
         split
             .targets
@@ -396,12 +415,14 @@ impl Plan {
 }
 
 impl Source {
-    /// The filter for the catalog. A terminating gateway applies that of a subset itself, to the
-    /// instances behind it.
+    /// Returns the filter expression for the catalog query, if the source has a filter. Terminating
+    /// gateways always pass, because they apply a subset's filter to the instances behind them.
     pub fn catalog_filter(&self) -> Option<String> {
+        if self.filter.is_empty() {
+            return None;
+        }
         let gateway = crate::kind::TERMINATING;
-        (!self.filter.is_empty())
-            .then(|| format!("({}) or Service.Kind == {gateway:?}", self.filter))
+        Some(format!("({}) or Service.Kind == {gateway:?}", self.filter))
     }
 }
 
@@ -412,8 +433,9 @@ impl Role {
 }
 
 impl Site {
-    /// True if its listener offers HTTP/2 in the TLS handshake. Consul's own proxy accepts that
-    /// offer whatever its application speaks, so a service with HTTP/1.1 makes none in the mesh.
+    /// Returns true if the site's listener offers HTTP/2 in the TLS handshake. Consul's built-in
+    /// proxy accepts that offer whatever protocol its application speaks, so the inbound listener
+    /// of an HTTP/1.1 service does not offer HTTP/2.
     pub fn offers_http2(&self, role: Role) -> bool {
         if role == Role::Inbound {
             self.protocol.is_http2()
@@ -439,9 +461,12 @@ impl Rule {
 }
 
 impl HeaderRules {
-    /// None if neither is given.
+    /// Combines the header changes for requests and responses. Returns `None` if both are absent.
     pub fn new(request: &Option<HeaderEdits>, response: &Option<HeaderEdits>) -> Option<Self> {
-        (request.is_some() || response.is_some()).then(|| HeaderRules {
+        if request.is_none() && response.is_none() {
+            return None;
+        }
+        Some(HeaderRules {
             request: request.clone().unwrap_or_default(),
             response: response.clone().unwrap_or_default(),
         })

@@ -25,7 +25,7 @@ keywords! {
 }
 
 impl Protocol {
-    /// True if a proxy sees requests, and not only bytes.
+    /// Returns true if a proxy parses the traffic as HTTP requests instead of forwarding raw bytes.
     pub fn is_http(self) -> bool {
         self != Protocol::Tcp
     }
@@ -35,7 +35,7 @@ impl Protocol {
     }
 }
 
-/// An agent of version 0.4 may send any word, and a proxy passes such traffic on as bytes.
+/// An agent of version 0.4 may send any string as the protocol. An unknown one is treated as TCP.
 impl From<String> for Protocol {
     fn from(name: String) -> Protocol {
         Keyword::parse(&name).known().unwrap_or_default()
@@ -43,7 +43,7 @@ impl From<String> for Protocol {
 }
 
 impl ProxyKind {
-    /// None for any other kind of service.
+    /// Parses the `Kind` of a service. Returns `None` unless Tribune has a proxy for that kind.
     pub fn of(kind: &str) -> Option<ProxyKind> {
         Keyword::parse(kind).known()
     }

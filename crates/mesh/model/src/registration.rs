@@ -1,4 +1,4 @@
-//! The service that stands for a proxy.
+//! The service registration that describes a proxy: a sidecar or a gateway.
 
 use serde::{Deserialize, Serialize};
 use tribune_api::proxy::{ConnectProxy, ExposePath};
@@ -10,13 +10,14 @@ use crate::ProxyKind;
 pub struct Registration {
     pub id: String,
     pub kind: ProxyKind,
-    /// The name in its certificate: that of a sidecar's service, or a gateway's own.
+    /// The service name in the proxy's certificate. A sidecar uses the name of the service that it
+    /// represents, and a gateway uses its own name.
     pub service: String,
     pub address: String,
-    /// 0 if it takes no calls.
+    /// The port for incoming calls, or 0 if the proxy accepts none.
     pub port: u16,
     pub proxy: ConnectProxy,
-    /// The paths of its service's checks that go through it.
+    /// The paths of the service's health checks that are exposed through the proxy.
     pub exposed_checks: Vec<ExposePath>,
 }
 

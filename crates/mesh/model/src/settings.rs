@@ -1,7 +1,7 @@
-//! The field `Config` of a proxy and of an upstream. Consul stores it as it was written, and reads
-//! its keys in any case, with numbers as strings or floats.
+//! Decodes the `Config` field of a proxy or an upstream. Consul stores this field as it was
+//! written, matches its keys without regard to case, and accepts numbers as strings or floats.
 //!
-//! Invariant: each key is used, or is in the [`Findings`].
+//! Invariant: every key either takes effect or is reported in the [`Findings`].
 //! Source: Consul 2.1 documentation, "Envoy proxy configuration reference".
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use crate::Protocol;
 use crate::codec::{self, Decoder, Field, Keyword, Mark, Opaque, Word as _, objects};
 use crate::entry::{MeshGateway, OpaqueMap, PassiveHealthCheck, ProxyDefaults, UpstreamLimits};
 
-/// A `Config` before it is read.
+/// A `Config` field as raw JSON, before it is decoded.
 pub type RawConfig = Map<String, Value>;
 
 objects! {
@@ -26,10 +26,10 @@ objects! {
         pub bind_port: u16 = "bind_port",
         pub local_connect_timeout_ms: u64 = "local_connect_timeout_ms",
         pub local_request_timeout_ms: u64 = "local_request_timeout_ms",
-        /// 0 turns Envoy's default off.
+/// The idle timeout towards the local application. 0 disables Envoy's default timeout.
         pub local_idle_timeout_ms: Option<u64> = "local_idle_timeout_ms" [OnlyEnvoy],
         pub max_inbound_connections: u64 = "max_inbound_connections",
-        /// For a gateway's connections to services.
+/// The timeout for a gateway's connections to services.
         pub connect_timeout_ms: u64 = "connect_timeout_ms",
         pub trusted_proxies: Vec<String> = "trusted_proxies",
         pub gateway_bindings: BTreeMap<String, Binding> = "envoy_gateway_bind_addresses",
@@ -45,11 +45,12 @@ objects! {
         pub extra_stats_sinks_json: String = "envoy_extra_stats_sinks_json" [OnlyEnvoy],
         pub extra_clusters_json: String = "envoy_extra_static_clusters_json" [OnlyEnvoy],
         pub extra_listeners_json: String = "envoy_extra_static_listeners_json" [OnlyEnvoy],
-        /// It may restrict access, so a proxy that has it denies all callers.
+/// A custom Envoy listener may restrict access in ways that Tribune cannot enforce, so a proxy
+/// with this setting denies all callers.
         pub public_listener_json: Opaque = "envoy_public_listener_json" [NoEffect],
     }
 
-    /// A further address of a gateway.
+/// An additional address on which a gateway listens.
     pub struct Binding {
         pub address: String = "Address",
         pub port: u16 = "Port",
@@ -64,57 +65,62 @@ objects! {
     }
 }
 
-/// All that the `Config` of a proxy says.
+/// The decoded `Config` of a proxy.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProxySettings {
     pub config: ProxyConfig,
-    /// They have the names of a load balancer's limits, with times in milliseconds.
+    /// The limits of the built-in proxy. Their keys in `Config` are the names of a load balancer's
+    /// limits, with durations in milliseconds.
     pub limits: Limits,
     pub trusted_networks: Vec<IpNet>,
 }
 
-/// The settings that are not obeyed, by their paths.
+/// The settings that proxies do not apply as written, each identified by its field path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
     pub without_effect: Vec<String>,
     pub only_for_envoy: Vec<String>,
-    /// Each is a path, and what its value must be.
+    /// One message for each invalid setting, with its path and what its value must be.
     pub invalid: Vec<String>,
-    /// Each is a path, and the value that counts in place of its own.
+    /// One message for each setting that is out of range, with its path and the value used instead.
     pub adjusted: Vec<String>,
 }
 
 impl ProxySettings {
-    /// A value that cannot be used leaves the default.
+    /// Decodes a proxy's `Config`. An invalid value is reported in `findings`, and its setting
+    /// keeps the default.
     pub fn read(raw: &RawConfig, findings: &mut Findings) -> ProxySettings {
         let mut limits = Limits::default();
         let mut others = raw.clone();
         others.retain(|key, value| match set_limit(&mut limits, key, value) {
             Ok(()) => false,
             Err(LimitError::Unknown) => true,
-            Err(why) => {
-                let why = match why {
+            Err(error) => {
+                let reason = match error {
                     LimitError::Time => "must be a number of milliseconds".to_owned(),
-                    why => why.to_string(),
+                    error => error.to_string(),
                 };
-                findings.invalid.push(format!("{key} = {value} {why}"));
+                findings.invalid.push(format!("{key} = {value} {reason}"));
                 false
             }
         });
+
         let mut config: ProxyConfig = findings.decode(others, "Config");
         config.protocol = findings.protocol(&config.protocol, "Config.protocol");
-        // Zero has a meaning here, but counts as unset for the marks.
+        // An idle timeout of zero is a real setting. `add_marked` treats zero as unset and skips
+        // it, so the finding has to be added here.
         if config.local_idle_timeout_ms == Some(0) {
             findings
                 .only_for_envoy
                 .push("Config.local_idle_timeout_ms".to_owned());
         }
         findings.adjusted.extend(limits.warning());
+
         let mut trusted_networks = Vec::new();
         for text in &config.trusted_proxies {
             match parse_network(text) {
                 Ok(network) => trusted_networks.push(network),
-                Err(why) => findings.invalid.push(format!("trusted_proxies: {why}")),
+                Err(error) => findings.invalid.push(format!("trusted_proxies: {error}")),
             }
         }
         ProxySettings {
@@ -125,30 +131,35 @@ impl ProxySettings {
     }
 }
 
-/// True for a key of `Config` that sets one of the built-in proxy's [`Limits`].
+/// Returns true if this key of `Config` sets one of the built-in proxy's [`Limits`].
 pub fn is_limit(key: &str) -> bool {
     // Any result but `Unknown` shows that the key exists.
     set_limit(&mut Limits::default(), key, &Value::Null) != Err(LimitError::Unknown)
 }
 
 fn set_limit(limits: &mut Limits, key: &str, value: &Value) -> Result<(), LimitError> {
-    let number = || {
-        let mut decoder = Decoder::default();
-        let number = codec::decode::<Option<u64>>(value, &mut decoder);
-        number.filter(|_| !decoder.has_errors() && *value != "")
-    };
     if let Some(name) = Limits::count_names().find(|name| is_same_field(name, key)) {
-        return limits.set_count(name, number());
+        return limits.set_count(name, decode_number(value));
     }
-    let name = Limits::time_names().find(|name| is_same_field(&format!("{name}_ms"), key));
-    limits.set_time(
-        name.ok_or(LimitError::Unknown)?,
-        number().map(Duration::from_millis),
-    )
+    let name = Limits::time_names()
+        .find(|name| is_same_field(&format!("{name}_ms"), key))
+        .ok_or(LimitError::Unknown)?;
+    limits.set_time(name, decode_number(value).map(Duration::from_millis))
+}
+
+/// Returns `None` for `null`, for an empty string, and for anything but a non-negative integer.
+fn decode_number(value: &Value) -> Option<u64> {
+    let mut decoder = Decoder::default();
+    let number = codec::decode::<Option<u64>>(value, &mut decoder);
+    if decoder.has_errors() || *value == "" {
+        return None;
+    }
+    number
 }
 
 impl UpstreamConfig {
-    /// A value that cannot be used leaves the default.
+    /// Decodes an upstream's `Config`. An invalid value is reported in `findings`, and its setting
+    /// keeps the default.
     pub fn read(raw: &RawConfig, findings: &mut Findings) -> UpstreamConfig {
         let config: UpstreamConfig = findings.decode(raw.clone(), "Upstreams.Config");
         let protocol = findings.protocol(&config.protocol, "Upstreams.Config.protocol");
@@ -161,7 +172,7 @@ impl ProxyDefaults {
         self.config.as_ref().map(raw_config).unwrap_or_default()
     }
 
-    /// The protocol in its `Config`, as it was written.
+    /// Returns the `protocol` from this entry's `Config`, without converting it to lower case.
     pub fn protocol(&self) -> Keyword<Protocol> {
         let mut raw = self.raw_config();
         raw.retain(|key, _| is_same_field(key, "protocol"));
@@ -176,7 +187,8 @@ pub fn raw_config(map: &OpaqueMap) -> RawConfig {
 }
 
 impl Findings {
-    /// Adds the fields that are marked and set, or out of bounds. Their paths begin with `path`.
+    /// Records the fields within `root` that are set but have no effect, apply only to Envoy, or
+    /// are out of range. `path` is the prefix of the recorded field paths.
     pub fn add_marked(&mut self, root: &dyn Field, path: &str) {
         self.without_effect
             .append(&mut codec::marked_paths(root, path, Mark::NoEffect));
@@ -196,7 +208,8 @@ impl Findings {
         decoded
     }
 
-    /// A protocol in any case. An unknown one is passed on as bytes.
+    /// Parses a protocol without regard to case. An unknown protocol is recorded as invalid, and is
+    /// treated as TCP.
     pub fn protocol(&mut self, given: &Keyword<Protocol>, path: &str) -> Keyword<Protocol> {
         let protocol = given.to_lowercase();
         if !protocol.is_unknown() {

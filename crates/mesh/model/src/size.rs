@@ -1,20 +1,20 @@
-//! Estimates of the memory that entries and plans take. Their JSON says little about it: `{}`
-//! becomes a route of several hundred bytes, and a plan repeats one route for many hosts.
+//! Estimates how much memory configuration entries and plans use. The size of their JSON is a poor
+//! guide: `{}` becomes a route of several hundred bytes, and a plan repeats a route for many hosts.
 
 use crate::Registration;
 use crate::codec::{Field, json_heap_bytes};
 use crate::plan::{HeaderRules, Listener, Plan, Route, Rule, Site, Split, Target};
 
-/// For Envoy, a permission becomes several matchers with regular expressions.
+/// The extra memory for one permission, which becomes several regex matchers in Envoy's config.
 const PERMISSION_BYTES: usize = 1 << 10;
 
-/// An entry, or a part of one.
+/// Estimates the memory of a configuration entry, or of a part of one, in bytes.
 pub fn of_field<T: Field>(field: &T) -> usize {
     size_of::<T>() + field.heap_bytes()
 }
 
-/// The number of strings, numbers, lists and objects in JSON, before it is parsed. An empty list or
-/// object counts twice.
+/// Counts the strings, numbers, lists and objects in a JSON document without parsing it. An empty
+/// list or object counts twice.
 pub fn count_values(json: &[u8]) -> usize {
     let mut count = 1;
     let mut is_in_string = false;
@@ -42,37 +42,43 @@ pub fn of_plan(plan: &Plan) -> usize {
         ..
     } = plan;
     let sites: usize = listeners.iter().map(|listener| listener.sites.len()).sum();
-    let direct = plan.direct.iter().flat_map(|direct| &direct.routes);
-    let parts = (listeners
+    let direct_routes = plan.direct.iter().flat_map(|direct| &direct.routes);
+    let listener_bytes: usize = listeners
         .iter()
-        .map(|listener| of_listener(listener, targets)))
-    .chain(direct.map(|route| of_route(route, targets)))
-    .chain(targets.iter().map(of_target))
-    .chain([&plan.identities, &plan.host_names, &plan.warnings].map(Field::heap_bytes));
+        .map(|listener| of_listener(listener, targets))
+        .sum();
+    let route_bytes: usize = direct_routes.map(|route| of_route(route, targets)).sum();
+    let target_bytes: usize = targets.iter().map(of_target).sum();
+    let string_bytes =
+        plan.identities.heap_bytes() + plan.host_names.heap_bytes() + plan.warnings.heap_bytes();
     let log_bytes = envoy.log_text_format.len() + envoy.log_json_format.len();
-    size_of::<Plan>() + parts.sum::<usize>() + sites * log_bytes
+    size_of::<Plan>()
+        + listener_bytes
+        + route_bytes
+        + target_bytes
+        + string_bytes
+        + sites * log_bytes
 }
 
-/// `targets` are the plan's targets, here and below.
+/// Estimates the memory of a listener in bytes. `targets` is the plan's list of targets.
 pub fn of_listener(listener: &Listener, targets: &[Target]) -> usize {
-    let of_site = |site: &Site| {
-        let routes = site.routes.iter().map(|route| of_route(route, targets));
-        size_of::<Site>() + of_rules(&site.intentions) + routes.sum::<usize>()
-    };
-    size_of::<Listener>() + listener.sites.iter().map(of_site).sum::<usize>()
+    let sites = listener.sites.iter().map(|site| of_site(site, targets));
+    size_of::<Listener>() + sites.sum::<usize>()
+}
+
+fn of_site(site: &Site, targets: &[Target]) -> usize {
+    let routes = site.routes.iter().map(|route| of_route(route, targets));
+    size_of::<Site>() + of_rules(&site.intentions) + routes.sum::<usize>()
 }
 
 pub fn of_rules(rules: &[Rule]) -> usize {
-    let of_rule = |Rule {
-                       source,
-                       name,
-                       permissions,
-                       ..
-                   }: &Rule| {
-        let own = source.heap_bytes() + name.heap_bytes() + permissions.heap_bytes();
-        size_of::<Rule>() + own + permissions.len() * PERMISSION_BYTES
-    };
     rules.iter().map(of_rule).sum()
+}
+
+fn of_rule(rule: &Rule) -> usize {
+    let heap_bytes =
+        rule.source.heap_bytes() + rule.name.heap_bytes() + rule.permissions.heap_bytes();
+    size_of::<Rule>() + heap_bytes + rule.permissions.len() * PERMISSION_BYTES
 }
 
 pub fn of_route(route: &Route, targets: &[Target]) -> usize {
@@ -84,27 +90,22 @@ pub fn of_route(route: &Route, targets: &[Target]) -> usize {
         &route.service,
         &route.destination,
     ];
+    let field_bytes: usize = fields.into_iter().map(Field::heap_bytes).sum();
     let splits = route.splits.iter().map(|split| of_split(split, targets));
-    size_of::<Route>()
-        + fields
-            .map(Field::heap_bytes)
-            .into_iter()
-            .chain(splits)
-            .sum::<usize>()
+    size_of::<Route>() + field_bytes + splits.sum::<usize>()
 }
 
-/// For Envoy, each split repeats the names and the hash policies of its targets.
+/// Estimates the memory of a split in bytes. In Envoy's configuration, each split repeats the names
+/// and the hash policies of its targets, so those count too.
 pub fn of_split(split: &Split, targets: &[Target]) -> usize {
-    let own = split
+    let repeated_bytes: usize = split
         .targets
         .iter()
-        .filter_map(|position| targets.get(*position));
-    let repeated =
-        own.map(|target| target.server_name.heap_bytes() + target.balancing.heap_bytes());
-    size_of::<Split>()
-        + repeated
-            .chain(split.headers.iter().map(of_headers))
-            .sum::<usize>()
+        .filter_map(|position| targets.get(*position))
+        .map(|target| target.server_name.heap_bytes() + target.balancing.heap_bytes())
+        .sum();
+    let header_bytes: usize = split.headers.iter().map(of_headers).sum();
+    size_of::<Split>() + repeated_bytes + header_bytes
 }
 
 pub fn of_headers(HeaderRules { request, response }: &HeaderRules) -> usize {

@@ -1,4 +1,4 @@
-//! What an agent and one of its proxies say to each other.
+//! The messages that an agent and one of its proxies exchange.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,22 +10,22 @@ use tribune_state::connect::{CallReport, Calls};
 
 use crate::plan::{Plan, Source};
 
-/// An agent with nothing to say sends an empty line this often.
+/// While an agent has no updates for a proxy, it sends an empty line this often.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 pub const REVOKED_WARNING: &str = "its token has expired, was deleted, or has lost its permission, \
     so it gets new intentions, but no new routes, instances or certificates";
 
-/// How often a proxy in its own process tells its agent that it runs. Its check passes even while
-/// it hangs, because the system accepts the connection.
+/// How often a proxy that runs as a separate process tells its agent that it is alive. The proxy's
+/// health check cannot detect a hang, because the kernel still accepts the connection.
 pub const ALIVE_INTERVAL_S: u64 = 3;
 
-/// In the output of a proxy's check, this begins the line with its [`ProxyState`].
+/// The start of the line that describes the [`ProxyState`] in the output of a proxy's check.
 pub const NOTE_START: &str = "The proxy ";
 pub const NOTE_HANGS: &str = "it seems to hang";
 pub const NOTE_CANNOT_LISTEN: &str = "cannot listen on";
 
-/// True if a note is about a proxy that fails calls, although its check passes.
+/// Returns true if this note from a proxy's check says that calls fail although the check passes.
 pub fn fails_calls(note: &str) -> bool {
     note.contains(NOTE_HANGS) || note.contains(NOTE_CANNOT_LISTEN)
 }
@@ -36,15 +36,17 @@ pub enum Update {
     Plan(Box<Plan>),
     Certificate(Certificate),
     Instances(Instances),
-    /// Why a part is missing or old. The proxy keeps what it has.
+    /// Explains why a part of the configuration is missing or outdated. The proxy keeps
+    /// what it has.
     Problem(String),
-    /// These instances cannot be read now.
+    /// The agent cannot currently read the instances of this source.
     Unavailable(Source),
     /// The proxy's token has lost its permission: see [`REVOKED_WARNING`].
     Revoked {
         trust_domain: String,
     },
-    /// The proxy has no registration, and the agent has no plan for it. It drains the one it has.
+    /// The proxy is not registered, and the agent has no plan for it. The proxy drains the
+    /// listeners of its current plan.
     Unregistered,
 }
 
@@ -52,7 +54,7 @@ const TOO_OLD_WARNING: &str = "it gets no new configuration or intentions, becau
     invalid or its agent lacks memory: see its check, and upgrade the proxy";
 
 impl Update {
-    /// The update for a proxy that knows only this format.
+    /// Converts the update into one that a proxy understands if it supports only the plan `format`.
     pub fn adapted_to(mut self, format: u32) -> Update {
         match &mut self {
             Update::Plan(plan) if plan.is_partial && format < 3 => {
@@ -72,32 +74,37 @@ impl Update {
         serde_json::to_string(self).unwrap_or_default() + "\n"
     }
 
+    /// Parses one line of the stream from the agent.
+    ///
     /// # Errors
-    /// If the line is not an update that this version knows.
+    /// Fails if the line is not an update that this version knows.
     pub fn from_line(line: &[u8]) -> Result<Update, serde_json::Error> {
         serde_json::from_slice(line)
     }
 }
 
-/// What a proxy tells its agent.
+/// A message from a proxy to its agent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Report {
     /// The proxy with this id has opened a port.
     Listening(String),
-    /// The calls of a service since the last report, by source.
+    /// The calls that the named service has received since the last report, by calling service.
     Calls(String, Vec<(String, Calls)>),
     /// The plan with this version is in effect.
     Applied(u64),
-    /// The same, but a part of it does not work, for this reason.
+    /// The plan with this version is in effect, but a part of it does not work, for the
+    /// given reason.
     AppliedInPart(u64, String),
-    /// As `Calls`, with latencies and failures. An agent of an earlier version refuses it with 400.
+    /// The calls since the last report, including latencies and failures. An agent of an earlier
+    /// version refuses this report with status 400.
     Traffic(Box<CallReport>),
-    /// The proxy with this version of a plan still runs. From its first one on, its agent expects
-    /// one in each [`ALIVE_INTERVAL_S`]. An agent of an earlier version refuses it with 400.
+    /// The proxy is still running, with this version of the plan. After the first such report, the
+    /// agent expects one every [`ALIVE_INTERVAL_S`] seconds. An agent of an earlier version refuses
+    /// this report with status 400.
     Alive(u64),
 }
 
-/// The certificate of a service, and what it trusts, in PEM form.
+/// The certificate and key of a service, and the roots that the service trusts, in PEM form.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Certificate {
     pub service: String,
@@ -110,42 +117,42 @@ pub struct Certificate {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Instances {
     pub source: Source,
-    /// The name in their certificates.
+    /// The service name that the certificates of these instances contain.
     pub service: String,
-    /// A response of `health/service`.
+    /// The instances as JSON, in the format of a response from `/v1/health/service`.
     pub rows: String,
-    /// The nodes of earlier instances that have left the cluster.
+    /// The nodes that used to run an instance of this service, and have since left the cluster.
     pub left: Vec<String>,
 }
 
-/// What a proxy lacks of its configuration. The default lacks nothing.
+/// Describes what is wrong with a proxy's configuration. The default value means nothing is wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ProxyState {
-    /// Why it may not have the current intentions and routes.
+    /// The reason why the proxy may not have the current intentions and routes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outdated: Option<String>,
-    /// True if its token has lost its permission.
+    /// True if the proxy's token has expired, was deleted, or has lost its permission.
     #[serde(
         rename = "Revoked",
         skip_serializing_if = "tribune_api::json::is_default"
     )]
     pub is_revoked: bool,
-    /// The services that it should call or serve, but its token may not.
+    /// The services that the proxy should call or serve, but for which its token lacks permission.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub forbidden: Vec<String>,
 }
 
-/// It follows the name of the proxy in a sentence.
+/// Formats the state as the rest of a sentence that starts with the name of the proxy.
 impl fmt::Display for ProxyState {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.outdated, self.is_revoked) {
-            (Some(why), false) if fails_calls(why) => write!(out, "fails calls: {why}"),
-            (Some(why), false) => write!(out, "may have an old configuration: {why}"),
-            (Some(why), true) => {
+            (Some(reason), false) if fails_calls(reason) => write!(out, "fails calls: {reason}"),
+            (Some(reason), false) => write!(out, "may have an old configuration: {reason}"),
+            (Some(reason), true) => {
                 write!(
                     out,
-                    "needs a new token, and may have an old configuration: {why}"
+                    "needs a new token, and may have an old configuration: {reason}"
                 )
             }
             (None, true) => write!(out, "needs a new token: {REVOKED_WARNING}"),
@@ -162,8 +169,8 @@ impl fmt::Display for ProxyState {
     }
 }
 
-/// One xDS stream of an agent, as `/v1/agent/xds` lists it. In the answer about one proxy, a row
-/// without an address has only the proxy's state.
+/// One xDS stream of an agent, as `/v1/agent/xds` lists it. In a response about a single proxy, a
+/// row without an address contains only that proxy's state.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct XdsClient {
@@ -173,28 +180,32 @@ pub struct XdsClient {
     pub program: String,
     #[serde(rename = "Proxy")]
     pub is_proxy: bool,
-    /// How many responses it has been sent.
+    /// The number of xDS responses that the agent has sent to this client.
     pub updates: u64,
-    /// Why the agent cannot complete its configuration yet.
+    /// The reason why the agent cannot complete this client's configuration yet.
     pub waits_for: String,
-    /// Why its calls may fail all the same.
+    /// Reasons why the client's calls may fail even though it has its configuration.
     pub warnings: Vec<String>,
-    /// The client's own words, by the type of resource.
+    /// The error messages with which the client rejected resources, by resource type.
     pub rejections: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<ProxyState>,
 }
 
 impl XdsClient {
-    /// What keeps it from its configuration. It follows its name in a sentence.
+    /// Explains why the client does not have its configuration, if that is the case. The result is
+    /// the rest of a sentence that starts with the name of the client.
     pub fn fault(&self) -> Option<String> {
-        let rejected = self
-            .rejections
-            .iter()
-            .map(|(kind, why)| format!("rejected its {kind}: {why}"));
-        let waits = (!self.waits_for.is_empty())
-            .then(|| format!("waits for its configuration: {}", self.waits_for));
-        let faults: Vec<_> = rejected.chain(waits).collect();
-        (!faults.is_empty()).then(|| faults.join("; "))
+        let mut faults = Vec::new();
+        for (kind, error) in &self.rejections {
+            faults.push(format!("rejected its {kind}: {error}"));
+        }
+        if !self.waits_for.is_empty() {
+            faults.push(format!("waits for its configuration: {}", self.waits_for));
+        }
+        if faults.is_empty() {
+            return None;
+        }
+        Some(faults.join("; "))
     }
 }

@@ -1,4 +1,4 @@
-//! The response of `/v1/connect/traffic`. Consul has no such route.
+//! The response of `/v1/connect/traffic`, an endpoint that Consul does not have.
 
 use std::collections::BTreeMap;
 
@@ -16,22 +16,24 @@ pub struct Traffic {
     /// The services with more callers than were counted. `*` stands for any service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub incomplete: Vec<String>,
-    /// The services of the pairs, as far as they are registered.
+    /// Details of the services that appear in `pairs`. Services that are not registered are
+    /// omitted.
     #[serde(default)]
     pub services: BTreeMap<String, TrafficService>,
-    /// Only in the response about one service.
+    /// The callers whose calls to the requested service are routed to other services. Only a
+    /// response about a single service contains this list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub via: Vec<RoutedCaller>,
     #[serde(flatten)]
     pub span: Option<HistorySpan>,
 }
 
-/// A caller that asks for the service, and whose calls are counted at others.
+/// A caller whose calls to a service are routed to other services, and are counted there.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RoutedCaller {
     pub source: String,
-    /// In this datacenter.
+    /// The services in this datacenter to which the calls are routed.
     pub targets: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_targets: Vec<RemoteTarget>,
@@ -45,14 +47,14 @@ pub struct RemoteTarget {
     pub datacenter: String,
 }
 
-/// The time that the history of the pairs covers, in seconds since 1970.
+/// The period that the traffic history covers. Points in time are in seconds since 1970.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct HistorySpan {
     #[serde(rename = "Now")]
     pub now_s: u64,
     #[serde(rename = "Since")]
     pub since_s: u64,
-    /// The length of each point.
+    /// The length of the interval that each point of the history covers, in seconds.
     #[serde(rename = "Step")]
     pub step_s: u64,
 }
@@ -60,12 +62,12 @@ pub struct HistorySpan {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TrafficService {
-    /// With its sidecars.
+    /// The health of the service, including that of its sidecars.
     pub status: Health,
     pub kind: String,
-    /// True if at least one of its proxies is known to report the calls that arrive.
+    /// True if at least one of the service's proxies is known to report incoming calls.
     pub is_counted: bool,
-    /// None if no agent speaks for its proxies.
+    /// How many of the service's proxies report their calls, or `None` if no agent has said so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reporting: Option<Reporting>,
 }
@@ -81,14 +83,16 @@ pub enum Reporting {
     Silent,
 }
 
-/// Why the TCP connections of a pair fail, given the cause that the leader has. None if they are
-/// only denied.
+/// Returns why the TCP connections between two services fail, given the cause that the leader has
+/// recorded. Returns `None` if the connections are merely denied by an intention.
 pub fn cause_over_tcp(reported: FailureCause, verdict: Verdict) -> Option<FailureCause> {
     match reported {
-        // An earlier proxy names no cause, so the leader assumes error responses. TCP has none:
-        // such a proxy counts an error when it cannot connect to its application.
+        // A proxy of an earlier version reports no cause, so the leader assumes error
+        // responses. TCP has no responses, and such a proxy counts an error when it cannot
+        // connect to its application.
         FailureCause::ErrorResponses => Some(FailureCause::ApplicationDown),
-        // To its caller, the denial of an earlier proxy looks like a broken connection.
+        // When a proxy of an earlier version denies a call, the caller sees only a broken
+        // connection.
         FailureCause::Broken if verdict == Verdict::Deny => None,
         cause => Some(cause),
     }
@@ -100,7 +104,7 @@ pub fn cause_over_tcp(reported: FailureCause, verdict: Verdict) -> Option<Failur
 pub struct TrafficPair {
     pub source: String,
     pub destination: String,
-    /// That of the destination, if it is another one.
+    /// The datacenter of the destination, or empty if the destination is in this datacenter.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub datacenter: String,
     /// True if the plan of one of the source's proxies leads to the destination.
@@ -112,7 +116,7 @@ pub struct TrafficPair {
     #[serde(flatten)]
     pub minute: CallFigures,
     pub action: Verdict,
-    /// The name of the one that decides; empty for the default policy.
+    /// The name of the intention that decides on these calls; empty if the default policy decides.
     pub intention: String,
     #[serde(flatten)]
     pub failure: Option<PairFailure>,
@@ -120,11 +124,11 @@ pub struct TrafficPair {
     pub history: Option<PairHistory>,
 }
 
-/// The calls of a pair fail right now.
+/// Describes an ongoing failure of the calls from one service to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct PairFailure {
-    /// As in RFC 3339.
+    /// When the calls started to fail, as an RFC 3339 timestamp.
     pub failing_since: String,
     pub cause: String,
 }
@@ -133,13 +137,13 @@ pub struct PairFailure {
 #[serde(rename_all = "PascalCase")]
 pub struct PairHistory {
     pub hour: CallFigures,
-    /// Steps without calls are left out.
+    /// One point for each interval of the history. Intervals without calls are omitted.
     pub points: Vec<CallPoint>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct CallPoint {
-    /// The start of its step, in seconds since 1970.
+    /// The start of the interval that this point covers, in seconds since 1970.
     #[serde(rename = "Time")]
     pub time_s: u64,
     #[serde(flatten)]

@@ -1,4 +1,5 @@
-//! The services behind an ingress or terminating gateway.
+//! Determines the services behind an ingress or terminating gateway, and checks the host names in
+//! an ingress gateway's certificate.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +33,8 @@ impl Listed for LinkedService {
     }
 }
 
-/// Each service with its item. A wildcard stands for the ones in `wildcard` that have no item.
+/// Returns each service of a gateway along with the item that configures it. A wildcard item
+/// expands to the services in `wildcard` that have no item of their own.
 pub(crate) fn expand<'a, T: Listed>(
     items: &'a [T],
     wildcard: &'a [String],
@@ -48,7 +50,7 @@ pub(crate) fn expand<'a, T: Listed>(
     })
 }
 
-/// The services that have no item of their own.
+/// Returns those of `services` that no item names explicitly.
 fn unlisted<'a, T: Listed>(services: &'a [String], items: &[T]) -> Vec<&'a str> {
     let listed = items.iter().map(Listed::name).collect_set();
     services
@@ -58,30 +60,33 @@ fn unlisted<'a, T: Listed>(services: &'a [String], items: &[T]) -> Vec<&'a str> 
         .collect()
 }
 
-/// The services that a wildcard stands for: at an ingress gateway the ones in the mesh, and at a
-/// terminating one all others.
+/// Returns the services that a gateway's wildcard stands for. For an ingress gateway, these are the
+/// services in the mesh. For a terminating gateway, they are the services outside it.
 pub fn wildcard_services(gateway: ProxyKind, catalog: &[Instance]) -> Vec<String> {
     let rows = || catalog.iter().map(|instance| &instance.service);
     let mut in_mesh: Vec<_> = rows()
         .filter_map(|row| Some(row.connect_destination()?.to_string()))
         .collect();
     in_mesh.order();
+
     let plain = rows().filter(|row| row.kind.is_empty() && row.service.as_str() != SERVER_SERVICE);
     let mut names: Vec<_> = plain.map(|row| row.service.to_string()).collect();
     names.order();
     names.dedup();
+
     let wants_mesh = gateway == ProxyKind::IngressGateway;
     names.retain(|name| in_mesh.binary_search(&name.to_lowercase()).is_ok() == wants_mesh);
     names
 }
 
-/// The names from an entry that the certificate of its gateway has.
+/// Returns the host names from an entry that belong in the certificate of its gateway.
 pub fn host_names(entry: &IngressGateway) -> Vec<String> {
     let mut names = Vec::new();
     for service in entry.services().filter(|service| service.name != WILDCARD) {
         for host in service.hosts.iter() {
             let name = host.split(':').next().unwrap_or_default().to_lowercase();
-            // Callers of the HTTPS API know an agent as `localhost`.
+            // A certificate for `localhost` could impersonate an agent to the clients of
+            // its HTTPS API.
             if name != WILDCARD && name != "localhost" {
                 names.push(name);
             }
@@ -92,29 +97,37 @@ pub fn host_names(entry: &IngressGateway) -> Vec<String> {
     names
 }
 
-/// True if a certificate with this host, in lower case, would pass for that of a server: by its
-/// name in any datacenter, or by a wildcard in one of `datacenters`. `domain` is that of DNS.
+/// Returns true if a certificate for `host` could impersonate a server. That is the case if `host`
+/// is the name of the servers in any datacenter, or a wildcard that covers that name in one of
+/// `datacenters`. `host` must be in lower case, and `domain` is the cluster's DNS domain.
 pub fn is_name_of_server(host: &str, domain: &str, datacenters: &BTreeSet<String>) -> bool {
-    /// In DNS, these follow the name of a service or a node, and not `server`.
+    /// The labels that select a kind of DNS lookup. A name such as `server.service.consul` refers
+    /// to a service called `server`, and not to the servers of a datacenter called `service`.
     const LOOKUPS: [&str; 6] = ["ingress", "service", "connect", "virtual", "query", "node"];
     let suffix = format!(".{}", domain.trim_matches('.').to_lowercase());
     let Some(start) = host.trim_end_matches('.').strip_suffix(&suffix) else {
         return false;
     };
+
     let mut labels = start.rsplit('.');
-    let datacenter = labels
-        .next()
-        .filter(|datacenter| !LOOKUPS.contains(datacenter));
-    datacenter.is_some_and(|datacenter| match labels.next() {
+    let Some(datacenter) = labels.next() else {
+        return false;
+    };
+    if LOOKUPS.contains(&datacenter) {
+        return false;
+    }
+    match labels.next() {
         Some(WILDCARD) => datacenters
             .iter()
             .any(|known| known.eq_ignore_ascii_case(datacenter)),
         label => label == Some("server"),
-    })
+    }
 }
 
+/// Checks the hosts that a write adds to the entry of an ingress gateway.
+///
 /// # Errors
-/// If the entry of an ingress gateway gains the name of a server as a host.
+/// Fails if a new host is the name of a server. Hosts that the entry already had are accepted.
 pub fn check_hosts(
     entries: &EntryTables,
     new: &EntryRow,
@@ -172,15 +185,16 @@ pub struct ServiceRef {
     pub name: String,
 }
 
-/// The services of the gateway with this entry, by their names. `take` gets the memory of each.
+/// Returns the services of the gateway whose entry is `row`, sorted by name. `reserve` is called
+/// with the estimated size in bytes of each result, so that the caller can limit memory use.
 ///
 /// # Errors
-/// The first one of `take`.
+/// Returns the first error from `reserve`.
 pub fn services<E>(
     entries: &EntryTables,
     row: &EntryRow,
     wildcard: &[String],
-    mut take: impl FnMut(usize) -> Result<(), E>,
+    mut reserve: impl FnMut(usize) -> Result<(), E>,
 ) -> Result<Vec<GatewayService>, E> {
     let link = |service: &str, item: &dyn Listed| GatewayService {
         gateway: ServiceRef {
@@ -195,6 +209,7 @@ pub fn services<E>(
         modify_index: row.modify_index.0,
         ..GatewayService::default()
     };
+
     let mut all = Vec::new();
     if row.kind == kind::INGRESS {
         let linked = row
@@ -206,7 +221,7 @@ pub fn services<E>(
             for (service, item) in expand(&listener.services, wildcard) {
                 let is_linked = linked.contains(&service.to_ascii_lowercase());
                 if is_linked || listener.protocol == protocol_of(entries, service) {
-                    take(LINK_BYTES + item.hosts.heap_bytes())?;
+                    reserve(LINK_BYTES + item.hosts.heap_bytes())?;
                     all.push(GatewayService {
                         port: listener.port,
                         protocol: listener.protocol.to_string(),
@@ -218,7 +233,7 @@ pub fn services<E>(
         }
     } else {
         for (service, item) in expand(&read_row::<TerminatingGateway>(row).services, wildcard) {
-            take(LINK_BYTES + item.heap_bytes())?;
+            reserve(LINK_BYTES + item.heap_bytes())?;
             all.push(GatewayService {
                 ca_file: item.ca_file.clone(),
                 cert_file: item.cert_file.clone(),
@@ -233,5 +248,6 @@ pub fn services<E>(
     Ok(all)
 }
 
-/// A [`GatewayService`] with its names, in a list that may be half empty.
+/// The estimated memory of one [`GatewayService`], including its names and the spare capacity of
+/// the list that holds it.
 const LINK_BYTES: usize = 1 << 10;

@@ -15,11 +15,11 @@ pub mod validation;
 pub mod warnings;
 pub mod write;
 
-/// Each refusal past a limit contains this. Agents get only its text from the servers, and choose
-/// the status by it.
+/// A phrase that appears in every error about an exceeded limit. Agents receive only the text of an
+/// error from the servers, and choose the HTTP status by looking for this phrase.
 pub const OVER_LIMIT: &str = "which is the limit";
 
-/// The text, or the default if it is empty.
+/// Returns `text`, or `default` if `text` is empty.
 fn or<'a>(text: &'a str, default: &'a str) -> &'a str {
     if text.is_empty() { default } else { text }
 }

@@ -1,6 +1,7 @@
-//! What an entry or a registration asks for that Tribune does not do.
+//! Warnings about the settings in a configuration entry or a proxy's registration that Tribune does
+//! not support.
 //!
-//! Invariant: none of it is ignored in silence. A test in `tribune-xds` tries every field.
+//! Invariant: no setting is ignored silently. A test in `tribune-xds` tries every field.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -21,13 +22,13 @@ use tribune_ordering::Order as _;
 
 use crate::request::template::{self, Part};
 
-/// The start of the warning for settings that only Envoy obeys.
+/// The start of the warning for settings that only Envoy applies.
 pub const ONLY_ENVOY: &str = "Envoy obeys these settings, but Tribune's own proxy does not";
-/// The start of the warning for settings that only the built-in proxy obeys.
+/// The start of the warning for settings that only the built-in proxy applies.
 pub const ONLY_OWN_PROXY: &str = "Tribune's own proxy obeys these settings, but Envoy does not";
 
-/// All warnings about an entry: its unsupported parts, which [`of_entry`] finds, and the pitfalls
-/// that it would have in Consul too.
+/// Returns all warnings for the user who writes an entry: the unsupported parts that [`of_entry`]
+/// finds, and the pitfalls that the entry would also have in Consul.
 pub fn for_writer(entry: &Entry) -> Vec<String> {
     let mut warnings = of_entry(entry);
     warnings.extend(ignored_by_envoy(entry));
@@ -38,13 +39,14 @@ pub fn for_writer(entry: &Entry) -> Vec<String> {
     warnings
 }
 
-/// Only the parts of an entry that Tribune does not support.
+/// Returns warnings about the parts of an entry that Tribune does not support.
 pub fn of_entry(entry: &Entry) -> Vec<String> {
     if let Some(feature) = missing_feature(entry) {
         return vec![format!(
             "this entry is stored, but has no effect: Tribune has no {feature}"
         )];
     }
+
     let mut findings = Findings::default();
     findings.add_marked(entry.as_field(), "");
     add_by_value(entry, &mut findings);
@@ -52,10 +54,13 @@ pub fn of_entry(entry: &Entry) -> Vec<String> {
     for part in header_values(entry).flat_map(|(_, value)| template::parse(value)) {
         match part {
             Part::OfEnvoy(variable) => findings.only_for_envoy.push(variable),
-            Part::Unknown(variable) => drop(unknown_variables.insert(variable)),
+            Part::Unknown(variable) => {
+                unknown_variables.insert(variable);
+            }
             Part::Text(_) | Part::Variable(..) => {}
         }
     }
+
     let mut warnings = sentences(&findings);
     warnings.extend(tiny_durations(entry));
     warnings.extend(unknown_variables.iter().map(|variable| {
@@ -69,12 +74,13 @@ pub fn of_entry(entry: &Entry) -> Vec<String> {
         warnings.push("a listener that needs a certificate from SDS stays closed".to_owned());
     }
     if let Entry::ServiceIntentions(entry) = entry {
-        warnings.extend(of_intentions(entry).map(str::to_owned));
+        warnings.extend(of_intentions(entry));
     }
     warnings
 }
 
-/// What the writer of a service should know of its proxy, or of its sidecar's.
+/// Returns warnings about the proxy settings in a service definition, or about those of its sidecar
+/// if it defines one.
 pub fn of_service(service: &ServiceDefinition) -> Vec<String> {
     let sidecar = service
         .connect
@@ -87,6 +93,7 @@ pub fn of_service(service: &ServiceDefinition) -> Vec<String> {
     let (Some(kind), Some(proxy)) = (kind, proxy) else {
         return Vec::new();
     };
+
     let raw = proxy.config.clone().unwrap_or_default();
     let mut findings = Findings::default();
     let settings = ProxySettings::read(&raw, &mut findings);
@@ -114,33 +121,37 @@ fn ignored_by_envoy(entry: &Entry) -> Option<String> {
     only_for_own_proxy(&paths)
 }
 
-/// A field that no proxy obeys next to another one, or without it.
+/// Returns a warning if the entry sets a field that has no effect because another field is set, or
+/// is missing.
 fn ineffective_field(entry: &Entry) -> Option<&'static str> {
     match entry {
         Entry::ServiceRouter(entry) => {
             let mut matches = entry.routes.iter().map(|route| route.http_match());
-            matches
-                .any(|http| http.case_insensitive && http.path_regex.is_set())
-                .then_some(
+            if matches.any(|http| http.case_insensitive && http.path_regex.is_set()) {
+                return Some(
                     "CaseInsensitive has no effect on a PathRegex: begin the expression with (?i)",
-                )
+                );
+            }
         }
         Entry::ServiceIntentions(entry) => {
             let permissions = entry.sources.iter().flat_map(|source| &source.permissions);
             let matches = permissions.filter_map(|permission| permission.http.as_ref());
             let mut headers = matches.flat_map(|http| &http.headers);
-            headers
-                .any(|header| header.ignore_case && header.regex.is_set())
-                .then_some("IgnoreCase has no effect on a Regex: begin the expression with (?i)")
+            if headers.any(|header| header.ignore_case && header.regex.is_set()) {
+                return Some("IgnoreCase has no effect on a Regex: begin the expression with (?i)");
+            }
         }
         Entry::TerminatingGateway(entry) => {
             let mut services = entry.services.iter();
-            services
-                .any(|service| service.sni.is_set() && !service.ca_file.is_set())
-                .then_some("SNI has no effect without a CAFile: the gateway connects without TLS")
+            if services.any(|service| service.sni.is_set() && !service.ca_file.is_set()) {
+                return Some(
+                    "SNI has no effect without a CAFile: the gateway connects without TLS",
+                );
+            }
         }
-        _ => None,
+        _ => {}
     }
+    None
 }
 
 fn limit_paths(config: &RawConfig) -> Vec<String> {
@@ -152,11 +163,14 @@ fn limit_paths(config: &RawConfig) -> Vec<String> {
 }
 
 fn only_for_own_proxy(paths: &[String]) -> Option<String> {
-    (!paths.is_empty()).then(|| format!("{ONLY_OWN_PROXY}: {}", paths.join(", ")))
+    if paths.is_empty() {
+        return None;
+    }
+    Some(format!("{ONLY_OWN_PROXY}: {}", paths.join(", ")))
 }
 
-/// Names the services of a terminating gateway for which it may accept any certificate from their
-/// CA.
+/// Returns a warning that lists the services of a terminating gateway that have a `CAFile` but no
+/// `SNI`. For such a service, the gateway may accept any certificate that the CA has issued.
 pub(crate) fn of_missing_sni(services: &[LinkedService]) -> Option<String> {
     let with_tls = services.iter().filter(|service| service.ca_file.is_set());
     let without_sni = with_tls.filter(|service| !service.sni.is_set());
@@ -185,7 +199,8 @@ pub fn of_missing_sni_for(entry: &TerminatingGateway, service: &str) -> Option<S
     of_missing_sni(std::slice::from_ref(item))
 }
 
-/// The kind of the entries that [`of_hidden_protocols`] needs next to this one, if any.
+/// Returns the kind of the other entries that [`of_hidden_protocols`] needs in order to check
+/// `entry`, or `None` if there is nothing to check.
 pub fn related_kind(entry: &Entry) -> Option<&'static str> {
     match entry {
         Entry::ServiceDefaults(entry) if !entry.protocol.is_set() => Some(kind::PROXY_DEFAULTS),
@@ -194,7 +209,8 @@ pub fn related_kind(entry: &Entry) -> Option<&'static str> {
     }
 }
 
-/// Names the `service-defaults` without a protocol, if that hides HTTP in `proxy-defaults`.
+/// Returns a warning if `proxy-defaults` sets an HTTP protocol, but some `service-defaults` entries
+/// have no protocol. Such an entry hides the global protocol, so its service is treated as TCP.
 pub fn of_hidden_protocols(
     entry: &Entry,
     related: impl IntoIterator<Item = Entry>,
@@ -221,17 +237,16 @@ pub fn of_hidden_protocols(
     ))
 }
 
-/// Nobody means these, but a number without a unit counts nanoseconds.
+/// Returns a warning for each duration below one millisecond. Such a value is almost certainly a
+/// mistake: a number without a unit is read as nanoseconds.
 fn tiny_durations(entry: &Entry) -> Vec<String> {
     let mut warnings = Vec::new();
     entry.as_field().visit_fields("", &mut |path, _, field| {
-        let is_tiny = || {
-            field
-                .encode(DurationForm::Nanos)
-                .as_u64()
-                .is_some_and(|nanos| nanos < 1_000_000)
-        };
-        if matches!(field.shape(), Shape::Duration) && is_tiny() {
+        if !matches!(field.shape(), Shape::Duration) {
+            return;
+        }
+        let nanos = field.encode(DurationForm::Nanos).as_u64();
+        if nanos.is_some_and(|nanos| nanos < 1_000_000) {
             warnings.push(format!(
                 "{path} is less than a millisecond: give it a unit, as in \"10s\""
             ));
@@ -255,7 +270,7 @@ fn missing_feature(entry: &Entry) -> Option<&'static str> {
     }
 }
 
-/// Adds the fields that have an effect with some values, and none with others.
+/// Adds findings for the fields that Tribune supports only with some of their values.
 fn add_by_value(entry: &Entry, findings: &mut Findings) {
     match entry {
         Entry::ServiceDefaults(entry) => {
@@ -317,7 +332,7 @@ pub(crate) fn needs_mesh_gateway(mode: &Keyword<GatewayMode>) -> bool {
     mode.is_set() && *mode != GatewayMode::None
 }
 
-/// The names of the headers that an entry sets or adds, with their values.
+/// Returns the names and values of the headers that an entry sets or adds.
 fn header_values(entry: &Entry) -> impl Iterator<Item = (&String, &String)> {
     let edits: Vec<[&Option<HeaderEdits>; 2]> = match entry {
         Entry::ServiceRouter(entry) => entry
@@ -339,51 +354,49 @@ fn header_values(entry: &Entry) -> impl Iterator<Item = (&String, &String)> {
     edits.flat_map(|edits| edits.set.iter().chain(&edits.add))
 }
 
-fn of_intentions(entry: &ServiceIntentions) -> impl Iterator<Item = &'static str> {
+fn of_intentions(entry: &ServiceIntentions) -> Vec<String> {
     let permissions = entry.sources.iter().flat_map(|source| &source.permissions);
     let has_query = permissions
         .filter_map(|permission| permission.http.as_ref())
         .any(|http| http.path_exact.contains('?') || http.path_prefix.contains('?'));
     let needs_jwt = entry.sources.iter().any(|source| entry.needs_jwt(source));
-    let query = has_query.then_some("a path with `?` matches no request: paths have no query");
-    let jwt = "Tribune cannot verify a JWT here, so intentions that need one deny all traffic";
-    query.into_iter().chain(needs_jwt.then_some(jwt))
+
+    let mut warnings = Vec::new();
+    if has_query {
+        warnings.push("a path with `?` matches no request: paths have no query".to_owned());
+    }
+    if needs_jwt {
+        let jwt = "Tribune cannot verify a JWT here, so intentions that need one deny all traffic";
+        warnings.push(jwt.to_owned());
+    }
+    warnings
 }
 
-/// What the operator of a proxy should know of its registration, which has its defaults.
-/// `findings` has what its `Config` and that of its upstreams have shown.
+/// Returns the warnings about a proxy's registration. `findings` holds the problems that were found
+/// in the `Config` of the proxy and of its upstreams.
 pub(crate) fn of_registration(proxy: &ConnectProxy, mut findings: Findings) -> Vec<String> {
     let gateway_mode = Keyword::parse(&proxy.mesh_gateway.mode);
     add_modes(&Keyword::parse(&proxy.mode), &gateway_mode, &mut findings);
-    let others = [
-        (
-            "EnvoyExtensions",
-            proxy.envoy_extensions.iter().flatten().next().is_some(),
-        ),
-        (
-            "LocalServicePorts",
-            proxy.local_service_ports.iter().flatten().next().is_some(),
-        ),
-        (
-            "TransparentProxy",
-            proxy.transparent_proxy != Default::default(),
-        ),
-    ];
-    let others = others.into_iter().chain(
-        proxy
-            .upstreams
-            .iter()
-            .flatten()
-            .flat_map(unsupported_fields),
-    );
-    let given = others.filter(|(_, is_set)| *is_set);
-    findings
-        .without_effect
-        .extend(given.map(|(path, _)| path.to_owned()));
-    // Nomad sets this for every job.
+
+    let without_effect = &mut findings.without_effect;
+    if proxy.envoy_extensions.iter().flatten().next().is_some() {
+        without_effect.push("EnvoyExtensions".to_owned());
+    }
+    if proxy.local_service_ports.iter().flatten().next().is_some() {
+        without_effect.push("LocalServicePorts".to_owned());
+    }
+    if proxy.transparent_proxy != Default::default() {
+        without_effect.push("TransparentProxy".to_owned());
+    }
+    for upstream in proxy.upstreams.iter().flatten() {
+        add_unsupported_fields(upstream, without_effect);
+    }
+
+    // Nomad sets `envoy_stats_tags` for every job, so a warning about it would only be noise.
     findings
         .only_for_envoy
         .retain(|path| path != "Config.envoy_stats_tags");
+
     let Findings {
         without_effect,
         only_for_envoy,
@@ -397,83 +410,74 @@ pub(crate) fn of_registration(proxy: &ConnectProxy, mut findings: Findings) -> V
     sentences(&findings)
 }
 
-/// The fields of an upstream that may have no effect, and whether each is set.
-fn unsupported_fields(upstream: &Upstream) -> [(&'static str, bool); 5] {
-    let is_foreign = |name: &str| !["", "default"].contains(&name);
-    let gateway_mode = Keyword::parse(&upstream.mesh_gateway.mode);
-    [
-        (
-            "Upstreams.DestinationNamespace",
-            is_foreign(&upstream.destination_namespace),
-        ),
-        (
-            "Upstreams.DestinationPartition",
-            is_foreign(&upstream.destination_partition),
-        ),
-        (
-            "Upstreams.LocalBindSocketPath",
-            upstream.local_bind_socket_path.is_set(),
-        ),
-        (
-            "Upstreams.LocalBindSocketMode",
-            upstream.local_bind_socket_mode.is_set(),
-        ),
-        (
-            "Upstreams.MeshGateway.Mode",
-            needs_mesh_gateway(&gateway_mode),
-        ),
-    ]
+/// Adds the paths of the upstream's fields that are set, but have no effect.
+fn add_unsupported_fields(upstream: &Upstream, paths: &mut Vec<String>) {
+    let is_default = |name: &str| name.is_empty() || name == "default";
+    if !is_default(&upstream.destination_namespace) {
+        paths.push("Upstreams.DestinationNamespace".to_owned());
+    }
+    if !is_default(&upstream.destination_partition) {
+        paths.push("Upstreams.DestinationPartition".to_owned());
+    }
+    if upstream.local_bind_socket_path.is_set() {
+        paths.push("Upstreams.LocalBindSocketPath".to_owned());
+    }
+    if upstream.local_bind_socket_mode.is_set() {
+        paths.push("Upstreams.LocalBindSocketMode".to_owned());
+    }
+    if needs_mesh_gateway(&Keyword::parse(&upstream.mesh_gateway.mode)) {
+        paths.push("Upstreams.MeshGateway.Mode".to_owned());
+    }
 }
 
-/// The paths of the settings that only another kind of proxy has.
+/// Returns the paths of the settings in `config` that apply only to other kinds of proxy.
 pub(crate) fn of_other_kinds(kind: ProxyKind, config: &ProxyConfig) -> Vec<String> {
-    use ProxyKind::{IngressGateway, Sidecar, TerminatingGateway};
-    let kinds_of = |key| match key {
-        "protocol" | "local_connect_timeout_ms" | "local_request_timeout_ms" => {
-            Some(&[Sidecar][..])
-        }
-        "bind_port" | "max_inbound_connections" | "local_idle_timeout_ms" => {
-            Some(&[Sidecar, TerminatingGateway][..])
-        }
-        "connect_timeout_ms" | "envoy_gateway_bind_addresses" | "envoy_gateway_no_default_bind" => {
-            Some(&[IngressGateway, TerminatingGateway][..])
-        }
-        "trusted_proxies" => Some(&[IngressGateway][..]),
-        _ => None,
-    };
     let mut paths = Vec::new();
     config.visit_fields("Config", &mut |path, key, _| {
-        if kinds_of(key.name).is_some_and(|kinds| !kinds.contains(&kind)) {
+        if !applies_to_kind(key.name, kind) {
             paths.push(path.to_owned());
         }
     });
     paths
 }
 
-fn sentences(findings: &Findings) -> Vec<String> {
-    let lists = [
-        (
-            "these settings have no effect in this release",
-            &findings.without_effect,
-        ),
-        (ONLY_ENVOY, &findings.only_for_envoy),
-    ];
-    let lists = lists.into_iter().filter(|(_, paths)| !paths.is_empty());
-    let lists = lists.map(|(start, paths)| format!("{start}: {}", paths.join(", ")));
-    let ignored = findings
-        .invalid
-        .iter()
-        .map(|why| format!("a setting is ignored: {why}"));
-    findings
-        .adjusted
-        .iter()
-        .cloned()
-        .chain(lists)
-        .chain(ignored)
-        .collect()
+/// Returns true if a proxy of this kind uses the `Config` key `key`.
+fn applies_to_kind(key: &str, kind: ProxyKind) -> bool {
+    use ProxyKind::{IngressGateway, Sidecar, TerminatingGateway};
+    match key {
+        "protocol" | "local_connect_timeout_ms" | "local_request_timeout_ms" => kind == Sidecar,
+        "bind_port" | "max_inbound_connections" | "local_idle_timeout_ms" => {
+            matches!(kind, Sidecar | TerminatingGateway)
+        }
+        "connect_timeout_ms" | "envoy_gateway_bind_addresses" | "envoy_gateway_no_default_bind" => {
+            matches!(kind, IngressGateway | TerminatingGateway)
+        }
+        "trusted_proxies" => kind == IngressGateway,
+        _ => true,
+    }
 }
 
-/// A setting that may restrict access, and that no proxy can obey.
+/// Turns findings into warnings for the user.
+fn sentences(findings: &Findings) -> Vec<String> {
+    let mut warnings = findings.adjusted.clone();
+    if !findings.without_effect.is_empty() {
+        let paths = findings.without_effect.join(", ");
+        warnings.push(format!(
+            "these settings have no effect in this release: {paths}"
+        ));
+    }
+    if !findings.only_for_envoy.is_empty() {
+        let paths = findings.only_for_envoy.join(", ");
+        warnings.push(format!("{ONLY_ENVOY}: {paths}"));
+    }
+    for problem in &findings.invalid {
+        warnings.push(format!("a setting is ignored: {problem}"));
+    }
+    warnings
+}
+
+/// A setting that may restrict access, but that Tribune cannot enforce. Ignoring it would be
+/// unsafe, so an entry with such a setting is refused, and a proxy that has one denies all callers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Restriction {
     Extension(String),
@@ -502,10 +506,13 @@ impl Restriction {
     }
 
     pub fn of_service_defaults(entry: &ServiceDefaults) -> Option<Restriction> {
-        Restriction::of_extensions(&entry.envoy_extensions).or(entry
+        if let Some(restriction) = Restriction::of_extensions(&entry.envoy_extensions) {
+            return Some(restriction);
+        }
+        entry
             .rate_limits
             .is_set()
-            .then_some(Restriction::RateLimits))
+            .then_some(Restriction::RateLimits)
     }
 
     pub fn of_proxy_defaults(entry: &ProxyDefaults) -> Option<Restriction> {
@@ -534,7 +541,10 @@ impl Restriction {
     }
 
     fn of_extension(name: &str, is_required: bool) -> Option<Restriction> {
-        (is_required || name == "builtin/ext-authz")
-            .then(|| Restriction::Extension(name.to_owned()))
+        if is_required || name == "builtin/ext-authz" {
+            Some(Restriction::Extension(name.to_owned()))
+        } else {
+            None
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Turns the write of a client into a command, if the client may make it and no chain breaks.
+//! Turns a client's write of a configuration entry into a Raft command, after checking that the
+//! client has permission and that the write breaks no discovery chain.
 
 use std::collections::BTreeSet;
 
@@ -20,12 +21,14 @@ use crate::chain::{self, ChainError, ChainRequest};
 use crate::validation::{InvalidEntry, require, validate};
 use crate::{OVER_LIMIT, intention};
 
-/// Five for each of ten thousand services.
+/// The maximum number of configuration entries: enough for five each for ten thousand services.
 const ENTRIES_MAX: usize = 50_000;
-/// Room for half a million intentions. A client agent can still list them all.
+/// The maximum total size of all configuration entries. This fits half a million intentions, and a
+/// client agent can still list them all.
 pub const ENTRIES_BYTES_MAX: usize = 64 << 20;
 
-/// Variants are appended, never reordered.
+/// A write of configuration entries that a client has requested. This type is serialized between
+/// agents, so new variants must be appended, and existing ones never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EntryWrite {
     Put {
@@ -37,14 +40,15 @@ pub enum EntryWrite {
         name: String,
         cas: Option<u64>,
     },
-    /// With the intention as JSON. Its `ID` names it, or else its source and destination.
+    /// Writes one intention, given as JSON. The intention is identified by its `ID` if it has one,
+    /// and otherwise by its source and destination.
     Intention(IntentionWrite, String),
-    /// Gives a service these virtual addresses, and takes them from others.
+    /// Assigns these virtual addresses to a service, and removes them from any other service.
     Addresses(String, Vec<String>),
 }
 
 impl EntryWrite {
-    /// The entry whose index it checks, and that index.
+    /// For a check-and-set write, returns the key of the entry and the index that it must have.
     pub fn condition(&mut self) -> Option<(EntryKey, &mut u64)> {
         match self {
             EntryWrite::Put {
@@ -63,7 +67,8 @@ impl EntryWrite {
         }
     }
 
-    /// The intention that it deletes by its names.
+    /// If this write deletes an intention by its source and destination names, returns that
+    /// intention.
     pub fn deleted_intention(&self) -> Option<IntentionId> {
         let EntryWrite::Intention(IntentionWrite::Delete, json) = self else {
             return None;
@@ -89,7 +94,7 @@ impl EntryWrite {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IntentionWrite {
-    /// Creates it if it does not exist.
+    /// Writes the intention, and creates it if it does not exist.
     Put,
     Update,
     Delete,
@@ -122,72 +127,75 @@ impl From<Denial> for WriteError {
     }
 }
 
-/// The changes that a write makes; none if its `cas` does not hold.
+/// Returns the command that carries out a write, or `None` if the write's `cas` index does not
+/// match the stored entry.
 ///
 /// # Errors
-/// If a permission is missing, or the entries would be invalid.
+/// Fails if a permission is missing, or if the write would leave the entries invalid.
 pub fn plan(
     entries: &EntryTables,
     rights: &Rights,
     datacenter: &str,
     write: &EntryWrite,
 ) -> Result<Option<EntryCommand>, WriteError> {
-    let authorize = |kind: &str, name: &str| {
-        let old = entries.get(kind, name).map_or(name, |old| &old.name);
-        let mut needs = [name, old]
-            .into_iter()
-            .filter_map(|name| kind::need(kind, name, Access::Write));
-        needs
-            .try_for_each(|need| rights.require(need))
-            .map(|()| EntryKey::new(kind, name))
-    };
     let (key, new, cas) = match write {
         EntryWrite::Put { json, cas } => {
             let entry = Entry::parse(json.expose())?;
-            (authorize(entry.kind(), entry.name())?, Some(entry), *cas)
+            (
+                authorize(entries, rights, entry.kind(), entry.name())?,
+                Some(entry),
+                *cas,
+            )
         }
-        EntryWrite::Delete { kind, name, cas } => (authorize(kind, name)?, None, *cas),
+        EntryWrite::Delete { kind, name, cas } => {
+            (authorize(entries, rights, kind, name)?, None, *cas)
+        }
         EntryWrite::Intention(write, json) => {
             let sent = ApiIntention::parse(json)?;
             let destination = destination(entries, *write, &sent)?;
-            let key = authorize(kind::INTENTIONS, &destination)?;
-            (
-                key,
-                intention::write::changed(entries, *write, &destination, sent)?,
-                None,
-            )
+            let key = authorize(entries, rights, kind::INTENTIONS, &destination)?;
+            let entry = intention::write::changed(entries, *write, &destination, sent)?;
+            (key, entry, None)
         }
         EntryWrite::Addresses(service, addresses) => {
-            authorize(kind::MANUAL_ADDRESSES, service)?;
+            authorize(entries, rights, kind::MANUAL_ADDRESSES, service)?;
             let command = assign(entries, service, addresses);
-            return applied(entries, &command).map(|_| Some(command));
+            applied(entries, &command)?;
+            return Ok(Some(command));
         }
     };
-    let checked_row = |entry: Entry| {
-        let row = entry.to_row();
-        validate(&entry, &row).map(|()| row)
+
+    let new = match new {
+        Some(entry) => {
+            let row = entry.to_row();
+            validate(&entry, &row)?;
+            Some(row)
+        }
+        None => None,
     };
-    let new = new.map(checked_row).transpose()?;
     let old = entries.get(&key.kind, &key.name);
     let mut command = EntryCommand {
         checked_at: entries.indexes.all,
         ..EntryCommand::default()
     };
-    let holds = cas.is_none_or(|cas| cas == old.map_or(0, |old| old.modify_index.0));
+    let cas_matches = cas.is_none_or(|cas| cas == old.map_or(0, |old| old.modify_index.0));
     match (old, new) {
         (None, None) => return Ok(Some(command)),
-        _ if !holds => return Ok(None),
+        _ if !cas_matches => return Ok(None),
         (Some(old), Some(new)) if old.json == new.json => return Ok(Some(command)),
         (_, Some(new)) => command.put.push(new),
         (_, None) => command.delete.push(key.clone()),
     }
+
     let after = applied(entries, &command)?;
     let name = command
         .put
         .first()
         .or(old.map(|old| &**old))
         .map_or("", |row| &row.name);
-    // A chain that a restore or an earlier version has left too large must be able to shrink.
+    // A chain may be too large after this write only if it was too large before. A restore or an
+    // earlier version can leave such a chain, and the operator must be able to shrink it
+    // step by step.
     for service in &check_graph(&after, datacenter, &key.kind, name)? {
         let request = ChainRequest {
             service,
@@ -204,13 +212,33 @@ pub fn plan(
     Ok(Some(command))
 }
 
-/// The entries after a command. Those that are beyond a limit already may do anything but grow.
+/// Checks that `rights` allow writing an entry, and returns the entry's key. Entry names are not
+/// case-sensitive, so the permission is needed both for `name` and for the stored spelling.
+fn authorize(
+    entries: &EntryTables,
+    rights: &Rights,
+    kind: &str,
+    name: &str,
+) -> Result<EntryKey, Denial> {
+    let stored_name = entries.get(kind, name).map_or(name, |old| &old.name);
+    for spelling in [name, stored_name] {
+        if let Some(need) = kind::need(kind, spelling, Access::Write) {
+            rights.require(need)?;
+        }
+    }
+    Ok(EntryKey::new(kind, name))
+}
+
+/// Returns the entries as they would be after `command`, and checks their number and total size.
+/// If the entries already exceed a limit, any change is allowed that does not make them grow.
 fn applied(entries: &EntryTables, command: &EntryCommand) -> Result<EntryTables, WriteError> {
     let mut after = entries.clone();
     for key in &command.delete {
         after.remove(key);
     }
-    command.put.iter().for_each(|row| after.put(row.clone()));
+    for row in &command.put {
+        after.put(row.clone());
+    }
     if after.count() > ENTRIES_MAX.max(entries.count()) {
         Err(WriteError::TooManyEntries)
     } else if after.bytes() > ENTRIES_BYTES_MAX.max(entries.bytes()) {
@@ -220,6 +248,7 @@ fn applied(entries: &EntryTables, command: &EntryCommand) -> Result<EntryTables,
     }
 }
 
+/// Returns the destination service of the intention that a write refers to.
 fn destination(
     entries: &EntryTables,
     write: IntentionWrite,
@@ -241,24 +270,11 @@ fn destination(
     })
 }
 
+/// Returns the command that assigns virtual addresses to `service`, and removes them from others.
 fn assign(entries: &EntryTables, service: &str, addresses: &[String]) -> EntryCommand {
     let mut command = EntryCommand {
         checked_at: entries.indexes.all,
         ..EntryCommand::default()
-    };
-    let mut store = |name: &str, addresses: Vec<String>| {
-        if addresses.is_empty() {
-            command
-                .delete
-                .push(EntryKey::new(kind::MANUAL_ADDRESSES, name));
-        } else {
-            let entry = ManualAddresses {
-                name: name.to_owned(),
-                addresses,
-                ..Default::default()
-            };
-            command.put.push(entry.to_row());
-        }
     };
     for other in entries.list(kind::MANUAL_ADDRESSES) {
         let held = read_row::<ManualAddresses>(other).addresses;
@@ -266,34 +282,52 @@ fn assign(entries: &EntryTables, service: &str, addresses: &[String]) -> EntryCo
             .into_iter()
             .partition(|address| addresses.contains(address));
         if !lost.is_empty() && !other.name.eq_ignore_ascii_case(service) {
-            store(&other.name, kept);
+            store_addresses(&mut command, &other.name, kept);
         }
     }
-    store(service, addresses.to_vec());
+    store_addresses(&mut command, service, addresses.to_vec());
     command
 }
 
-/// Checks all that depends on the entry that has changed. Returns the services whose chains are too
-/// large to be checked.
+/// Adds a change to `command` that sets a service's virtual addresses. An empty list deletes them.
+fn store_addresses(command: &mut EntryCommand, service: &str, addresses: Vec<String>) {
+    if addresses.is_empty() {
+        command
+            .delete
+            .push(EntryKey::new(kind::MANUAL_ADDRESSES, service));
+    } else {
+        let entry = ManualAddresses {
+            name: service.to_owned(),
+            addresses,
+            ..Default::default()
+        };
+        command.put.push(entry.to_row());
+    }
+}
+
+/// Checks everything that depends on a changed entry, whose kind is `changed`. Returns the services
+/// whose discovery chains are too large to be checked.
 ///
 /// # Errors
-/// If a chain, a gateway or an intention breaks.
+/// Fails if a discovery chain, a gateway or an intention is no longer valid.
 pub fn check_graph(
     entries: &EntryTables,
     datacenter: &str,
     changed: &str,
     name: &str,
 ) -> Result<Vec<String>, WriteError> {
-    if let Some(other) = kind::GATEWAYS.into_iter().find(|other| *other != changed) {
+    if kind::GATEWAYS.contains(&changed)
+        && let Some(other) = kind::GATEWAYS.into_iter().find(|other| *other != changed)
+    {
         require!(
             kind::GATEWAYS
                 .iter()
-                .any(|kind| entries.get(kind, name).is_none())
-                || !kind::GATEWAYS.contains(&changed),
+                .any(|kind| entries.get(kind, name).is_none()),
             "cannot create a {changed:?} config entry with name {name:?}, a {other:?} config entry \
              with that name already exists"
         );
     }
+
     let services = affected(entries, changed, name);
     let listeners = listener_protocols(entries, &services);
     let mut too_large = Vec::new();
@@ -317,15 +351,8 @@ pub fn check_graph(
                  listener protocol \"{wanted}\""
             );
         }
-        let has_permissions = || {
-            let intentions = entries.find_or_empty::<ServiceIntentions>(service);
-            intentions
-                .sources
-                .iter()
-                .any(|source| !source.permissions.is_empty())
-        };
         require!(
-            protocol.is_http() || !has_permissions(),
+            protocol.is_http() || !has_http_permissions(entries, service),
             "service {service:?} has protocol \"{protocol}\", which is incompatible with L7 \
              intentions permissions"
         );
@@ -333,7 +360,16 @@ pub fn check_graph(
     Ok(too_large)
 }
 
-/// The protocols of the ingress listeners that have each of these services.
+/// Returns true if an intention for the destination `service` has HTTP permissions.
+fn has_http_permissions(entries: &EntryTables, service: &str) -> bool {
+    let intentions = entries.find_or_empty::<ServiceIntentions>(service);
+    intentions
+        .sources
+        .iter()
+        .any(|source| !source.permissions.is_empty())
+}
+
+/// Returns, for each of these services, the protocols of the ingress listeners that list it.
 fn listener_protocols<'a>(
     entries: &EntryTables,
     services: &'a [String],
@@ -348,8 +384,9 @@ fn listener_protocols<'a>(
         }
         for listener in read_row::<IngressGateway>(row).listeners.iter() {
             for service in listener.services.iter() {
-                let known = found.get_mut(&service.name);
-                if let Some(known) = known.filter(|known| !known.contains(&listener.protocol)) {
+                if let Some(known) = found.get_mut(&service.name)
+                    && !known.contains(&listener.protocol)
+                {
                     known.push(listener.protocol.clone());
                 }
             }
@@ -358,7 +395,8 @@ fn listener_protocols<'a>(
     found
 }
 
-/// The services whose chains an entry may change, the nearest first.
+/// Returns the services whose discovery chains a changed entry may affect, starting with the ones
+/// that refer to it most directly. `changed` is the kind of the entry.
 fn affected(entries: &EntryTables, changed: &str, name: &str) -> Vec<String> {
     let mut services = match changed {
         kind::PROXY_DEFAULTS => {

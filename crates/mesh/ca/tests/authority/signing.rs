@@ -5,11 +5,12 @@
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, PublicKeyData as _, SanType,
 };
-use tribune_mesh_ca::CaError;
 use tribune_mesh_ca::rotation::X509Reader;
 use tribune_mesh_ca::signing::{authority, promoted_root, sign, signing_request, trust_domain};
+use tribune_mesh_ca::{CaError, CaSettings};
 use tribune_mesh_ca_core::CertificateReader as _;
-use tribune_pki::{LeafSpec, LeafUse};
+use tribune_pki::built_in::{self, Lifetimes};
+use tribune_pki::{LeafSpec, LeafUse, RootSpec};
 use tribune_state::connect::CaRoot;
 
 use super::{CLUSTER, HOUR, OTHER_CLUSTER, info, root_of};
@@ -158,6 +159,53 @@ fn a_promoted_root_keeps_the_trust_domain_of_the_former_primary() {
             root.signing_key_id == own.signing_key_id,
             keeps_key,
             "{case}"
+        );
+    }
+}
+
+/// Returns a root whose certificate has this URI, as a Consul snapshot could contain.
+fn root_with_uri(uri: Option<&str>) -> CaRoot {
+    let spec = RootSpec {
+        uri: uri.map(str::to_owned),
+        ..built_in::root_spec(CLUSTER.parse().unwrap(), HOUR)
+    };
+    built_in::root_row(spec.create(None).unwrap()).unwrap()
+}
+
+/// Returns the roots that would replace `active` in a rotation and in a promotion.
+fn successors_of(active: &CaRoot) -> [Result<CaRoot, CaError>; 2] {
+    let settings = CaSettings {
+        lifetimes: Lifetimes {
+            leaf: HOUR,
+            root: 24 * HOUR,
+        },
+        ..CaSettings::default()
+    };
+    let own = root_of(OTHER_CLUSTER);
+    [
+        settings.new_root(active),
+        promoted_root(&own, None, &active.root_cert, HOUR),
+    ]
+}
+
+#[test]
+fn a_root_without_a_trust_domain_is_not_replaced() {
+    let mut unreadable = root_of(CLUSTER);
+    unreadable.root_cert = "not a certificate".to_owned();
+    for active in [root_with_uri(None), unreadable] {
+        for successor in successors_of(&active) {
+            assert!(matches!(successor, Err(CaError::NoTrustDomain)));
+        }
+    }
+}
+
+#[test]
+fn an_imported_root_whose_id_is_not_a_uuid_is_replaced_in_the_same_trust_domain() {
+    let active = root_with_uri(Some("spiffe://production.consul"));
+    for successor in successors_of(&active) {
+        assert_eq!(
+            trust_domain(&successor.unwrap().root_cert),
+            trust_domain(&active.root_cert)
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Optional fields, lists and maps.
+//! Implements `Field` for optional values, lists and maps.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
@@ -8,10 +8,14 @@ use serde_json::{Map, Value};
 use super::decoder::blocks;
 use super::{Decoder, DurationForm, Field, Shape, Visitor, decode};
 
-/// It is shown whenever it was given, even as zero.
+/// An optional field is encoded whenever it is `Some`, even if its value is zero.
 impl<T: Field + Default> Field for Option<T> {
     fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
-        *self = (!value.is_null()).then(|| decode(value, decoder));
+        *self = if value.is_null() {
+            None
+        } else {
+            Some(decode(value, decoder))
+        };
     }
 
     fn encode(&self, durations: DurationForm) -> Value {
@@ -42,7 +46,7 @@ impl<T: Field + Default> Field for Option<T> {
     }
 }
 
-/// A single value counts as a list of one.
+/// When a list is decoded, a single value is accepted as a list with one item.
 impl<T: Field + Default> Field for Vec<T> {
     fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
         decode_items(value, decoder, &mut |item, decoder| {
@@ -126,7 +130,7 @@ impl<T: Field + Default> Field for BTreeMap<String, T> {
     }
 
     fn heap_bytes(&self) -> usize {
-        // A node of the tree has room for eleven pairs, and may be half empty.
+        // A node of a `BTreeMap` has space for eleven pairs, and may be half empty.
         let mut bytes = self.len().div_ceil(6) * 11 * size_of::<(String, T)>();
         for (key, item) in self {
             bytes += key.heap_bytes() + item.heap_bytes();

@@ -1,4 +1,4 @@
-//! The state of one pass over a JSON document: where it is, and what was wrong so far.
+//! The state of one pass over a JSON document: the current field path, and the errors so far.
 
 use std::fmt::{self, Write as _};
 
@@ -8,7 +8,8 @@ use tribune_api::decode::parse::shown;
 #[derive(Debug, Default)]
 pub struct Decoder {
     path: String,
-    /// True to accept the keys that a response adds to an entry, and the default namespace.
+    /// True when decoding a configuration entry. The decoder then accepts the keys that a response
+    /// adds to an entry, such as `ModifyIndex`, and the default namespace and partition.
     pub(super) is_entry: bool,
     pub unknown_keys: Vec<UnknownKey>,
     pub mistakes: Vec<Mistake>,
@@ -17,7 +18,7 @@ pub struct Decoder {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownKey {
     pub path: String,
-    /// `namespace` or `partition`, if the key names one.
+    /// `namespace` or `partition`, if the key selects one of these Consul Enterprise features.
     pub tenancy: Option<&'static str>,
 }
 
@@ -37,12 +38,12 @@ pub enum Expected {
     Float,
     Duration,
     Object,
-    /// The key is there in several spellings.
+    /// A single value was expected, but the key occurs in several spellings.
     OneValue,
 }
 
 impl Decoder {
-    /// For a configuration entry, or a part of one.
+    /// Creates a decoder for a configuration entry, or for a part of one.
     pub fn for_entry() -> Decoder {
         Decoder {
             is_entry: true,
@@ -50,7 +51,7 @@ impl Decoder {
         }
     }
 
-    /// For an object at this path of a larger document.
+    /// Creates a decoder for the object at `path` within a larger document.
     pub fn at(path: &str) -> Decoder {
         Decoder {
             path: path.to_owned(),
@@ -91,13 +92,14 @@ impl Decoder {
 
     fn below(&mut self, step: fmt::Arguments<'_>, decode: &mut dyn FnMut(&mut Decoder)) {
         let length = self.path.len();
-        // A string takes any text.
+        // Writing to a `String` cannot fail.
         let _ = self.path.write_fmt(step);
         decode(self);
         self.path.truncate(length);
     }
 
-    /// The keys and values of an object, or of all blocks that HCL has for it.
+    /// Returns the keys and values of an object. If `value` is a list of HCL blocks, returns those
+    /// of all the blocks.
     pub(super) fn members<'a>(&mut self, value: &'a Value) -> Vec<(&'a str, &'a Value)> {
         let blocks = blocks(value);
         if blocks
@@ -111,7 +113,8 @@ impl Decoder {
     }
 }
 
-/// In HCL, one block looks like an object, and a repeated one like a list.
+/// Flattens `value` into a list of HCL blocks. In JSON, a single block is an object, and a repeated
+/// block is a list.
 pub(super) fn blocks(value: &Value) -> Vec<&Value> {
     match value {
         Value::Array(items) => items.iter().flat_map(blocks).collect(),
@@ -127,7 +130,7 @@ pub(super) fn join(path: &str, key: &str) -> String {
     }
 }
 
-/// Source: recordings config_entry/.
+/// The message follows Consul's. Source: recordings config_entry/.
 impl fmt::Display for UnknownKey {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "invalid config key {:?}", self.path)?;
@@ -138,10 +141,10 @@ impl fmt::Display for UnknownKey {
     }
 }
 
-/// Source: recordings config_entry/.
+/// The message follows Consul's. Source: recordings config_entry/.
 impl fmt::Display for Mistake {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let why = match self.expected {
+        let problem = match self.expected {
             Expected::String => "expected type 'string'",
             Expected::Bool => "expected type 'bool'",
             Expected::Integer => "expected type 'int'",
@@ -151,14 +154,14 @@ impl fmt::Display for Mistake {
             Expected::Object => "expected a map",
             Expected::OneValue => "is set more than once",
         };
-        write!(out, "'{}' {why}", self.path)
+        write!(out, "'{}' {problem}", self.path)
     }
 }
 
 impl Mistake {
-    /// The mistake in plain words, for a warning.
+    /// Describes the mistake in plain words for a warning, whereas `Display` uses Consul's wording.
     pub fn explained(&self) -> String {
-        let why = match self.expected {
+        let problem = match self.expected {
             Expected::String => "must be a string",
             Expected::Bool => "must be true or false",
             Expected::Integer => "must be a whole number",
@@ -168,6 +171,6 @@ impl Mistake {
             Expected::Object => "must be an object",
             Expected::OneValue => "is set in several spellings, and only one counts",
         };
-        format!("{} {why}", self.path)
+        format!("{} {problem}", self.path)
     }
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{Decoder, DurationForm, Field, Shape, decode};
 
-/// Declares enums. Each variant has its word.
+/// Declares enums whose variants each correspond to one string in JSON.
 macro_rules! keywords {
     ($(
         $(#[$attribute:meta])*
@@ -51,7 +51,7 @@ pub trait Word: Copy + Eq + 'static {
 
     fn as_str(self) -> &'static str;
 
-    /// All words with commas between them, for a message.
+    /// Returns all valid words, separated by commas, for use in an error message.
     fn listed() -> String {
         Self::ALL
             .iter()
@@ -61,7 +61,8 @@ pub trait Word: Copy + Eq + 'static {
     }
 }
 
-/// An unknown word is kept: validation quotes it, and an entry from a snapshot is stored as it is.
+/// A field whose value should be one of the words of `T`. An unknown word is kept, so that
+/// validation can quote it, and so that an entry from a snapshot is stored unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Keyword<T> {
     #[default]
@@ -102,7 +103,7 @@ impl<T: Word> Keyword<T> {
         Keyword::parse(&self.as_str().to_lowercase())
     }
 
-    /// This word, or the other one if this is unset.
+    /// Returns this keyword if it is set, and `other` otherwise.
     pub fn or(&self, other: Keyword<T>) -> Keyword<T> {
         if self.is_set() { self.clone() } else { other }
     }

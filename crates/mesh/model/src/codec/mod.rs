@@ -1,8 +1,8 @@
-//! Reads and writes the JSON of the mesh. Consul takes names in any case or with underscores,
-//! numbers as strings, and the blocks of HCL, and it reports all mistakes at once. Serde does none
-//! of this, so `objects!` declares each struct with the key and the marks of each field.
+//! Reads and writes the JSON of the mesh. Consul accepts keys in any case or with underscores,
+//! numbers as strings, and HCL blocks, and it reports all errors at once. Serde does none of this,
+//! so the macro `objects!` declares each struct along with the JSON key and marks of each field.
 //!
-//! Invariant: `encode` gives the bytes that earlier versions have stored for the same entry.
+//! Invariant: `encode` produces the same bytes that earlier versions stored for the same entry.
 
 mod containers;
 mod decoder;
@@ -22,27 +22,28 @@ pub(crate) use self::object::{deserialize, objects};
 pub(crate) use self::scalars::json_heap_bytes;
 pub use self::scalars::{Nanos, Opaque, Percent};
 
-/// A type that a field can have.
+/// A type that can be a field of a configuration entry, or of any struct declared by `objects!`.
 pub trait Field {
-    /// Replaces the default. A mistake leaves it, and is noted in the decoder.
+    /// Decodes `value` into `self`, which must hold the default value. If `value` is invalid,
+    /// `self` keeps the default, and the error is recorded in `decoder`.
     fn decode(&mut self, value: &Value, decoder: &mut Decoder);
 
     fn encode(&self, durations: DurationForm) -> Value;
 
-    /// False if the value, and all that it contains, is zero.
+    /// Returns false if the value is zero or empty, or contains only such values.
     fn is_set(&self) -> bool;
 
-    /// False if an object leaves the field out.
+    /// Returns false if the field is omitted when the object that contains it is encoded.
     fn is_shown(&self) -> bool {
         self.is_set()
     }
 
-    /// Calls `visit` with the path, the key and the value of each field within this one.
+    /// Calls `visit` with the path, the key and the value of each nested field that is set.
     fn visit_fields(&self, _path: &str, _visit: Visitor<'_>) {}
 
     fn shape(&self) -> Shape;
 
-    /// About as much memory as it owns, beyond its own size.
+    /// Estimates the heap memory that the value owns, in bytes.
     fn heap_bytes(&self) -> usize {
         0
     }
@@ -52,13 +53,13 @@ pub type Visitor<'a> = &'a mut dyn FnMut(&str, Key, &dyn Field);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DurationForm {
-    /// As the API shows them: most as a string with a unit.
+    /// Durations as the HTTP API shows them, which for most fields is a string with a unit.
     Text,
-    /// As Consul's snapshots have them.
+    /// Durations as numbers of nanoseconds, as in Consul's snapshots.
     Nanos,
 }
 
-/// The values that a field can have.
+/// Describes the JSON type of a field.
 #[derive(Clone, Debug)]
 pub enum Shape {
     String,
@@ -72,24 +73,25 @@ pub enum Shape {
     Object(Vec<(Key, Shape)>),
 }
 
-/// Decodes what can be decoded. The decoder then has the mistakes.
+/// Decodes as much of `value` as possible, and records the errors in `decoder`.
 pub fn decode<T: Field + Default>(value: &Value, decoder: &mut Decoder) -> T {
     let mut decoded = T::default();
     decoded.decode(value, decoder);
     decoded
 }
 
-/// The same for JSON that was checked when it was written. Fields of later versions are left out.
+/// Decodes JSON that was validated when it was written. Errors, and fields that a later version has
+/// added, are ignored.
 pub fn decode_checked<T: Field + Default>(value: &Value) -> T {
     decode(value, &mut Decoder::default())
 }
 
-/// The JSON of the API.
+/// Encodes a value as the HTTP API shows it.
 pub fn encode(field: &dyn Field) -> Value {
     field.encode(DurationForm::Text)
 }
 
-/// Reads an object of a response, and leaves out the fields of later versions.
+/// Deserializes an object from a response, and ignores the fields that later versions have added.
 #[derive(Clone, Debug, Default)]
 pub struct Lenient<T>(pub T);
 

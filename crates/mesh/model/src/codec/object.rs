@@ -1,4 +1,5 @@
-//! Structs with named fields: the macro that declares them, and how all of them are read.
+//! The macro that declares structs with named JSON fields, and the code that decodes and encodes
+//! all such structs.
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
@@ -8,8 +9,8 @@ use tribune_api::schema::is_same_field;
 use super::decoder::join;
 use super::{Decoder, DurationForm, Expected, Field, Opaque, Shape, Visitor};
 
-/// Declares structs. After its type, each field has its key in JSON, and then its [`Mark`]s. The
-/// fields are written in this order.
+/// Declares structs that are read from and written to JSON. The type of each field is followed by
+/// its JSON key, and optionally by its [`Mark`]s. Fields are encoded in the order of declaration.
 macro_rules! objects {
     ($(
         $(#[$attribute:meta])*
@@ -56,7 +57,7 @@ macro_rules! objects {
 }
 pub(crate) use objects;
 
-/// A struct that `objects!` has declared. All three lists have the same order.
+/// A struct that `objects!` has declared. All three methods list the fields in the same order.
 pub trait Object {
     fn keys(&self) -> &'static [Key];
     fn fields(&self) -> Vec<&dyn Field>;
@@ -71,15 +72,16 @@ pub struct Key {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
-    /// It is written even if it is zero.
+    /// The field is encoded even if its value is zero or empty.
     Always,
-    /// It is stored, but no proxy obeys it. Its writer gets a warning.
+    /// The field is stored, but no proxy applies it. A user who sets it gets a warning.
     NoEffect,
-    /// The built-in proxy does not obey it. Its writer gets a warning.
+    /// Only Envoy applies the field, and the built-in proxy does not. A user who sets it is warned.
     OnlyEnvoy,
 }
 
-/// A client may send an entry back as it has read it.
+/// The keys that the servers add to an entry in a response. The decoder ignores them, so that a
+/// client can write an entry back exactly as it read it.
 const COMPUTED_KEYS: [&str; 3] = ["Hash", "CreateIndex", "ModifyIndex"];
 
 impl<T: Object> Field for T {
@@ -119,6 +121,7 @@ fn decode_object(object: &mut dyn Object, value: &Value, decoder: &mut Decoder) 
         check_key(keys, name, value, decoder);
     }
     for (key, field) in keys.iter().zip(object.fields_mut()) {
+        // If a key occurs in several spellings, that is a mistake, and the exact spelling wins.
         let given = || {
             members
                 .iter()
@@ -140,9 +143,12 @@ fn decode_object(object: &mut dyn Object, value: &Value, decoder: &mut Decoder) 
 fn check_key(keys: &[Key], name: &str, value: &Value, decoder: &mut Decoder) {
     let is_name = |known: &&str| is_same_field(known, name);
     let tenancy = ["namespace", "partition"].into_iter().find(is_name);
-    if let Some(tenancy) = tenancy.filter(|_| decoder.is_entry) {
+    if let Some(tenancy) = tenancy
+        && decoder.is_entry
+    {
         let is_default = !Opaque::is_set_in(value) || *value == "default";
-        // The consumers of an export are other partitions by their nature.
+        // A consumer of an exported service is expected to name another partition, so that
+        // is allowed.
         let is_consumer = tenancy == "partition" && decoder.is_below("Consumers");
         if !is_default && !is_consumer {
             decoder.unknown(name, Some(tenancy));
@@ -188,7 +194,8 @@ fn shape_of(object: &dyn Object) -> Shape {
     Shape::Object(object.keys().iter().copied().zip(shapes).collect())
 }
 
-/// The paths of the fields that are set and have a mark. They begin with `path`.
+/// Returns the paths of the fields within `root` that are set and have `mark`. `path` is the prefix
+/// of the returned paths.
 pub fn marked_paths(root: &dyn Field, path: &str, mark: Mark) -> Vec<String> {
     let mut paths = Vec::new();
     root.visit_fields(path, &mut |path, key, _| {
@@ -199,7 +206,8 @@ pub fn marked_paths(root: &dyn Field, path: &str, mark: Mark) -> Vec<String> {
     paths
 }
 
-/// Refuses an unknown key: it may be one that restricts access.
+/// Deserializes a struct that `objects!` has declared. An unknown key is an error, because it may
+/// be one that restricts access.
 pub(crate) fn deserialize<'de, T, D>(input: D) -> Result<T, D::Error>
 where
     T: Field + Default,

@@ -1,4 +1,5 @@
-//! Strings, numbers and durations. Each may be written as any of the others.
+//! Implements `Field` for strings, numbers and durations. As in Consul, a number may be written as
+//! a string, and a string as a number.
 
 use std::str::FromStr;
 
@@ -9,7 +10,7 @@ use tribune_api::flags::parse_bool;
 
 use super::{Decoder, DurationForm, Expected, Field, Shape, decode};
 
-/// None for a list or an object.
+/// Converts a scalar JSON value to a string. Returns `None` for a list or an object.
 fn text_of(value: &Value) -> Option<String> {
     match value {
         Value::Array(_) | Value::Object(_) => None,
@@ -19,7 +20,8 @@ fn text_of(value: &Value) -> Option<String> {
     }
 }
 
-/// HCL and Go's JSON may write a whole number with a point.
+/// Prepares a value for parsing as a number. HCL and Go's JSON may write an integer with a trailing
+/// `.0`, which is removed, and an empty value becomes `0`.
 fn digits_of(value: &Value) -> Option<String> {
     let text = text_of(value)?;
     let digits = text.strip_suffix(".0").unwrap_or(&text);
@@ -110,7 +112,7 @@ macro_rules! integers {
 }
 integers!(i64 => Integer, u16 => Unsigned, u32 => Unsigned, u64 => Unsigned);
 
-/// A bare number counts nanoseconds.
+/// A duration that is given as a JSON number is a count of nanoseconds.
 impl Field for GoDuration {
     fn decode(&mut self, value: &Value, decoder: &mut Decoder) {
         let read = if value.is_number() {
@@ -137,7 +139,7 @@ impl Field for GoDuration {
     }
 }
 
-/// A duration that the API shows as a number.
+/// A duration that the API shows as a number of nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Nanos(pub GoDuration);
 
@@ -159,15 +161,17 @@ impl Field for Nanos {
     }
 }
 
-/// A share of the traffic. A whole one is written without a point.
+/// A percentage of the traffic. A whole percentage is encoded without a decimal point.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Percent(Number);
 
 impl Percent {
     pub fn from_hundredths(hundredths: u32) -> Percent {
-        let fraction = Number::from_f64(f64::from(hundredths) / 100.0);
-        let fraction = fraction.filter(|_| !hundredths.is_multiple_of(100));
-        Percent(fraction.unwrap_or((hundredths / 100).into()))
+        let whole = Number::from(hundredths / 100);
+        if hundredths.is_multiple_of(100) {
+            return Percent(whole);
+        }
+        Percent(Number::from_f64(f64::from(hundredths) / 100.0).unwrap_or(whole))
     }
 
     pub fn as_f64(&self) -> f64 {
@@ -243,20 +247,20 @@ impl Field for Opaque {
 }
 
 pub(crate) fn json_heap_bytes(value: &Value) -> usize {
-    // Lists and maps have room for at least four items, or for twice as many as they hold.
-    let room = |count: usize| if count == 0 { 0 } else { (2 * count).max(4) };
+    // Assume that a list or map has allocated twice as many slots as it uses, and at least four.
+    let capacity = |count: usize| if count == 0 { 0 } else { (2 * count).max(4) };
     match value {
         Value::Null | Value::Bool(_) | Value::Number(_) => 0,
         Value::String(text) => text.heap_bytes(),
         Value::Array(items) => {
-            room(items.len()) * size_of::<Value>()
+            capacity(items.len()) * size_of::<Value>()
                 + items.iter().map(json_heap_bytes).sum::<usize>()
         }
         Value::Object(members) => {
-            let own = members
+            let member_bytes = members
                 .iter()
                 .map(|(key, value)| key.heap_bytes() + json_heap_bytes(value));
-            room(members.len()) * size_of::<(String, Value)>() + own.sum::<usize>()
+            capacity(members.len()) * size_of::<(String, Value)>() + member_bytes.sum::<usize>()
         }
     }
 }

@@ -180,7 +180,8 @@ keywords! {
 }
 
 impl EntryStatus {
-    /// Nothing serves such an entry, whatever its sender says.
+    /// Discards the status that a client has sent. Tribune has no API gateway, so no such entry is
+    /// in effect, whatever its status claims.
     pub(super) fn clear(&mut self) {
         if self.is_set() {
             *self = EntryStatus::default();

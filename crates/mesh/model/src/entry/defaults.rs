@@ -1,4 +1,4 @@
-//! `service-defaults` and `proxy-defaults`.
+//! The configuration entries `service-defaults` and `proxy-defaults`.
 
 use super::{FailoverPolicy, KindOf, LocalityPolicy, OpaqueMap, StringMap};
 use crate::Protocol;
@@ -30,7 +30,7 @@ objects! {
     pub struct ProxyDefaults {
         pub kind: KindOf<ProxyDefaults> = "Kind",
         pub name: String = "Name",
-        /// It is returned as it was written. [`crate::settings`] reads it.
+/// Free-form proxy settings, which the API returns as written. [`crate::settings`] decodes them.
         pub config: Option<OpaqueMap> = "Config" [Always],
         pub mode: Keyword<ProxyMode> = "Mode",
         pub transparent_proxy: TransparentProxy = "TransparentProxy" [NoEffect],

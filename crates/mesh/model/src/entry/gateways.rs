@@ -1,4 +1,4 @@
-//! `ingress-gateway` and `terminating-gateway`.
+//! The configuration entries `ingress-gateway` and `terminating-gateway`.
 
 use super::{HeaderEdits, KindOf, PassiveHealthCheck, StringMap, TlsVersion};
 use crate::Protocol;

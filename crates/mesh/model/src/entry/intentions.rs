@@ -1,4 +1,4 @@
-//! `service-intentions`: all intentions of one destination.
+//! The configuration entry `service-intentions`, which holds all intentions for one destination.
 
 use tribune_ordering::Order as _;
 
@@ -15,12 +15,13 @@ objects! {
         pub meta: StringMap = "Meta",
     }
 
-    /// It has either an action or permissions.
+/// The intention for one calling service. A valid one has either an action or permissions.
     pub struct IntentionSource {
         pub name: String = "Name" [Always],
         pub action: Keyword<Action> = "Action",
         pub permissions: Vec<Permission> = "Permissions",
-        /// The highest one decides. The servers compute it.
+/// Of the intentions that match a call, the one with the highest precedence decides. The servers
+/// compute this value.
         pub precedence: i64 = "Precedence" [Always],
         pub legacy_id: String = "LegacyID",
         pub source_type: Keyword<SourceType> = "Type" [Always],
@@ -99,7 +100,7 @@ impl ServiceIntentions {
         }
     }
 
-    /// True if the calls of one of its sources need a JWT.
+    /// Returns true if calls from `source`, which is one of this entry's sources, require a JWT.
     pub fn needs_jwt(&self, source: &IntentionSource) -> bool {
         self.jwt.is_set()
             || source
@@ -124,6 +125,7 @@ impl ServiceIntentions {
     }
 }
 
+/// Ranks an intention: an exact destination counts for more than an exact source.
 /// Source: Consul 2.1 documentation, "Service mesh intentions".
 fn precedence(source: &str, destination: &str) -> i64 {
     match (source == WILDCARD, destination == WILDCARD) {

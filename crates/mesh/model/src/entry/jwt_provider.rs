@@ -1,4 +1,4 @@
-//! `jwt-provider`. Tribune stores it, but its proxies verify no JWT.
+//! The configuration entry `jwt-provider`. Tribune stores it, but proxies do not verify JWTs.
 
 use super::{KindOf, StringMap};
 use crate::codec::{Nanos, objects};
@@ -97,6 +97,6 @@ objects! {
 }
 
 impl JwtProvider {
-    /// Consul's default.
+    /// The default for `ClockSkewSeconds`, which is the same as in Consul.
     pub(super) const CLOCK_SKEW_SECONDS: i64 = 30;
 }

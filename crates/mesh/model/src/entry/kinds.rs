@@ -8,7 +8,7 @@ use super::*;
 use crate::codec::{Decoder, DurationForm, Field, Shape};
 use crate::kind;
 
-/// The struct of one kind.
+/// Implemented by the struct for each kind of configuration entry.
 pub trait EntryKind: Field + Default {
     const KIND: &'static str;
 }
@@ -29,7 +29,7 @@ macro_rules! entry_kinds {
                 }
             }
 
-            /// None for a kind without such a field.
+/// Returns the entry's `Meta`, or `None` if entries of this kind have no such field.
             pub fn meta(&self) -> Option<&StringMap> {
                 match self {
                     $(Entry::$regular(entry) => Some(&entry.meta),)+
@@ -49,8 +49,10 @@ macro_rules! entry_kinds {
         impl Entry {
             pub const KINDS: &[&str] = &[$($kind),+];
 
-            /// # Errors
-            /// If the kind is unknown.
+/// Returns an entry of this kind in which no field is set.
+///
+/// # Errors
+/// Fails if the kind is unknown.
             pub fn empty(kind: &str) -> Result<Entry, DecodeError> {
                 $(if kind == $kind {
                     return Ok(Entry::$name(Box::default()));
@@ -111,7 +113,7 @@ entry_kinds! {
     JwtProvider = "jwt-provider",
     InferenceGateway = "inference-gateway",
     RateLimit = "rate-limit",;
-    // The first has no `Name`, and the second no `Meta`.
+// These two kinds are special: `Mesh` has no `Name`, and `ExportResource` has no `Meta`.
     Mesh = kind::MESH,
     ExportResource = kind::EXPORT_RESOURCE,
 }

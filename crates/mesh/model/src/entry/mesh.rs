@@ -1,4 +1,4 @@
-//! The entry `mesh`, with the settings of all proxies' TLS and HTTP.
+//! The configuration entry `mesh`, which holds the TLS and HTTP settings for all proxies.
 
 use super::{KindOf, StringMap};
 use crate::codec::{Keyword, keywords, objects};

@@ -1,4 +1,4 @@
-//! Configuration entries: one struct for each kind, with the fields in the order of responses.
+//! Configuration entries. Each kind has a struct, whose fields have the same order as in responses.
 //!
 //! Source: the documentation of Consul's Go client 1.35; recordings config_entry/.
 
@@ -36,10 +36,10 @@ use crate::codec::{Decoder, Keyword, Mistake, Opaque, UnknownKey};
 pub type StringMap = BTreeMap<String, String>;
 pub type OpaqueMap = BTreeMap<String, Opaque>;
 
-/// An error names at most this many mistakes.
+/// An error message lists at most this many mistakes.
 const ERRORS_MAX: usize = 20;
 
-/// Why JSON is not an entry. Source of the messages: recordings config_entry/.
+/// Why a JSON document is not a valid entry. Source of the messages: recordings config_entry/.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error("{0}")]
@@ -59,8 +59,10 @@ pub enum DecodeError {
 }
 
 impl DecodeError {
+    /// Turns the findings of a decoder into a result.
+    ///
     /// # Errors
-    /// With what the decoder has found, if anything.
+    /// Fails if the decoder has recorded an invalid value or an unknown key.
     pub fn check(decoder: Decoder) -> Result<(), DecodeError> {
         if !decoder.mistakes.is_empty() {
             Err(DecodeError::Mistakes(decoder.mistakes))
@@ -82,7 +84,7 @@ impl Entry {
     /// Reads an entry that a client has sent, and fills in its defaults.
     ///
     /// # Errors
-    /// If its kind or a key is unknown, or a value has the wrong type.
+    /// Fails if the entry's kind or one of its keys is unknown, or a value has the wrong type.
     pub fn decode(sent: &Value) -> Result<Entry, DecodeError> {
         if sent.is_array() {
             return Err(DecodeError::List);
@@ -99,18 +101,19 @@ impl Entry {
         }
     }
 
-    /// The same for a string.
+    /// Parses an entry from a JSON string, and fills in its defaults.
     ///
     /// # Errors
-    /// As for [`Entry::decode`], or if the text is not JSON.
+    /// Fails if the string is not JSON, or if [`Entry::decode`] fails.
     pub fn parse(json: &str) -> Result<Entry, DecodeError> {
         Entry::decode(&serde_json::from_slice(json.as_bytes())?)
     }
 
-    /// The same for a known kind. Unknown keys are left out, and returned.
+    /// Decodes an entry of the given kind, and fills in its defaults. Unknown keys are not an
+    /// error: they are skipped, and returned along with the entry.
     ///
     /// # Errors
-    /// If the kind is unknown, or a value has the wrong type.
+    /// Fails if the kind is unknown, or a value has the wrong type.
     pub fn decode_as(kind: &str, sent: &Value) -> Result<(Entry, Vec<UnknownKey>), DecodeError> {
         let mut entry = Entry::empty(kind)?;
         let mut decoder = Decoder::for_entry();
@@ -121,7 +124,7 @@ impl Entry {
         Ok((entry.with_defaults(), decoder.unknown_keys))
     }
 
-    /// Fills in what Consul does before it stores an entry.
+    /// Normalizes the entry and fills in default values, as Consul does before it stores an entry.
     pub fn with_defaults(mut self) -> Entry {
         match &mut self {
             Entry::ServiceDefaults(entry) => entry.protocol = entry.protocol.to_lowercase(),
@@ -165,7 +168,7 @@ fn lines(mistakes: &[Mistake]) -> String {
         .join("\n")
 }
 
-/// Several errors as Consul lists them.
+/// Formats several errors as a list, in the same way as Consul.
 pub fn error_list(errors: &[impl ToString]) -> String {
     let line = |error: &dyn ToString| format!("\t* {}\n", error.to_string());
     let lines: String = errors

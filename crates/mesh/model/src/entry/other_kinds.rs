@@ -1,5 +1,5 @@
-//! The kinds for peering, virtual addresses, inference and rate limits. None has an effect on a
-//! proxy.
+//! The configuration entries for peering, virtual addresses, inference and rate limits. None of
+//! them has an effect on a proxy.
 
 use super::{EntryKind, KindOf, OpaqueMap, StringMap};
 use crate::codec::{Opaque, objects};
@@ -18,7 +18,7 @@ objects! {
         pub consumers: Vec<Consumer> = "Consumers",
     }
 
-    /// An item of `/v1/exported-services`.
+/// One item in the response of `/v1/exported-services`.
     pub struct ApiExport {
         pub service: String = "Service" [Always],
         pub consumers: ApiConsumers = "Consumers",
@@ -34,7 +34,7 @@ objects! {
         pub sameness_group: String = "SamenessGroup",
     }
 
-    /// Exports in the form of Consul's resource API.
+/// A list of exported services in the format of Consul's resource API.
     pub struct ExportResource {
         pub kind: KindOf<ExportResource> = "Kind",
         pub name: String = "Name",
@@ -70,7 +70,8 @@ objects! {
         pub meta: StringMap = "Meta",
     }
 
-    /// The virtual addresses that an operator has given a service. The API has no such kind.
+/// The virtual addresses that an operator has assigned to a service. They are stored as a
+/// configuration entry, but the API for entries does not accept this kind.
     pub struct ManualAddresses {
         pub kind: KindOf<ManualAddresses> = "Kind",
         pub name: String = "Name",

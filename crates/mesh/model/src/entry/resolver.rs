@@ -16,7 +16,7 @@ objects! {
         pub default_subset: String = "DefaultSubset",
         pub subsets: BTreeMap<String, Subset> = "Subsets",
         pub redirect: Option<Redirect> = "Redirect",
-        /// By the name of a subset, or `*`.
+/// The failover settings by subset name. The key `*` applies to all other subsets.
         pub failover: BTreeMap<String, Failover> = "Failover",
         pub prioritize_by_locality: Option<LocalityPolicy> = "PrioritizeByLocality" [NoEffect],
         pub load_balancer: Option<Balancing> = "LoadBalancer",
@@ -28,7 +28,7 @@ objects! {
         pub only_passing: bool = "OnlyPassing",
     }
 
-    /// An empty field keeps what the redirected target has.
+/// Where a resolver sends traffic instead. An empty field keeps the value of the original target.
     pub struct Redirect {
         pub service: String = "Service",
         pub subset: String = "ServiceSubset",
@@ -74,10 +74,10 @@ objects! {
         pub choice_count: u32 = "ChoiceCount",
     }
 
-    /// Without a field, it hashes the client's address.
+/// Selects what a hash-based balancer hashes: a part of the request, or the client's address.
     pub struct HashPolicy {
         pub field: Keyword<HashField> = "Field",
-        /// The name of the header, the cookie or the parameter.
+/// The name of the header, cookie or query parameter whose value is hashed.
         pub field_value: String = "FieldValue",
         pub cookie: Option<HashCookie> = "CookieConfig" [OnlyEnvoy],
         pub source_ip: bool = "SourceIP",
@@ -108,7 +108,7 @@ keywords! {
 }
 
 impl ServiceResolver {
-    /// True if it changes nothing for its service.
+    /// Returns true if the resolver sets nothing but its name and `Meta`, and so has no effect.
     pub fn is_default(&self) -> bool {
         let bare = ServiceResolver {
             name: self.name.clone(),

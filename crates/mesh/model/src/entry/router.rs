@@ -1,4 +1,4 @@
-//! `service-router` and `service-splitter`, which decide on each request.
+//! The configuration entries `service-router` and `service-splitter`, which route HTTP requests.
 
 use tribune_api::duration::GoDuration;
 
@@ -126,7 +126,7 @@ impl ServiceRouter {
 }
 
 impl ServiceRoute {
-    /// An empty one takes every request.
+    /// Returns the route's HTTP conditions. A route without any matches every request.
     pub fn http_match(&self) -> HttpMatch {
         self.matcher
             .as_ref()

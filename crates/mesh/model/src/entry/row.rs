@@ -1,4 +1,5 @@
-//! An entry as a row of the state, and as responses and snapshots show that row.
+//! Converts configuration entries to and from the rows of the replicated state, and formats those
+//! rows for API responses and snapshots.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -14,7 +15,7 @@ use crate::{EntryRow, EntryTables, kind};
 pub trait StoredEntries {
     fn find<T: EntryKind>(&self, name: &str) -> Option<T>;
 
-    /// An empty entry stands in for one that does not exist.
+    /// Returns the entry with this name, or an empty entry if there is none.
     fn find_or_empty<T: EntryKind>(&self, name: &str) -> T {
         self.find(name).unwrap_or_default()
     }
@@ -34,7 +35,8 @@ impl StoredEntries for EntryTables {
     }
 }
 
-/// The caller knows the kind of the row. Fields of later versions are left out.
+/// Decodes a stored row, which the caller must know to be of kind `T`. Fields that later versions
+/// have added are ignored.
 pub fn read_row<T: EntryKind>(row: &EntryRow) -> T {
     codec::decode_checked(&stored_json(row))
 }
@@ -44,7 +46,7 @@ fn stored_json(row: &EntryRow) -> Value {
 }
 
 impl Entry {
-    /// Its indexes are zero until it is stored.
+    /// Converts the entry into a row. The row's Raft indexes are zero until it is stored.
     pub fn to_row(&self) -> EntryRow {
         let mut links: Vec<_> = self.linked_services().into_iter().cloned().collect();
         links.order();
@@ -55,6 +57,7 @@ impl Entry {
         }
     }
 
+    /// Returns the names of the services to which this entry refers.
     fn linked_services(&self) -> Vec<&String> {
         let named = |name: &&String| !name.is_empty();
         match self {
@@ -115,7 +118,7 @@ fn new_row(kind: &str, name: &str, entry: &dyn Field) -> EntryRow {
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct StoredEntry {
-    /// They are not decoded, so that a response has the fields of later versions too.
+    /// The entry's fields as raw JSON, so that a response also contains those from later versions.
     #[serde(flatten)]
     fields: Value,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -135,17 +138,17 @@ impl StoredEntry {
     }
 }
 
-/// An entry as the API returns it.
+/// Formats a stored entry as the API returns it.
 pub fn shown(row: &EntryRow) -> StoredEntry {
     let digest = Sha256::digest(row.json.expose());
     let hash = u64::from_be_bytes(digest.first_chunk().copied().unwrap_or_default());
     StoredEntry::new(row, stored_json(row), Some(hash))
 }
 
-/// An entry as Consul's snapshots have it.
+/// Formats a stored entry for a Consul snapshot, in which durations are nanoseconds.
 ///
 /// # Errors
-/// If Consul has no such kind.
+/// Fails if Consul has no such kind of entry.
 pub fn archived(row: &EntryRow) -> Result<StoredEntry, DecodeError> {
     let (entry, _) = Entry::decode_as(&row.kind, &stored_json(row))?;
     Ok(StoredEntry::new(

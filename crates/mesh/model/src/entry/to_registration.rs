@@ -1,4 +1,5 @@
-//! The parts of the defaults that a proxy's registration inherits, in the types of the API.
+//! Converts the settings that a proxy inherits from `proxy-defaults` and `service-defaults` into
+//! the API types of its registration.
 
 use tribune_api::proxy as api;
 
@@ -15,7 +16,11 @@ impl From<&MeshGateway> for api::MeshGateway {
 
 impl From<&Expose> for api::Expose {
     fn from(Expose { checks, paths }: &Expose) -> api::Expose {
-        let paths = (!paths.is_empty()).then(|| paths.iter().map(api::ExposePath::from).collect());
+        let paths = if paths.is_empty() {
+            None
+        } else {
+            Some(paths.iter().map(api::ExposePath::from).collect())
+        };
         api::Expose {
             checks: *checks,
             paths,

@@ -1,4 +1,4 @@
-//! Follows the entries of a service to all of its targets.
+//! Compiles a discovery chain by following a service's configuration entries to all its targets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,20 +16,24 @@ use super::{Chain, ChainError, ChainRequest, ChainRoute, ChainSplit, ChainTarget
 use crate::or;
 
 const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
-/// The most resolvers or splitters in a row.
+/// The maximum number of resolvers or splitters that a chain may pass through in a row.
 pub(super) const DEPTH_MAX: usize = 32;
-/// The most routes, splits and redirects of one chain. Splitters of splitters multiply them.
+/// The maximum number of routes, splits and redirects in one chain. Nested splitters multiply them.
 pub(super) const STEPS_MAX: usize = 4096;
-/// For its decoded entries, and the copies of their parts that its steps make: 4 KiB for each step.
+/// The memory limit for one chain, which allows 4 KiB for each step. The limit covers the decoded
+/// entries, and the parts of them that the steps copy.
 pub(super) const CHAIN_BYTES_MAX: usize = 16 << 20;
 
+/// Compiles the discovery chain of a service.
+///
 /// # Errors
-/// If the entries contradict each other.
+/// Fails if the entries contradict each other, or if the chain exceeds a limit.
 pub fn compile(entries: &EntryTables, request: &ChainRequest<'_>) -> Result<Chain, ChainError> {
     compile_within(entries, request, CHAIN_BYTES_MAX)
 }
 
-/// The same with more memory than a write may ask for. Stored entries may exceed that limit.
+/// Compiles a discovery chain with the memory limit `bytes_max`. Plans use a limit of their own,
+/// because stored entries may exceed the one that applies to new writes.
 pub(crate) fn compile_within(
     entries: &EntryTables,
     request: &ChainRequest<'_>,
@@ -51,12 +55,18 @@ pub(crate) fn compile_within(
         datacenter: datacenter.to_owned(),
         ..ChainTarget::default()
     };
-    let router = entries.find::<ServiceRouter>(service);
-    let router = router.filter(|_| subset.is_empty() && compiler.reads_requests());
+
+    let uses_router = subset.is_empty() && compiler.caller_speaks_http();
+    let router = if uses_router {
+        entries.find::<ServiceRouter>(service)
+    } else {
+        None
+    };
     if router.is_some() {
         compiler.note_protocol(service)?;
-        compiler.take(router.heap_bytes())?;
+        compiler.reserve(router.heap_bytes())?;
     }
+
     let mut routes = Vec::new();
     let definitions = router
         .iter()
@@ -70,17 +80,19 @@ pub(crate) fn compile_within(
             .splitter_of(&target, &[])
             .map(|_| target.service.clone());
         let splits = compiler.splits(target, &[])?;
-        // In a plan, each split has the headers of its route.
+        // A plan copies a route's header changes into each of its splits, so count them
+        // once per split.
         let header_bytes = (definition.destination.as_ref()).map_or(0, |to| {
             to.request_headers.heap_bytes() + to.response_headers.heap_bytes()
         });
-        compiler.take(size::of_field(&definition) + splits.len() * header_bytes)?;
+        compiler.reserve(size::of_field(&definition) + splits.len() * header_bytes)?;
         routes.push(ChainRoute {
             definition,
             splitter,
             splits,
         });
     }
+
     let protocol = compiler.protocol.unwrap_or_default();
     let needs_http = router.is_some() || routes.iter().any(|route| route.splitter.is_some());
     if needs_http && !protocol.is_http() {
@@ -123,9 +135,9 @@ struct Compiler<'a> {
     entries: &'a EntryTables,
     request: &'a ChainRequest<'a>,
     global_protocol: Keyword<Protocol>,
-    /// By service, so that each entry is decoded once.
+    /// A cache of the decoded entries by service name, so that each entry is decoded only once.
     decoded: SortedMap<String, Arc<ServiceEntries>>,
-    /// That of all services so far.
+    /// The protocol of the services visited so far. All services in a chain must have the same one.
     protocol: Option<Protocol>,
     targets: BTreeMap<String, ChainTarget>,
     steps: usize,
@@ -154,8 +166,8 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// Counts more memory, and checks all that has been counted so far.
-    fn take(&mut self, bytes: usize) -> Result<(), ChainError> {
+    /// Adds `bytes` to the chain's memory use, and fails if the total exceeds the limit.
+    fn reserve(&mut self, bytes: usize) -> Result<(), ChainError> {
         self.bytes += bytes;
         if self.bytes > self.bytes_max {
             return Err(ChainError::TooLarge(self.request.service.to_owned()));
@@ -163,35 +175,37 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
+    /// Returns the decoded entries of a service. Their memory is counted on first use, and the next
+    /// call of `reserve` checks it against the limit.
     fn entries_of(&mut self, service: &str) -> Arc<ServiceEntries> {
-        let mut decode = || {
+        let decoded = self.decoded.entry(service.to_owned()).or_insert_with(|| {
             let defaults: Option<ServiceDefaults> = self.entries.find(service);
             let splitter: Option<ServiceSplitter> = self.entries.find(service);
             let resolver: ServiceResolver = self.entries.find_or_empty(service);
             self.bytes +=
                 size::of_field(&defaults) + splitter.heap_bytes() + size::of_field(&resolver);
-            ServiceEntries {
+            Arc::new(ServiceEntries {
                 defaults,
                 splitter: splitter.map(Arc::new),
                 resolver: resolver.into(),
-            }
-        };
-        self.decoded
-            .entry(service.to_owned())
-            .or_insert_with(|| decode().into())
-            .clone()
+            })
+        });
+        decoded.clone()
     }
 
-    /// A caller that speaks only TCP passes routers and splitters by.
-    fn reads_requests(&self) -> bool {
+    /// Returns false if the request overrides the protocol with one that is not HTTP. Such a caller
+    /// bypasses routers and splitters.
+    fn caller_speaks_http(&self) -> bool {
         let given = &self.request.overrides.protocol;
         !given.is_set() || given.known().is_some_and(Protocol::is_http)
     }
 
+    /// Checks that `service` has the same protocol as the rest of the chain, and counts one step.
     fn note_protocol(&mut self, service: &str) -> Result<(), ChainError> {
-        // In a chain, an entry without a protocol hides the global one.
-        let own = self.entries_of(service);
-        let given = own
+        // In a chain, a `service-defaults` entry without a protocol hides the protocol from
+        // `proxy-defaults`, so the service counts as TCP.
+        let entries = self.entries_of(service);
+        let given = entries
             .defaults
             .as_ref()
             .map_or(&self.global_protocol, |defaults| &defaults.protocol);
@@ -216,22 +230,25 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// `outer` has the services of the splitters that lead here. A split to the splitter's own
-    /// service goes to its resolver.
+    /// Returns the splitter that applies to `target`, if any. `outer` lists the services of the
+    /// splitters that lead here. A split to the splitter's own service goes on to its resolver.
     fn splitter_of(
         &mut self,
         target: &ChainTarget,
         outer: &[&str],
     ) -> Option<Arc<ServiceSplitter>> {
-        let applies = self.reads_requests()
+        let applies = self.caller_speaks_http()
             && target.subset.is_empty()
             && outer.last() != Some(&&*target.service);
-        self.entries_of(&target.service)
-            .splitter
-            .clone()
-            .filter(|_| applies)
+        let entries = self.entries_of(&target.service);
+        if applies {
+            entries.splitter.clone()
+        } else {
+            None
+        }
     }
 
+    /// Follows the splitters from `target`, and flattens them into a single list of splits.
     fn splits(
         &mut self,
         target: ChainTarget,
@@ -253,13 +270,14 @@ impl<'a> Compiler<'a> {
         } else if path.len() > DEPTH_MAX {
             return Err(ChainError::TooDeep(self.request.service.to_owned()));
         }
-        self.take(target.service.len())?;
+        self.reserve(target.service.len())?;
+
         let mut splits = Vec::new();
         for definition in splitter.splits.iter() {
             let next = moved(&target, &definition.service, &definition.subset);
             for mut split in self.splits(next, &path)? {
                 split.percent *= definition.weight.as_f64() / 100.0;
-                self.take(size::of_field(definition))?;
+                self.reserve(size::of_field(definition))?;
                 split.definitions.insert(0, definition.clone());
                 splits.push(split);
             }
@@ -267,7 +285,7 @@ impl<'a> Compiler<'a> {
         Ok(splits)
     }
 
-    /// The ids of a target, and of the ones that it fails over to.
+    /// Resolves a target, and returns its id followed by the ids of its failover targets.
     fn with_failover(&mut self, target: ChainTarget) -> Result<Vec<String>, ChainError> {
         let target = self.resolve(target)?;
         let mut ids = vec![target.id()];
@@ -283,26 +301,28 @@ impl<'a> Compiler<'a> {
         Ok(ids)
     }
 
-    /// Follows redirects and default subsets, and adds the target at their end to the chain.
+    /// Follows redirects and default subsets, and adds the resulting target to the chain.
     fn resolve(&mut self, target: ChainTarget) -> Result<ChainTarget, ChainError> {
         let mut target = self.follow_redirects(target)?;
-        let own = self.entries_of(&target.service);
-        check_target(&target, own.defaults.as_ref())?;
-        let times = [
-            self.request.overrides.connect_timeout,
-            target.resolver.connect_timeout,
-        ];
-        target.connect_timeout = times
-            .into_iter()
-            .find(|time| time.0 > 0)
-            .unwrap_or(CONNECT_TIMEOUT);
+        let entries = self.entries_of(&target.service);
+        check_target(&target, entries.defaults.as_ref())?;
+
+        let requested_timeout = self.request.overrides.connect_timeout;
+        target.connect_timeout = if requested_timeout.0 > 0 {
+            requested_timeout
+        } else if target.resolver.connect_timeout.0 > 0 {
+            target.resolver.connect_timeout
+        } else {
+            CONNECT_TIMEOUT
+        };
+
         let resolver = &target.resolver;
         let id_bytes = target.id().len();
-        let filter = resolver
+        let filter_bytes = resolver
             .subsets
             .get(&target.subset)
             .map_or(0, Subset::heap_bytes);
-        self.take(4 * id_bytes + filter + resolver.load_balancer.heap_bytes())?;
+        self.reserve(4 * id_bytes + filter_bytes + resolver.load_balancer.heap_bytes())?;
         self.targets.insert(target.id(), target.clone());
         Ok(target)
     }
@@ -318,7 +338,8 @@ impl<'a> Compiler<'a> {
             } else if path.len() > DEPTH_MAX {
                 return Err(ChainError::TooDeep(self.request.service.to_owned()));
             }
-            self.take(target.service.len())?;
+            self.reserve(target.service.len())?;
+
             let resolver = self.entries_of(&target.service).resolver.clone();
             let next = resolver.redirect.as_ref().map(|to| redirected(&target, to));
             match next.filter(|next| next.id() != target.id()) {
@@ -353,9 +374,10 @@ fn check_target(
             subset: subset.clone(),
         });
     }
-    let what = if defaults.is_none_or(|defaults| defaults.external_sni.is_empty()) {
+    if defaults.is_none_or(|defaults| defaults.external_sni.is_empty()) {
         return Ok(());
-    } else if resolver.redirect.is_some() {
+    }
+    let what = if resolver.redirect.is_some() {
         "redirects"
     } else if !resolver.subsets.is_empty() {
         "subsets"
@@ -370,33 +392,35 @@ fn check_target(
     })
 }
 
+/// Returns the failover targets of `target`: the listed targets, and then one for each listed
+/// datacenter. Without either list, the only one is the failover's service and subset.
 fn failover_targets(
     target: &ChainTarget,
     failover: &Failover,
 ) -> impl Iterator<Item = ChainTarget> {
     let named = || moved(target, &failover.service, &failover.subset);
     let listed = failover.targets.iter().map(|to| redirected(target, to));
-    let in_datacenter = move |name: &String| ChainTarget {
+    let in_datacenters = failover.datacenters.iter().map(move |name| ChainTarget {
         datacenter: name.clone(),
         ..named()
-    };
+    });
     let has_no_list = failover.targets.is_empty() && failover.datacenters.is_empty();
-    listed
-        .chain(failover.datacenters.iter().map(in_datacenter))
-        .chain(has_no_list.then(named))
+    let fallback = if has_no_list { Some(named()) } else { None };
+    listed.chain(in_datacenters).chain(fallback)
 }
 
-/// The target that a route or a split makes of another one. An empty name keeps what that has.
+/// Returns the target to which a route or a split sends the traffic for `from`. An empty `service`
+/// keeps the current service. An empty `subset` keeps the current subset if the service stays.
 fn moved(from: &ChainTarget, service: &str, subset: &str) -> ChainTarget {
     let service = or(service, &from.service);
-    let own_subset = if service == from.service {
+    let inherited_subset = if service == from.service {
         &*from.subset
     } else {
         ""
     };
     ChainTarget {
         service: service.to_owned(),
-        subset: or(subset, own_subset).to_owned(),
+        subset: or(subset, inherited_subset).to_owned(),
         datacenter: from.datacenter.clone(),
         ..ChainTarget::default()
     }

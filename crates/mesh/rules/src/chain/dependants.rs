@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use tribune_mesh_model::{EntryRow, EntryTables, kind};
 use tribune_sorted::SortedMap;
 
-/// Returns a service, and then all services whose chains may lead to it, the nearest first.
+/// Returns `name`, followed by all services whose discovery chains may lead to it, in breadth-first
+/// order.
 pub fn with_dependants(entries: &EntryTables, name: &str) -> Vec<String> {
     let mut linked_from = SortedMap::<String, Vec<&EntryRow>>::new();
     for chain_kind in &kind::OF_CHAIN {
@@ -18,6 +19,7 @@ pub fn with_dependants(entries: &EntryTables, name: &str) -> Vec<String> {
             }
         }
     }
+
     let mut found = vec![name.to_owned()];
     let mut seen = BTreeSet::new();
     seen.insert(name.to_ascii_lowercase());

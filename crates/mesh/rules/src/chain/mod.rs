@@ -1,5 +1,5 @@
-//! The discovery chain of a service: its router, then splitters, then resolvers, which name the
-//! instances that get the traffic.
+//! The discovery chain of a service: its router, then splitters, and then resolvers, which select
+//! the instances that get the traffic.
 //!
 //! Source: Consul 2.1 documentation, "Discovery chain"; recordings discovery_chain/, config_entry/.
 
@@ -27,14 +27,15 @@ pub use self::dependants::with_dependants;
 pub use self::response::shown;
 use crate::OVER_LIMIT;
 
-/// Room for a gateway with ten thousand services. Hosts, subsets and addresses multiply what its
-/// entries say. It holds for an agent with up to 1 GiB.
+/// The memory limit for one proxy's plan on an agent with up to 1 GiB; larger agents allow more.
+/// This fits a gateway with ten thousand services. A plan needs its own limit because hosts,
+/// subsets and addresses multiply the contents of the entries.
 pub const PLAN_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Clone, Debug, Default)]
 pub struct ChainRequest<'a> {
     pub service: &'a str,
-    /// With a subset, the service's router and splitter do not apply.
+    /// The subset to call. If this is not empty, the service's router and splitter do not apply.
     pub subset: &'a str,
     pub datacenter: &'a str,
     pub overrides: ChainOverrides,
@@ -44,26 +45,26 @@ pub struct ChainRequest<'a> {
 pub struct Chain {
     pub protocol: Protocol,
     pub has_router: bool,
-    /// The last one takes all other requests.
+    /// The routes in the order in which they are tried. The last route matches every request.
     pub routes: Vec<ChainRoute>,
-    /// By their ids.
+    /// All targets of the chain, by target id.
     pub targets: BTreeMap<String, ChainTarget>,
 }
 
 #[derive(Debug)]
 pub struct ChainRoute {
     pub definition: ServiceRoute,
-    /// The service of the splitter that follows; none if a resolver does.
+    /// The service whose splitter follows this route, or `None` if the route leads to a resolver.
     pub splitter: Option<String>,
     pub splits: Vec<ChainSplit>,
 }
 
 #[derive(Debug)]
 pub struct ChainSplit {
-    /// Its split in each splitter that leads to it, the outermost first.
+    /// The split that was taken in each splitter on the way here, starting with the outermost one.
     pub definitions: Vec<ServiceSplit>,
     pub percent: f64,
-    /// The id of its target, and then the ones for failover.
+    /// The id of the split's target, followed by the ids of its failover targets.
     pub targets: Vec<String>,
 }
 
@@ -74,11 +75,11 @@ pub struct ChainTarget {
     pub datacenter: String,
     pub peer: String,
     pub connect_timeout: GoDuration,
-    /// An empty one if the service has none.
+    /// The resolver of the target's service, which is empty if the service has no such entry.
     pub resolver: Arc<ServiceResolver>,
 }
 
-/// Why no traffic can reach a service. Clients match some of these texts.
+/// Why a discovery chain or a plan cannot be built. Clients match some of these messages.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChainError {
     #[error(
@@ -122,7 +123,7 @@ pub enum ChainError {
 }
 
 impl Chain {
-    /// The targets of a split that are in this cluster, in the order of failover.
+    /// Returns the targets of a split in failover order, except for those in a peer cluster.
     pub fn targets_of<'a>(
         &'a self,
         split: &'a ChainSplit,
@@ -140,7 +141,7 @@ impl ChainTarget {
         }
     }
 
-    /// The service, after its subset if it has one.
+    /// Returns `<subset>.<service>`, or only the service name if the target has no subset.
     pub fn name(&self) -> String {
         let ChainTarget {
             service, subset, ..
@@ -152,12 +153,12 @@ impl ChainTarget {
         }
     }
 
-    /// What a caller asks for by TLS, without the trust domain at its end.
+    /// Returns the TLS server name (SNI) that callers request, without the trust domain at its end.
     pub fn server_name(&self) -> String {
         format!("{}.default.{}.internal.", self.name(), self.datacenter)
     }
 
-    /// An empty one stands for all instances.
+    /// Returns the definition of the target's subset. An empty definition selects all instances.
     pub fn subset_definition(&self) -> Subset {
         self.resolver
             .subsets
@@ -167,36 +168,39 @@ impl ChainTarget {
     }
 }
 
-/// The protocol that the proxies of a service expect from their callers.
+/// Returns the protocol that the proxies of a service expect from their callers.
 pub fn protocol_of(entries: &EntryTables, service: &str) -> Protocol {
-    let own = entries.find_or_empty::<ServiceDefaults>(service).protocol;
-    own.or(entries.proxy_defaults().protocol())
+    let of_service = entries.find_or_empty::<ServiceDefaults>(service).protocol;
+    of_service
+        .or(entries.proxy_defaults().protocol())
         .to_lowercase()
         .known()
         .unwrap_or_default()
 }
 
-/// True if the `proxies` of a service pass on connections. The registration of a proxy may name
-/// another protocol than the entries do.
+/// Returns true if the `proxies` of a service forward plain TCP connections. The registration of a
+/// proxy can override the protocol from the configuration entries, so both are checked.
 pub fn speaks_tcp<'a>(
     entries: &EntryTables,
     service: &str,
     mut proxies: impl Iterator<Item = &'a ServiceRow>,
 ) -> bool {
-    let names_another = |row: &ServiceRow| {
-        let config = NodeService::from(row).proxy.config.unwrap_or_default();
-        config
-            .iter()
-            .any(|(key, value)| is_same_field(key, "protocol") && value != "tcp")
-    };
-    !protocol_of(entries, service).is_http() && !proxies.any(names_another)
+    !protocol_of(entries, service).is_http() && !proxies.any(overrides_tcp)
 }
 
-/// A weight in hundredths of a percent.
+/// Returns true if a proxy's registration sets a protocol other than TCP.
+fn overrides_tcp(proxy: &ServiceRow) -> bool {
+    let config = NodeService::from(proxy).proxy.config.unwrap_or_default();
+    config
+        .iter()
+        .any(|(key, value)| is_same_field(key, "protocol") && value != "tcp")
+}
+
+/// Converts a percentage into a whole number of hundredths of a percent.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "it saturates"
+    reason = "a cast from a float to an integer saturates"
 )]
 pub(crate) fn hundredths(percent: f64) -> u32 {
     (percent * 100.0).round() as u32

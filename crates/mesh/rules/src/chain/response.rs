@@ -20,10 +20,11 @@ use crate::or;
 
 const DEFAULT: &str = "default";
 
-/// The chain without its virtual addresses.
+/// Compiles a discovery chain, and converts it into the API's format. The virtual addresses are
+/// left empty for the caller to fill in.
 ///
 /// # Errors
-/// If the entries contradict each other.
+/// Fails if the entries contradict each other, or if the chain exceeds a limit.
 pub fn shown(
     entries: &EntryTables,
     request: &ChainRequest<'_>,
@@ -63,34 +64,40 @@ pub fn shown(
     })
 }
 
-/// The overrides as Go's library `hashstructure` hashes them; empty without any. Consul puts it
-/// into the names of Envoy's clusters. Source: recording discovery_chain/basic.
+/// Hashes the overrides in the same way as Go's library `hashstructure`, or returns an empty string
+/// if there are none. Consul puts this hash into the names of Envoy's clusters.
+/// Source: recording discovery_chain/basic.
 fn customization_hash(overrides: &ChainOverrides) -> String {
     if !overrides.is_set() {
         return String::new();
     }
-    let field = |name: &[u8], value| fnv1([fnv1(name), value].map(u64::to_le_bytes).as_flattened());
-    let mode = overrides.mesh_gateway.mode.as_str();
-    let gateway = fnv1(b"MeshGatewayConfig") ^ field(b"Mode", fnv1(mode.as_bytes()));
+    let mode = fnv1(overrides.mesh_gateway.mode.as_str().as_bytes());
+    let gateway = fnv1(b"MeshGatewayConfig") ^ hash_field(b"Mode", mode);
+    let protocol = fnv1(overrides.protocol.as_str().as_bytes());
+    let timeout = fnv1(&overrides.connect_timeout.0.to_le_bytes());
     let hash = fnv1(b"")
-        ^ field(b"OverrideMeshGateway", gateway)
-        ^ field(
-            b"OverrideProtocol",
-            fnv1(overrides.protocol.as_str().as_bytes()),
-        )
-        ^ field(
-            b"OverrideConnectTimeout",
-            fnv1(&overrides.connect_timeout.0.to_le_bytes()),
-        );
+        ^ hash_field(b"OverrideMeshGateway", gateway)
+        ^ hash_field(b"OverrideProtocol", protocol)
+        ^ hash_field(b"OverrideConnectTimeout", timeout);
     format!("{hash:x}").chars().take(8).collect()
 }
 
+/// Hashes the name of a struct's field together with the hash of its value.
+fn hash_field(name: &[u8], value_hash: u64) -> u64 {
+    fnv1(
+        [fnv1(name), value_hash]
+            .map(u64::to_le_bytes)
+            .as_flattened(),
+    )
+}
+
+/// The 64-bit FNV-1 hash.
 fn fnv1(bytes: &[u8]) -> u64 {
     let add = |hash: u64, byte: &u8| hash.wrapping_mul(0x100_0000_01b3) ^ u64::from(*byte);
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, add)
 }
 
-/// Each of its functions returns the key of the node that it adds.
+/// Builds the nodes of a chain's response. Each `add` method returns the key of the node it adds.
 struct Graph<'a> {
     chain: &'a Chain,
     nodes: BTreeMap<String, ApiNode>,
@@ -140,13 +147,13 @@ impl Graph<'_> {
             let Some(definition) = split.definitions.last().cloned() else {
                 return next_node;
             };
-            // A splitter shows the first policy that hashes.
+            // A splitter node shows the first hash-based load balancing policy among its resolvers.
             if node.load_balancer.is_none() {
-                let own = self
+                let of_resolver = self
                     .nodes
                     .get(&next_node)
                     .and_then(|next| next.load_balancer.clone());
-                node.load_balancer = own.filter(Balancing::uses_hash);
+                node.load_balancer = of_resolver.filter(Balancing::uses_hash);
             }
             let weight = Percent::from_hundredths(hundredths(split.percent));
             node.splits.push(ApiSplit {
@@ -169,14 +176,19 @@ impl Graph<'_> {
             connect_timeout,
             ..
         } = self.chain.targets.get(id)?;
+        let failover = if others.is_empty() {
+            None
+        } else {
+            Some(ApiFailover {
+                targets: others.to_vec(),
+            })
+        };
         let shown = ApiResolver {
             connect_timeout: *connect_timeout,
             is_default: resolver.is_default(),
             request_timeout: Nanos(resolver.request_timeout),
             target: id.clone(),
-            failover: (!others.is_empty()).then(|| ApiFailover {
-                targets: others.to_vec(),
-            }),
+            failover,
         };
         let load_balancer = resolver.load_balancer.clone();
         let node = ApiNode {
@@ -194,7 +206,7 @@ fn shown_target(
     target: &ChainTarget,
     trust_domain: &str,
 ) -> ApiTarget {
-    let own = entries.find_or_empty::<ServiceDefaults>(&target.service);
+    let defaults = entries.find_or_empty::<ServiceDefaults>(&target.service);
     let global = entries.proxy_defaults();
     let name = target.server_name() + trust_domain;
     let mut shown = ApiTarget {
@@ -207,18 +219,18 @@ fn shown_target(
         datacenter: target.datacenter.clone(),
         peer: target.peer.clone(),
         subset: target.subset_definition(),
-        is_external: !own.external_sni.is_empty(),
-        sni: or(&own.external_sni, &name).to_owned(),
+        is_external: !defaults.external_sni.is_empty(),
+        sni: or(&defaults.external_sni, &name).to_owned(),
         name,
         ..ApiTarget::default()
     };
     if !shown.is_external {
-        let mode = own.mesh_gateway.mode.or(global.mesh_gateway.mode);
+        let mode = defaults.mesh_gateway.mode.or(global.mesh_gateway.mode);
         shown.mesh_gateway = MeshGateway {
             mode: overrides.mesh_gateway.mode.or(mode),
         };
         let dialed_directly =
-            own.transparent_proxy.dialed_directly || global.transparent_proxy.dialed_directly;
+            defaults.transparent_proxy.dialed_directly || global.transparent_proxy.dialed_directly;
         shown.transparent_proxy = TransparentProxy {
             dialed_directly,
             ..Default::default()

@@ -1,11 +1,11 @@
-//! Finds the deciding intention for many calls, without a search through an entry for each one.
+//! Finds the deciding intention for many calls, without searching through an entry for each call.
 
 use tribune_mesh_model::{EntryTables, WILDCARD, kind};
 use tribune_sorted::SortedMap;
 
 use super::{Call, Intention};
 
-/// Gives the same answers as [`Intention::find`], and decodes each entry at most once.
+/// A cache that gives the same answers as [`Intention::find`], but decodes each entry at most once.
 #[derive(Debug)]
 pub struct IntentionIndex<'a> {
     entries: &'a EntryTables,
@@ -21,7 +21,7 @@ impl<'a> IntentionIndex<'a> {
         }
     }
 
-    /// The intention that decides for a call.
+    /// Returns the intention that decides on a call, or `None` if the default policy decides.
     pub fn find(&mut self, call: Call<'_>) -> Option<&Intention> {
         let entry_names = [self.decode(call.destination), self.decode(WILDCARD)];
         let mut candidates = Vec::new();

@@ -1,71 +1,78 @@
-//! One entry holds all intentions of a destination. While a copy keeps its own version of an entry,
-//! the source's denies and deletions of single intentions must still arrive.
+//! Merges two versions of a `service-intentions` entry for replication between datacenters.
+//!
+//! One entry holds all intentions for a destination. Even while the replicating datacenter (the
+//! copy) keeps its own version of an entry, it must still receive the denies and the deletions of
+//! single intentions from the datacenter that it replicates (the source).
 
 use tribune_mesh_model::EntryRow;
 use tribune_mesh_model::entry::{Action, Entry, IntentionSource, ServiceIntentions, read_row};
 use tribune_sorted::SortedMap;
 
-/// The versions of one entry; none where there is no such entry.
+/// The versions of one entry in the replicating datacenter (`copy`) and in the datacenter that it
+/// replicates (`source`). A version is `None` if that datacenter has no such entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Versions<'a> {
     pub copy: Option<&'a EntryRow>,
     pub source: Option<&'a EntryRow>,
 }
 
-/// The copy, with each intention of the source that allows less.
+/// Returns the copy's entry, updated with each of the source's intentions that is more restrictive.
 pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
     let mut merged = callers(versions.copy);
-    for (name, theirs) in callers(versions.source) {
-        // What an absent intention allows depends on others, so only a deny is certainly less.
-        let own = merged.get(&name).map_or(Reach::Some, Reach::of);
-        if Reach::of(&theirs) < own {
-            merged.insert(name, theirs);
+    for (caller, in_source) in callers(versions.source) {
+        // If the copy has no intention for this caller, wildcards and the default policy decide.
+        // Only a deny is then certain to be more restrictive.
+        let copy_reach = merged.get(&caller).map_or(Reach::Some, Reach::of);
+        if Reach::of(&in_source) < copy_reach {
+            merged.insert(caller, in_source);
         }
     }
     entry_of(versions, merged)
 }
 
-/// The copy, with each change that the source has made since `earlier`.
+/// Returns the copy's entry, updated with each change that the source has made since its version
+/// `earlier`.
 pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Option<EntryRow> {
     let mut merged = callers(versions.copy);
     let before = callers(earlier);
     let now = callers(versions.source);
-    merged.retain(|name, _| now.contains_key(name) || !before.contains_key(name));
+    merged.retain(|caller, _| now.contains_key(caller) || !before.contains_key(caller));
     merged.extend(
         now.into_iter()
-            .filter(|(name, theirs)| before.get(name) != Some(theirs)),
+            .filter(|(caller, intention)| before.get(caller) != Some(intention)),
     );
     entry_of(versions, merged)
 }
 
-/// An entry without the intentions that allow something, and that one side has deleted.
-/// `was_deleted` gets the name and the peer of a caller that this side lacks.
+/// Returns `entry` without the intentions that one datacenter has deleted, except for denies, which
+/// are kept. `side` is that datacenter's version of the entry. `was_deleted` is called with the
+/// name and peer of a caller that `side` lacks, and says whether its intention was deleted there.
 pub fn without_deleted(
     entry: &EntryRow,
     side: Option<&EntryRow>,
     was_deleted: &dyn Fn(&str, &str) -> bool,
 ) -> Option<EntryRow> {
     let mut kept = callers(Some(entry));
-    let theirs = callers(side);
-    let count = kept.len();
-    kept.retain(|caller, own| {
-        theirs.contains_key(caller)
-            || Reach::of(own) == Reach::Nothing
+    let on_side = callers(side);
+    let count_before = kept.len();
+    kept.retain(|caller, intention| {
+        on_side.contains_key(caller)
+            || Reach::of(intention) == Reach::Nothing
             || !was_deleted(&caller.name, &caller.peer)
     });
-    entry_of(
-        Versions {
-            copy: Some(entry),
-            source: side.filter(|_| kept.len() < count),
-        },
-        kept,
-    )
+
+    let has_changed = kept.len() < count_before;
+    let versions = Versions {
+        copy: Some(entry),
+        source: if has_changed { side } else { None },
+    };
+    entry_of(versions, kept)
 }
 
-/// The copy without the intentions that allow something: the source has deleted the entry.
+/// Returns the copy's entry with only its denies, for when the source has deleted the whole entry.
 pub fn only_denies(copy: &EntryRow) -> Option<EntryRow> {
     let mut kept = callers(Some(copy));
-    kept.retain(|_, own| Reach::of(own) == Reach::Nothing);
+    kept.retain(|_, intention| Reach::of(intention) == Reach::Nothing);
     entry_of(
         Versions {
             copy: Some(copy),
@@ -75,20 +82,21 @@ pub fn only_denies(copy: &EntryRow) -> Option<EntryRow> {
     )
 }
 
-/// The intentions in words.
+/// Describes the intentions of an entry in one line, such as `web => db (allow), * => db (deny)`.
 pub fn summary(row: &EntryRow) -> String {
-    let action = |intention: &IntentionSource| match Reach::of(intention) {
-        Reach::Nothing => "deny",
-        Reach::Some => "by request",
-        Reach::All => "allow",
-    };
-    let all = callers(Some(row)).into_iter();
-    let lines =
-        all.map(|(caller, own)| format!("{} => {} ({})", caller.name, row.name, action(&own)));
-    Vec::from_iter(lines).join(", ")
+    let mut parts = Vec::new();
+    for (caller, intention) in callers(Some(row)) {
+        let action = match Reach::of(&intention) {
+            Reach::Nothing => "deny",
+            Reach::Some => "by request",
+            Reach::All => "allow",
+        };
+        parts.push(format!("{} => {} ({action})", caller.name, row.name));
+    }
+    parts.join(", ")
 }
 
-/// The requests that an intention allows.
+/// Which requests an intention allows, ordered from the most to the least restrictive.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Reach {
     Nothing,
@@ -116,9 +124,9 @@ type Callers = SortedMap<CallerKey, IntentionSource>;
 
 fn callers(row: Option<&EntryRow>) -> Callers {
     let entry: ServiceIntentions = row.map(read_row).unwrap_or_default();
-    let key = |own: &IntentionSource| CallerKey {
-        name: own.name.clone(),
-        peer: own.peer.clone(),
+    let key = |source: &IntentionSource| CallerKey {
+        name: source.name.clone(),
+        peer: source.peer.clone(),
     };
     entry
         .sources
@@ -127,14 +135,20 @@ fn callers(row: Option<&EntryRow>) -> Callers {
         .collect()
 }
 
-/// An entry that one side already has stays as it is, byte for byte.
+/// Builds the entry with the `merged` intentions. If either version already has exactly these
+/// intentions, that version is returned unchanged, byte for byte.
 fn entry_of(Versions { copy, source }: Versions<'_>, merged: Callers) -> Option<EntryRow> {
     let mut sides = source.into_iter().chain(copy);
     if let Some(same) = sides.find(|side| callers(Some(side)) == merged) {
         return Some(same.clone());
     }
-    let base = copy.or(source).filter(|_| !merged.is_empty())?;
-    // A field of a later version, which may restrict access, would get lost.
+    if merged.is_empty() {
+        return None;
+    }
+    let base = copy.or(source)?;
+
+    // If either version has a field from a later release, keep the copy as it is. Encoding the
+    // entry again would drop that field, which may restrict access.
     if source
         .into_iter()
         .chain(copy)
@@ -143,12 +157,9 @@ fn entry_of(Versions { copy, source }: Versions<'_>, merged: Callers) -> Option<
         return copy.cloned();
     }
     let sources = merged.into_values().collect::<Vec<_>>().into();
-    Some(
-        Entry::from(ServiceIntentions {
-            sources,
-            ..read_row(base)
-        })
-        .with_defaults()
-        .to_row(),
-    )
+    let entry = ServiceIntentions {
+        sources,
+        ..read_row(base)
+    };
+    Some(Entry::from(entry).with_defaults().to_row())
 }

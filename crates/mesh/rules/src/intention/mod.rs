@@ -1,4 +1,5 @@
-//! Intentions say which service may call which. The most specific one decides alone.
+//! Intentions say which service may call which. Of all intentions that match a call, only the most
+//! specific one applies.
 //!
 //! Source: Consul 2.1 documentation, "Service mesh intentions"; recording intention/basic.
 
@@ -27,12 +28,12 @@ pub use self::policy::{Decision, Policy, normal_forms};
 pub struct Intention {
     pub entry: Arc<EntryRow>,
     pub source: IntentionSource,
-    /// No proxy can verify one, so such an intention denies.
+    /// True if the intention requires a JWT. No proxy can verify one, so such an intention denies.
     pub needs_jwt: bool,
 }
 
 impl Intention {
-    /// The intentions of these entries, in the order in which they decide.
+    /// Returns all intentions in these entries, ordered by precedence with the highest first.
     pub fn all(rows: &[Arc<EntryRow>]) -> Vec<Intention> {
         let tables = EntryTables::of(rows);
         let mut all: Vec<_> = tables
@@ -44,7 +45,7 @@ impl Intention {
         all
     }
 
-    /// The intentions of one entry, in its own order.
+    /// Returns the intentions of one entry, in the order in which the entry lists them.
     pub fn of_row(row: &Arc<EntryRow>) -> Vec<Intention> {
         if row.kind != kind::INTENTIONS {
             return Vec::new();
@@ -58,25 +59,27 @@ impl Intention {
         entry.sources.iter().map(of_source).collect()
     }
 
-    /// Sorts intentions into the order in which they decide.
+    /// Returns a sort key that orders intentions by descending precedence, and then by source name.
     pub fn rank(&self) -> (Reverse<i64>, String) {
         (Reverse(self.source.precedence), self.source.name.clone())
     }
 
-    /// The ones for the calls of one service, in the same order.
+    /// Returns the intentions that apply to calls to `destination`, with the highest
+    /// precedence first.
     pub fn to(entries: &EntryTables, destination: &str) -> Vec<Intention> {
         let rows = [destination, WILDCARD].map(|name| entries.get(kind::INTENTIONS, name).cloned());
         Intention::all(&rows.into_iter().flatten().collect::<Vec<_>>())
     }
 
-    /// The one that decides for a call.
+    /// Returns the intention that decides on a call, or `None` if the default policy decides.
     pub fn find(entries: &EntryTables, call: Call<'_>) -> Option<Intention> {
         let mut candidates = Intention::to(entries, call.destination).into_iter();
         candidates.find(|intention| intention.is_from(call.source))
     }
 
     pub fn is_from(&self, service: &str) -> bool {
-        [service, WILDCARD].contains(&&*self.source.name) && self.source.peer.is_empty()
+        let matches_name = self.source.name == service || self.source.name == WILDCARD;
+        matches_name && self.source.peer.is_empty()
     }
 
     pub fn is_to(&self, service: &str) -> bool {
@@ -93,7 +96,7 @@ impl Intention {
         }
     }
 
-    /// True if it allows a connection, whatever that carries.
+    /// Returns true if the intention allows a whole connection, without looking at its requests.
     pub fn allows(&self) -> bool {
         self.verdict() == Verdict::Allow
     }
@@ -107,7 +110,7 @@ impl Intention {
         format!("{} => {}{jwt}", self.source.name, self.entry.name)
     }
 
-    /// The reason that `authorize` gives.
+    /// Returns the `Reason` that the `authorize` endpoint gives when this intention decides.
     pub fn reason(&self) -> String {
         let IntentionSource {
             name,
@@ -135,12 +138,18 @@ impl Intention {
         )
     }
 
-    /// As the API returns it.
+    /// Converts the intention into the format that the API returns.
     pub fn shown(&self) -> ApiIntention {
         let source = self.source.clone();
-        let hash = || encode_base64(&Sha256::digest(codec::encode(&self.source).to_string()));
+        let hash = if source.legacy_id.is_empty() {
+            None
+        } else {
+            Some(encode_base64(&Sha256::digest(
+                codec::encode(&self.source).to_string(),
+            )))
+        };
         ApiIntention {
-            hash: Opaque((!source.legacy_id.is_empty()).then(hash).into()),
+            hash: Opaque(hash.into()),
             created_at: source.legacy_create_time,
             updated_at: source.legacy_update_time,
             id: source.legacy_id,
@@ -183,8 +192,9 @@ pub struct Call<'a> {
     pub destination: &'a str,
 }
 
-/// Makes the rules for the callers of services. It decodes the intentions for all destinations only
-/// once, because a terminating gateway may have thousands of services.
+/// Builds the rules with which a proxy decides on the callers of its services. The intentions with
+/// a wildcard destination are decoded only once, because a terminating gateway may have thousands
+/// of services.
 pub struct CallerRules<'a> {
     entries: &'a EntryTables,
     to_all: Vec<Intention>,
@@ -200,7 +210,8 @@ impl<'a> CallerRules<'a> {
         }
     }
 
-    /// The rules for one service, in the order in which they decide. The last one is the default.
+    /// Returns the rules for one service, with the highest precedence first. The last rule matches
+    /// all callers, and applies the default policy.
     pub fn of(&self, destination: &str) -> Vec<Rule> {
         let own_entry = self.entries.get(kind::INTENTIONS, destination);
         let mut intentions = self.to_all.clone();

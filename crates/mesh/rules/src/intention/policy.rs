@@ -1,4 +1,4 @@
-//! Decides on the connections and requests that reach a proxy.
+//! Enforces intentions on the connections and requests that reach a proxy.
 //!
 //! Invariant: a rule that cannot be applied denies.
 
@@ -14,14 +14,14 @@ use tribune_state::filter::FilterError;
 
 use crate::request::{Request, RequestMatch};
 
-/// The rules of one service, ready for use. Each has its caller.
+/// The compiled rules of one service. Each decision is paired with the caller that it applies to.
 #[derive(Debug)]
 pub struct Policy(Vec<(String, Arc<Decision>)>);
 
 /// What one caller may do.
 #[derive(Debug, Default)]
 pub struct Decision {
-    /// The name of its intention.
+    /// The name of the intention from which this decision comes.
     pub name: String,
     allows: bool,
     permissions: Vec<RequestRule>,
@@ -43,6 +43,7 @@ impl Policy {
         )
     }
 
+    /// Returns the decision for `caller`. If no rule matches, the result denies everything.
     pub fn of(&self, caller: &str) -> Arc<Decision> {
         let found = self
             .0
@@ -54,8 +55,9 @@ impl Policy {
     }
 }
 
-/// The condition of a permission, with the path in the form that rules see. A path with `//` stands
-/// for the one without too, which is one of its readings.
+/// Returns the conditions of a permission, with the path normalized in the same way as a request's.
+/// A path that contains `//` yields a second condition with the slashes merged, because an
+/// application may interpret the path either way.
 pub fn normal_forms(permission: &Permission) -> Vec<RequestCondition> {
     let condition = permission.condition();
     let (normal, test): (_, fn(String) -> TextTest) = match &condition.path.test {
@@ -73,22 +75,22 @@ pub fn normal_forms(permission: &Permission) -> Vec<RequestCondition> {
 }
 
 impl Decision {
-    fn new(
-        Rule {
+    /// Compiles a rule. If one of its regular expressions is invalid, the result denies everything.
+    fn new(rule: &Rule) -> Decision {
+        let Rule {
             name,
             allows,
             permissions,
             ..
-        }: &Rule,
-    ) -> Decision {
+        } = rule;
         match request_rules(permissions) {
             Ok(permissions) => Decision {
                 name: name.clone(),
                 allows: *allows,
                 permissions,
             },
-            Err(why) => Decision {
-                name: format!("{name}: {why}"),
+            Err(error) => Decision {
+                name: format!("{name}: {error}"),
                 ..Decision::default()
             },
         }
@@ -98,7 +100,8 @@ impl Decision {
         !self.permissions.is_empty()
     }
 
-    /// True if the connection may carry something.
+    /// Returns true if the caller may open a connection. HTTP permissions can be enforced only on
+    /// an HTTP connection, where each request is then checked separately.
     pub fn allows_connection(&self, is_http: bool) -> bool {
         if self.reads_requests() {
             is_http
@@ -107,7 +110,8 @@ impl Decision {
         }
     }
 
-    /// The request has a normalized path. It must pass in every reading of that.
+    /// Returns true if the caller may send this request, whose path must already be normalized. The
+    /// request must be allowed under every way in which an application could interpret that path.
     pub fn allows_request(&self, request: &Request<'_>) -> bool {
         let allows = |path: &str| {
             let reading = Request { path, ..*request };

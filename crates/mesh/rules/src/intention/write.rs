@@ -1,4 +1,4 @@
-//! Changes one intention within the entry of its destination.
+//! Changes one intention within the `service-intentions` entry of its destination.
 
 use tribune_mesh_model::entry::{Entry, IntentionSource, ServiceIntentions, read_row};
 use tribune_mesh_model::intention::ApiIntention;
@@ -7,30 +7,33 @@ use tribune_mesh_model::{EntryRow, EntryTables, kind};
 use crate::validation::{InvalidEntry, require};
 use crate::write::{IntentionWrite, WriteError};
 
-/// The destination of the intention with an id.
+/// Returns the destination service of the intention that has this id.
 pub(crate) fn destination_of(entries: &EntryTables, id: &str) -> Option<String> {
-    let has_id = |row: &EntryRow| {
-        row.json.expose().contains(id)
-            && read_row::<ServiceIntentions>(row)
-                .sources
-                .iter()
-                .any(|source| source.legacy_id == id)
-    };
     entries
         .list(kind::INTENTIONS)
         .into_iter()
-        .find(|row| has_id(row))
+        .find(|row| contains_intention(row, id))
         .map(|row| row.name.clone())
 }
 
-/// The entry after the write; none if it has no source left.
+fn contains_intention(row: &EntryRow, id: &str) -> bool {
+    // Searching the raw JSON first avoids decoding most entries.
+    row.json.expose().contains(id)
+        && read_row::<ServiceIntentions>(row)
+            .sources
+            .iter()
+            .any(|source| source.legacy_id == id)
+}
+
+/// Returns the destination's entry after the write, or `None` if no intention is left in it.
 pub(crate) fn changed(
     entries: &EntryTables,
     write: IntentionWrite,
     destination: &str,
     sent: ApiIntention,
 ) -> Result<Option<Entry>, WriteError> {
-    // An entry with a field of a later version is refused, so that the field is not lost.
+    // If the stored entry has a field from a later version, parsing fails and the write is refused.
+    // Otherwise, rewriting the entry would drop that field.
     let old = entries
         .get(kind::INTENTIONS, destination)
         .map(|row| Entry::parse(row.json.expose()));
@@ -41,16 +44,22 @@ pub(crate) fn changed(
     if write != IntentionWrite::Delete {
         check(&sent, destination)?;
     }
+
     let mut new = sent.into_source();
     let sources = entry.sources.to_mut();
     let position = sources.iter().position(|old| is_same(old, &new));
-    if let Some(old) = position.map(|position| sources.remove(position)) {
+    if let Some(position) = position {
+        let old = sources.remove(position);
         inherit(&mut new, old);
     }
     if write != IntentionWrite::Delete {
         sources.insert(position.unwrap_or(sources.len()), new);
     }
-    Ok((!entry.sources.is_empty()).then(|| Entry::from(entry).with_defaults()))
+
+    if entry.sources.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(Entry::from(entry).with_defaults()))
 }
 
 fn is_same(old: &IntentionSource, new: &IntentionSource) -> bool {
@@ -61,7 +70,8 @@ fn is_same(old: &IntentionSource, new: &IntentionSource) -> bool {
     }
 }
 
-/// An intention with an id keeps it, so that the tool that manages it still finds it.
+/// Copies the creation time from the intention that is being replaced. A write by name also keeps
+/// the old id and metadata, so that a tool that manages the intention by id can still find it.
 fn inherit(new: &mut IntentionSource, old: IntentionSource) {
     new.legacy_create_time = old.legacy_create_time;
     if new.legacy_id.is_empty() {

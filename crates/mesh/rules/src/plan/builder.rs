@@ -1,4 +1,4 @@
-//! The parts of a plan that all kinds of proxies have.
+//! Builds the parts of a plan that are common to all kinds of proxies.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -27,12 +27,13 @@ const ALL_INTERFACES: &str = "0.0.0.0";
 pub(super) struct Builder<'a> {
     pub registration: &'a Registration,
     pub inputs: PlanInputs<'a>,
-    /// With its defaults, as is the next.
+    /// The proxy's settings with the defaults merged in. `config` is decoded from the
+    /// merged `Config`.
     pub proxy: ConnectProxy,
     pub config: ProxyConfig,
     pub findings: Findings,
     pub routing: Routing<'a>,
-    /// None until a site needs intentions.
+    /// The builder of intention rules, which is created when a site first needs it.
     caller_rules: Option<CallerRules<'a>>,
     needs_tls13: bool,
     pub plan: Plan,
@@ -41,20 +42,20 @@ pub(super) struct Builder<'a> {
 impl<'a> Builder<'a> {
     pub fn new(registration: &'a Registration, inputs: PlanInputs<'a>) -> Builder<'a> {
         let proxy = with_defaults(&registration.proxy, inputs.entries);
-        let read = |proxy: &ConnectProxy, findings: &mut Findings| {
-            ProxySettings::read(&proxy.config.clone().unwrap_or_default(), findings)
-        };
         let mut findings = Findings::default();
         let ProxySettings {
             config,
             limits,
             trusted_networks,
-        } = read(&proxy, &mut findings);
-        // The defaults are for all kinds of proxies.
-        let own = read(&registration.proxy, &mut Findings::default()).config;
-        findings
-            .without_effect
-            .extend(warnings::of_other_kinds(registration.kind, &own));
+        } = read_settings(&proxy, &mut findings);
+        // Warn only about the proxy's own settings for other kinds of proxy. The defaults are
+        // shared by all kinds, so they are expected to contain such settings.
+        let registered_config = read_settings(&registration.proxy, &mut Findings::default()).config;
+        findings.without_effect.extend(warnings::of_other_kinds(
+            registration.kind,
+            &registered_config,
+        ));
+
         let mesh = inputs.entries.mesh();
         let tls = mesh.tls.unwrap_or_default();
         let is_strict = |side: Option<TlsSettings>| {
@@ -90,8 +91,8 @@ impl<'a> Builder<'a> {
         self.add_metrics_listener();
         self.add_access_log();
         if self.routing.is_full() {
-            let why = ChainError::PlanTooLarge(self.routing.bytes_max);
-            self.warn(format!("{why}, so a part of it is left out"));
+            let error = ChainError::PlanTooLarge(self.routing.bytes_max);
+            self.warn(format!("{error}, so a part of it is left out"));
         }
         let mut plan = Plan {
             targets: self.routing.targets,
@@ -103,19 +104,20 @@ impl<'a> Builder<'a> {
         plan
     }
 
-    pub fn warn(&mut self, why: impl Into<String>) {
-        self.plan.warnings.push(why.into());
+    pub fn warn(&mut self, warning: impl Into<String>) {
+        self.plan.warnings.push(warning.into());
     }
 
-    /// Counts the memory of a further site with these intentions, but without its routes.
-    pub fn take_site(&mut self, intentions: &[Rule]) -> Result<(), ChainError> {
+    /// Counts one more site with these intentions against the plan's memory limit. The site's
+    /// routes are counted separately.
+    pub fn reserve_site(&mut self, intentions: &[Rule]) -> Result<(), ChainError> {
         let logs = &self.proxy.access_logs;
         let log_bytes = logs.text_format.len() + logs.json_format.len();
         self.routing
-            .take(size_of::<(Listener, Site)>() + log_bytes + size::of_rules(intentions))
+            .reserve(size_of::<(Listener, Site)>() + log_bytes + size::of_rules(intentions))
     }
 
-    /// Adds the listener for the calls of other services.
+    /// Adds the listener that accepts calls from other services.
     pub fn add_inbound(&mut self, sites: Vec<Site>) {
         let port = match self.config.bind_port {
             0 => self.registration.port,
@@ -131,20 +133,23 @@ impl<'a> Builder<'a> {
         });
     }
 
-    /// Why all callers of a service are denied, if they are. That is also a warning.
+    /// Returns the unenforceable setting that makes the proxy deny all callers of `service`, if
+    /// there is one, and adds a warning about it to the plan.
     pub fn restriction(&mut self, service: &str) -> Option<Restriction> {
         let entries = self.inputs.entries;
-        let own = entries.find_or_empty::<ServiceDefaults>(service);
-        let why = Restriction::of_registration(&self.proxy, &self.config)
-            .or_else(|| Restriction::of_service_defaults(&own))
+        let defaults = entries.find_or_empty::<ServiceDefaults>(service);
+        let restriction = Restriction::of_registration(&self.proxy, &self.config)
+            .or_else(|| Restriction::of_service_defaults(&defaults))
             .or_else(|| Restriction::of_proxy_defaults(&entries.proxy_defaults()))?;
-        self.warn(format!("all callers of {service:?} are denied: {why}"));
-        Some(why)
+        self.warn(format!(
+            "all callers of {service:?} are denied: {restriction}"
+        ));
+        Some(restriction)
     }
 
     pub fn intentions(&mut self, service: &str) -> Vec<Rule> {
-        if let Some(why) = self.restriction(service) {
-            return vec![Rule::for_all(&why.to_string(), false)];
+        if let Some(restriction) = self.restriction(service) {
+            return vec![Rule::for_all(&restriction.to_string(), false)];
         }
         let PlanInputs {
             entries,
@@ -159,15 +164,16 @@ impl<'a> Builder<'a> {
 
     pub fn public_address(&self, port: i64) -> String {
         let registered = &self.registration.address;
-        let own = if registered.parse::<IpAddr>().is_ok() {
+        let default_host = if registered.parse::<IpAddr>().is_ok() {
             registered
         } else {
             ALL_INTERFACES
         };
-        host_and_port(or(&self.config.bind_address, own), port)
+        host_and_port(or(&self.config.bind_address, default_host), port)
     }
 
-    /// A gateway may listen at other addresses than its registered one, as in Nomad.
+    /// Copies each listener of a gateway to the addresses in `envoy_gateway_bind_addresses`. Nomad
+    /// uses this setting to make a gateway listen on other addresses than its registered one.
     fn add_gateway_bindings(&mut self) {
         let bindings = self.config.gateway_bindings.clone();
         if bindings.is_empty() {
@@ -175,7 +181,7 @@ impl<'a> Builder<'a> {
         }
         let keeps_default = !self.config.gateway_no_default_bind;
         for listener in std::mem::take(&mut self.plan.listeners) {
-            let own_port = listener
+            let listener_port = listener
                 .address
                 .rsplit(':')
                 .next()
@@ -185,26 +191,27 @@ impl<'a> Builder<'a> {
                 addresses.insert(listener.address.clone());
             }
             for binding in bindings.values() {
-                // An ingress gateway has its ports from its entry.
+                // An ingress gateway ignores the port of a binding, because its entry
+                // defines its ports.
                 let has_port = binding.port > 0 && listener.role == Role::Inbound;
                 let port = if has_port {
                     binding.port
                 } else {
-                    own_port.unwrap_or(0)
+                    listener_port.unwrap_or(0)
                 };
                 addresses.insert(host_and_port(or(&binding.address, ALL_INTERFACES), port));
             }
-            // The port cannot be opened for one address and for all.
-            let for_all =
-                |address: &str| Some(format!("{ALL_INTERFACES}:{}", address.rsplit_once(':')?.1));
-            let all = addresses.clone();
-            addresses.retain(|address| {
-                address.starts_with('[')
-                    || for_all(address).is_none_or(|wide| wide == *address || !all.contains(&wide))
-            });
+
+            // A port cannot be bound both on one IPv4 address and on all interfaces, so
+            // keep only the latter.
+            let all_addresses = addresses.clone();
+            addresses.retain(|address| !is_covered_by_all_interfaces(address, &all_addresses));
+
             let bytes = size::of_listener(&listener, &self.routing.targets);
             for (position, address) in addresses.into_iter().enumerate() {
-                if position == 0 || self.take_site(&[]).and(self.routing.take(bytes)).is_ok() {
+                // The memory of the listener itself is already counted, so only its copies can
+                // exceed the limit.
+                if position == 0 || self.reserve_listener_copy(bytes).is_ok() {
                     self.plan.listeners.push(Listener {
                         address,
                         ..listener.clone()
@@ -212,6 +219,13 @@ impl<'a> Builder<'a> {
                 }
             }
         }
+    }
+
+    /// Counts a copy of a listener, which is `bytes` large, against the plan's memory limit.
+    fn reserve_listener_copy(&mut self, bytes: usize) -> Result<(), ChainError> {
+        let site = self.reserve_site(&[]);
+        let contents = self.routing.reserve(bytes);
+        site.and(contents)
     }
 
     fn add_metrics_listener(&mut self) {
@@ -227,8 +241,8 @@ impl<'a> Builder<'a> {
                 ..Listener::default()
             });
         } else if !address.is_empty() {
-            let why = "Config.envoy_prometheus_bind_addr must be an address with a port";
-            self.findings.invalid.push(why.to_owned());
+            let problem = "Config.envoy_prometheus_bind_addr must be an address with a port";
+            self.findings.invalid.push(problem.to_owned());
         }
     }
 
@@ -252,7 +266,25 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// A list of suites restricts only TLS 1.2, so TLS 1.3 obeys any such list.
+fn read_settings(proxy: &ConnectProxy, findings: &mut Findings) -> ProxySettings {
+    ProxySettings::read(&proxy.config.clone().unwrap_or_default(), findings)
+}
+
+/// Returns true if `address` is a specific IPv4 address, and `addresses` also contains `0.0.0.0`
+/// with the same port.
+fn is_covered_by_all_interfaces(address: &str, addresses: &BTreeSet<String>) -> bool {
+    if address.starts_with('[') {
+        return false;
+    }
+    let Some((_, port)) = address.rsplit_once(':') else {
+        return false;
+    };
+    let on_all_interfaces = format!("{ALL_INTERFACES}:{port}");
+    on_all_interfaces != address && addresses.contains(&on_all_interfaces)
+}
+
+/// Returns true if a proxy must require TLS 1.3. Proxies do not apply a list of cipher suites, but
+/// such a list restricts only TLS 1.2, so requiring TLS 1.3 satisfies any list.
 pub(super) fn needs_tls13(min_version: &Keyword<TlsVersion>, cipher_suites: &[String]) -> bool {
     *min_version == TlsVersion::V1_3 || !cipher_suites.is_empty()
 }

@@ -8,7 +8,7 @@ use tribune_mesh_model::entry::{ServiceDefaults, StoredEntries as _, UpstreamOve
 use tribune_mesh_model::settings::RawConfig;
 use tribune_mesh_model::{EntryTables, Protocol};
 
-/// The services whose entries a sidecar needs: its own, and its upstreams.
+/// Returns the services whose entries a sidecar needs: its upstreams, and its own service.
 pub fn related_services(proxy: &ConnectProxy) -> Vec<String> {
     let upstreams = proxy
         .upstreams
@@ -24,57 +24,69 @@ pub(super) fn is_query(upstream: &Upstream) -> bool {
     upstream.destination_type == "prepared_query"
 }
 
-/// The field `Proxy` of a service, with its defaults.
+/// Returns the `Proxy` field of a service, merged with `service-defaults` and `proxy-defaults`.
 pub fn with_defaults(proxy: &ConnectProxy, entries: &EntryTables) -> ConnectProxy {
     let global = entries.proxy_defaults();
-    let own = entries.find_or_empty::<ServiceDefaults>(&proxy.destination_service_name);
+    let service = entries.find_or_empty::<ServiceDefaults>(&proxy.destination_service_name);
     let mut merged = proxy.clone();
     inherit(
         &mut merged.mode,
-        &[&own.mode, &global.mode],
+        &[&service.mode, &global.mode],
         ToString::to_string,
     );
     inherit(
         &mut merged.mesh_gateway,
-        &[&own.mesh_gateway, &global.mesh_gateway],
+        &[&service.mesh_gateway, &global.mesh_gateway],
         Into::into,
     );
     merged.expose.paths.take_if(|paths| paths.is_empty());
     inherit(
         &mut merged.expose,
-        &[&own.expose, &global.expose],
+        &[&service.expose, &global.expose],
         Into::into,
     );
-    let transparent = [&own.transparent_proxy, &global.transparent_proxy];
+    let transparent = [&service.transparent_proxy, &global.transparent_proxy];
     inherit(&mut merged.transparent_proxy, &transparent, Into::into);
     inherit(&mut merged.access_logs, &[&global.access_logs], Into::into);
     merged
         .envoy_extensions
         .take_if(|extensions| extensions.is_empty());
-    let extensions = [&own.envoy_extensions, &global.envoy_extensions];
+    let extensions = [&service.envoy_extensions, &global.envoy_extensions];
     inherit(&mut merged.envoy_extensions, &extensions, |all| {
         Some(all.iter().map(Into::into).collect())
     });
+
     let of_service = config_of(&[
-        ("protocol", &own.protocol),
-        ("max_inbound_connections", &own.max_inbound_connections),
-        ("local_connect_timeout_ms", &own.local_connect_timeout_ms),
-        ("local_request_timeout_ms", &own.local_request_timeout_ms),
+        ("protocol", &service.protocol),
+        ("max_inbound_connections", &service.max_inbound_connections),
+        (
+            "local_connect_timeout_ms",
+            &service.local_connect_timeout_ms,
+        ),
+        (
+            "local_request_timeout_ms",
+            &service.local_request_timeout_ms,
+        ),
     ]);
     merged.config = layered([
         global.raw_config(),
         of_service,
         merged.config.unwrap_or_default(),
     ]);
+
     let upstreams = merged.upstreams.iter_mut().flatten();
     for upstream in upstreams.filter(|upstream| !is_query(upstream)) {
-        let theirs = entries.find_or_empty::<ServiceDefaults>(&upstream.destination_name);
-        upstream.config = upstream_config(upstream, &own, &theirs.protocol.or(global.protocol()));
+        let of_upstream = entries.find_or_empty::<ServiceDefaults>(&upstream.destination_name);
+        upstream.config = upstream_config(
+            upstream,
+            &service,
+            &of_upstream.protocol.or(global.protocol()),
+        );
     }
     merged
 }
 
-/// Gives an empty field the first of these layers that is set.
+/// If `field` is empty, fills it from the first of `layers` that is set.
 fn inherit<'a, T, L>(field: &mut T, layers: &[&'a L], convert: impl Fn(&'a L) -> T)
 where
     T: Default + PartialEq,
@@ -87,33 +99,37 @@ where
     }
 }
 
+/// Merges the `Config` of an upstream. From lowest to highest priority, the layers are the upstream
+/// service's protocol, the caller's defaults for all upstreams, the caller's override for this
+/// upstream, and the registration.
 fn upstream_config(
     upstream: &Upstream,
     caller: &ServiceDefaults,
     protocol: &Keyword<Protocol>,
 ) -> Option<RawConfig> {
-    let of_override = |settings: &UpstreamOverride| {
-        config_of(&[
-            ("protocol", &settings.protocol),
-            ("connect_timeout_ms", &settings.connect_timeout_ms),
-            ("limits", &settings.limits),
-            ("passive_health_check", &settings.passive_health_check),
-        ])
-    };
     let given = caller.upstream_config.as_ref();
     let general = given.and_then(|given| given.defaults.as_ref());
     let mut overrides = given.into_iter().flat_map(|given| &given.overrides);
-    let special = overrides
+    let specific = overrides
         .find(|settings| settings.name == upstream.destination_name && settings.peer.is_empty());
     layered([
         config_of(&[("protocol", protocol)]),
-        general.map(of_override).unwrap_or_default(),
-        special.map(of_override).unwrap_or_default(),
+        general.map(config_of_override).unwrap_or_default(),
+        specific.map(config_of_override).unwrap_or_default(),
         upstream.config.clone().unwrap_or_default(),
     ])
 }
 
-/// The fields of an entry that are given, under the keys that they have in `Config`.
+fn config_of_override(settings: &UpstreamOverride) -> RawConfig {
+    config_of(&[
+        ("protocol", &settings.protocol),
+        ("connect_timeout_ms", &settings.connect_timeout_ms),
+        ("limits", &settings.limits),
+        ("passive_health_check", &settings.passive_health_check),
+    ])
+}
+
+/// Builds a `Config` from pairs of a key and a field of an entry. Absent fields are skipped.
 fn config_of(fields: &[(&str, &dyn Field)]) -> RawConfig {
     let given = fields.iter().filter(|(_, field)| field.is_shown());
     given
@@ -121,7 +137,8 @@ fn config_of(fields: &[(&str, &dyn Field)]) -> RawConfig {
         .collect()
 }
 
-/// A key of a later layer replaces that of an earlier one, in whatever spelling.
+/// Merges several `Config` maps. A key in a later layer replaces the same key in an earlier layer,
+/// even if the two are spelled differently. Returns `None` if the result is empty.
 fn layered(layers: impl IntoIterator<Item = RawConfig>) -> Option<RawConfig> {
     let mut merged = RawConfig::new();
     for layer in layers {
@@ -130,5 +147,9 @@ fn layered(layers: impl IntoIterator<Item = RawConfig>) -> Option<RawConfig> {
         });
         merged.extend(layer);
     }
-    (!merged.is_empty()).then_some(merged)
+    if merged.is_empty() {
+        None
+    } else {
+        Some(merged)
+    }
 }

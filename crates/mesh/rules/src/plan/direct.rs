@@ -9,7 +9,7 @@ use super::{ClosedUpstream, PlanInputs, forbidden_warnings};
 use crate::chain::{self, ChainRequest};
 use crate::or;
 
-/// `SERVICE[/SUBSET][@DATACENTER]`.
+/// The name that a client without a sidecar asks for, in the form `SERVICE[/SUBSET][@DATACENTER]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirectName<'a> {
     pub service: &'a str,
@@ -29,16 +29,17 @@ impl DirectName<'_> {
     }
 }
 
-/// For a name that stands for nothing, the plan has only a warning. The `server_name` of each
-/// target is the name under which the client gets its instances.
+/// Builds the plan for a client that calls `name` directly. If the name cannot be resolved, the
+/// plan contains a warning instead of routes. The `server_name` of each target is the name under
+/// which the client requests that target's instances.
 pub fn direct(name: &str, inputs: PlanInputs<'_>) -> Plan {
     let mut routing = Routing::new(inputs.entries, inputs.agent_memory_bytes, false);
     let mut plan = Plan::default();
     match routes(&mut routing, DirectName::parse(name), inputs) {
         Ok(routes) => plan.direct = Some(routes),
-        Err(why) => plan
+        Err(error) => plan
             .warnings
-            .push(format!("cannot resolve {name:?}: {why}")),
+            .push(format!("cannot resolve {name:?}: {error}")),
     }
     let named = |target| Target {
         server_name: name_of(&target, inputs.datacenter),
@@ -76,14 +77,16 @@ fn routes(
         ..ChainRequest::default()
     };
     let site = routing.site(&request, SourceKind::Catalog, &UpstreamConfig::default())?;
-    // With TCP, only the resolver applies.
+
+    // Find the service's own instances by compiling the chain again as TCP, which bypasses routers
+    // and splitters and applies only the resolver.
     request.overrides.protocol = Protocol::Tcp.into();
     let resolved = chain::compile(inputs.entries, &request)?;
     let splits = resolved.routes.iter().flat_map(|route| &route.splits);
-    let found = splits.flat_map(|split| resolved.targets_of(split));
-    let own_targets: Vec<_> = found
-        .map(|found| routing.add(target(found, site.protocol, in_catalog())))
-        .collect();
+    let mut own_targets = Vec::new();
+    for found in splits.flat_map(|split| resolved.targets_of(split)) {
+        own_targets.push(routing.add(target(found, site.protocol, in_catalog())));
+    }
     if own_targets.is_empty() {
         return Err(ClosedUpstream::Peer);
     }

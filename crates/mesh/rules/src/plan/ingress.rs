@@ -19,56 +19,58 @@ use crate::gateway;
 
 pub(super) fn add_listeners(builder: &mut Builder<'_>) {
     let name = &builder.registration.service;
-    let entry = builder
-        .inputs
-        .entries
-        .find::<IngressGateway>(name)
-        .unwrap_or_else(|| {
-            builder.warn(format!(
-                "there is no {} entry named {name:?} yet",
-                kind::INGRESS
-            ));
-            IngressGateway::default()
-        });
+    let entry = builder.inputs.entries.find::<IngressGateway>(name);
+    if entry.is_none() {
+        builder.warn(format!(
+            "there is no {} entry named {name:?} yet",
+            kind::INGRESS
+        ));
+    }
+    let entry = entry.unwrap_or_default();
     builder.plan.identities.push(name.clone());
     if builder.restriction(name).is_some() {
         return;
     }
-    // The check of the gateway connects to the port of its registration.
-    let own_port = i64::from(builder.registration.port);
-    if own_port > 0
-        && entry
-            .listeners
-            .iter()
-            .all(|listener| listener.port != own_port)
-    {
-        let condition = HttpMatch {
-            path_exact: "/ready".to_owned(),
-            ..HttpMatch::default()
-        };
-        let routes = vec![Route {
-            condition,
-            is_probe: true,
-            ..Route::default()
-        }];
-        let site = Site {
-            service: name.clone(),
-            protocol: Protocol::Http,
-            routes,
-            ..Site::default()
-        };
-        builder.plan.listeners.push(Listener {
-            address: builder.public_address(own_port),
-            role: Role::Ingress,
-            sites: vec![site],
-            ..Listener::default()
-        });
+
+    // The gateway's health check connects to the registered port, so something must listen there.
+    let registered_port = i64::from(builder.registration.port);
+    let has_listener = entry
+        .listeners
+        .iter()
+        .any(|listener| listener.port == registered_port);
+    if registered_port > 0 && !has_listener {
+        add_probe_listener(builder, registered_port);
     }
     for listener in entry.listeners.iter() {
-        if builder.take_site(&[]).is_ok() {
+        if builder.reserve_site(&[]).is_ok() {
             add_listener(builder, &entry, listener);
         }
     }
+}
+
+/// Adds a listener on which the gateway itself answers requests for `/ready`.
+fn add_probe_listener(builder: &mut Builder<'_>, port: i64) {
+    let condition = HttpMatch {
+        path_exact: "/ready".to_owned(),
+        ..HttpMatch::default()
+    };
+    let routes = vec![Route {
+        condition,
+        is_probe: true,
+        ..Route::default()
+    }];
+    let site = Site {
+        service: builder.registration.service.clone(),
+        protocol: Protocol::Http,
+        routes,
+        ..Site::default()
+    };
+    builder.plan.listeners.push(Listener {
+        address: builder.public_address(port),
+        role: Role::Ingress,
+        sites: vec![site],
+        ..Listener::default()
+    });
 }
 
 fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &IngressListener) {
@@ -81,6 +83,7 @@ fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &In
             "port {port} is closed: it needs a certificate from SDS"
         ));
     }
+
     let protocol = listener.protocol.known().unwrap_or_default();
     let defaults = entry.defaults.clone().unwrap_or_default();
     let mut routes = Vec::new();
@@ -93,12 +96,13 @@ fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &In
         ) {
             Ok(Some(found)) => {
                 let bytes = copies_bytes(builder, &found, item);
-                if builder.routing.take(bytes).is_err() {
+                if builder.routing.reserve(bytes).is_err() {
                     break;
                 }
                 routes.extend(for_hosts(found, service, item));
             }
-            // A wildcard stands only for the services with the protocol of its listener.
+            // A wildcard covers only the services that have the listener's protocol, so a service
+            // with another protocol is skipped without a warning.
             Ok(None) if item.name != service => {}
             Ok(None) => builder.warn(format!(
                 "port {} does not serve {service:?}, whose protocol is not {protocol}: change the \
@@ -106,10 +110,10 @@ fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &In
                 listener.port
             )),
             Err(ChainError::PlanTooLarge(_)) => break,
-            Err(why) => builder.warn(why.to_string()),
+            Err(error) => builder.warn(error.to_string()),
         }
     }
-    // The most specific host wins.
+    // Sort the routes so that the most specific host is tried first.
     routes.order_by_key(|route: &Route| {
         (
             route.host.ends_with('*'),
@@ -117,27 +121,11 @@ fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &In
             Reverse(route.host.len()),
         )
     });
+
     let has_tls = layers.iter().any(|tls| tls.enabled);
-    // All listeners share one certificate.
+    // All listeners share one certificate, so its host names are computed only once.
     if has_tls && builder.plan.host_names.is_empty() {
-        let datacenter = builder.inputs.datacenter;
-        let domain = builder.inputs.domain.trim_matches('.');
-        // The server that signs knows the other datacenters, and leaves out their names.
-        let own = [datacenter.to_owned()].into();
-        let is_allowed = |host: &String| !gateway::is_name_of_server(host, domain, &own);
-        let (allowed, of_servers): (_, Vec<_>) =
-            gateway::host_names(entry).into_iter().partition(is_allowed);
-        if let Some(host) = of_servers.first() {
-            builder.warn(format!(
-                "the certificate lacks {host:?}, which is the name of a server"
-            ));
-        }
-        builder.plan.host_names = allowed;
-        builder.plan.host_names.push(format!("*.ingress.{domain}"));
-        builder
-            .plan
-            .host_names
-            .push(format!("*.ingress.{datacenter}.{domain}"));
+        add_host_names(builder, entry);
     }
     let service = builder.registration.service.clone();
     builder.plan.listeners.push(Listener {
@@ -158,7 +146,29 @@ fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &In
     });
 }
 
-/// Each setting comes from the first of the layers that has it: the listener's, then the gateway's.
+/// Sets the host names for the gateway's certificate, except for those that could impersonate a
+/// server.
+fn add_host_names(builder: &mut Builder<'_>, entry: &IngressGateway) {
+    let datacenter = builder.inputs.datacenter;
+    let domain = builder.inputs.domain.trim_matches('.');
+    // Only this datacenter is known here. The server that signs the certificate knows the other
+    // datacenters, and removes the names that would cover their servers.
+    let datacenters = [datacenter.to_owned()].into();
+    let is_allowed = |host: &String| !gateway::is_name_of_server(host, domain, &datacenters);
+    let (mut host_names, server_names): (Vec<_>, Vec<_>) =
+        gateway::host_names(entry).into_iter().partition(is_allowed);
+    if let Some(host) = server_names.first() {
+        builder.warn(format!(
+            "the certificate lacks {host:?}, which is the name of a server"
+        ));
+    }
+    host_names.push(format!("*.ingress.{domain}"));
+    host_names.push(format!("*.ingress.{datacenter}.{domain}"));
+    builder.plan.host_names = host_names;
+}
+
+/// Returns true if a listener must require TLS 1.3. `layers` holds the listener's TLS settings and
+/// then the gateway's, and each setting comes from the first layer that has it.
 fn listener_needs_tls13(layers: &[&GatewayTls]) -> bool {
     let version = layers
         .iter()
@@ -174,23 +184,20 @@ fn listener_needs_tls13(layers: &[&GatewayTls]) -> bool {
     )
 }
 
-fn upstream_config(defaults: &IngressDefaults, own: &IngressService) -> UpstreamConfig {
-    let limit = |own: u32, default: u32| {
-        [own, default]
-            .into_iter()
-            .find(|max| *max > 0)
-            .map(i64::from)
-    };
-    let check = own
+fn upstream_config(defaults: &IngressDefaults, service: &IngressService) -> UpstreamConfig {
+    let check = service
         .passive_health_check
         .as_ref()
         .or(defaults.passive_health_check.as_ref());
     UpstreamConfig {
         limits: UpstreamLimits {
-            max_connections: limit(own.max_connections, defaults.max_connections),
-            max_pending_requests: limit(own.max_pending_requests, defaults.max_pending_requests),
-            max_concurrent_requests: limit(
-                own.max_concurrent_requests,
+            max_connections: limit_or(service.max_connections, defaults.max_connections),
+            max_pending_requests: limit_or(
+                service.max_pending_requests,
+                defaults.max_pending_requests,
+            ),
+            max_concurrent_requests: limit_or(
+                service.max_concurrent_requests,
                 defaults.max_concurrent_requests,
             ),
             passive_health_check: None,
@@ -200,7 +207,18 @@ fn upstream_config(defaults: &IngressDefaults, own: &IngressService) -> Upstream
     }
 }
 
-/// None for a service with another protocol than the listener.
+/// Returns `limit` if it is set, and otherwise `default`. A value of 0 means that it is not set.
+fn limit_or(limit: u32, default: u32) -> Option<i64> {
+    if limit > 0 {
+        Some(limit.into())
+    } else if default > 0 {
+        Some(default.into())
+    } else {
+        None
+    }
+}
+
+/// Returns the routes to `service`, or `None` if its protocol differs from the listener's.
 fn routes_to(
     builder: &mut Builder<'_>,
     service: &str,
@@ -220,33 +238,32 @@ fn routes_to(
     if builder.routing.compile(&request)?.protocol != protocol {
         return Ok(None);
     }
-    Ok(Some(
-        builder
-            .routing
-            .site(&request, SourceKind::Mesh, config)?
-            .routes,
-    ))
+    let site = builder.routing.site(&request, SourceKind::Mesh, config)?;
+    Ok(Some(site.routes))
 }
 
-/// The memory that [`for_hosts`] adds to these routes.
+/// Estimates the additional memory that [`for_hosts`] needs for these routes, in bytes.
 fn copies_bytes(builder: &Builder<'_>, routes: &[Route], item: &IngressService) -> usize {
     let headers = HeaderRules::new(&item.request_headers, &item.response_headers);
     let splits: usize = routes.iter().map(|route| route.splits.len()).sum();
     let header_bytes = splits * headers.as_ref().map_or(0, size::of_headers);
-    let own = routes
+    let route_bytes = routes
         .iter()
         .map(|route| size::of_route(route, &builder.routing.targets));
     let further_hosts = item.hosts.len().saturating_sub(1);
-    further_hosts * (own.sum::<usize>() + header_bytes)
+    further_hosts * (route_bytes.sum::<usize>() + header_bytes)
         + header_bytes
         + routes.len() * item.hosts.heap_bytes()
 }
 
-/// A copy of the routes for each host of a service, with its changes of headers.
+/// Returns a copy of the routes for each host of a service, with the gateway's header changes for
+/// that service added to every split.
 fn for_hosts(mut routes: Vec<Route>, service: &str, item: &IngressService) -> Vec<Route> {
     let headers = HeaderRules::new(&item.request_headers, &item.response_headers);
-    for split in routes.iter_mut().flat_map(|route| &mut route.splits) {
-        split.headers.extend(headers.clone());
+    if let Some(headers) = headers {
+        for split in routes.iter_mut().flat_map(|route| &mut route.splits) {
+            split.headers.push(headers.clone());
+        }
     }
     let default = [format!("{service}.ingress.*")];
     let hosts = if item.hosts.is_empty() {

@@ -1,6 +1,7 @@
 //! Computes the plan of a proxy from its registration and the configuration entries.
 //!
-//! Invariant: both proxies, `why connection` and `intention suggest` get their facts from here.
+//! Invariant: the built-in proxy, Envoy, and the commands `why connection` and `intention suggest`
+//! all get their facts from this module.
 
 mod builder;
 mod defaults;
@@ -22,23 +23,24 @@ pub use self::direct::{DirectName, direct};
 pub use self::sidecar::{ClosedUpstream, check_upstream};
 pub use self::ways::{Callee, Way, callees};
 
-/// What a plan depends on, apart from its proxy.
+/// Everything that a plan depends on, apart from the proxy's own registration.
 #[derive(Clone, Copy)]
 pub struct PlanInputs<'a> {
     pub entries: &'a EntryTables,
     pub datacenter: &'a str,
-    /// That of DNS.
+    /// The cluster's DNS domain, such as `consul`.
     pub domain: &'a str,
     pub allows_by_default: bool,
     /// The services that a gateway's wildcard stands for.
     pub wildcard: &'a [String],
-    /// The services that the proxy's token may not use. Their entries are missing.
+    /// The services for which the proxy's token lacks permission. `entries` omits their entries.
     pub forbidden: &'a [String],
-    /// With more of it, the plan may be larger. 0 if it is unknown.
+    /// The memory of the agent, or 0 if it is unknown. An agent with more memory allows
+    /// larger plans.
     pub agent_memory_bytes: usize,
 }
 
-/// A part that cannot work is left out, with a warning.
+/// Builds the plan of a proxy. A part that cannot work is left out, and the plan gets a warning.
 pub fn build(registration: &Registration, inputs: PlanInputs<'_>) -> Plan {
     let mut builder = Builder::new(registration, inputs);
     match registration.kind {
@@ -49,14 +51,14 @@ pub fn build(registration: &Registration, inputs: PlanInputs<'_>) -> Plan {
     builder.finish()
 }
 
-/// Lets the listeners at `0.0.0.0` that other nodes call serve IPv6 too, unless the plan has
-/// another listener for that.
+/// Makes the listeners on `0.0.0.0` accept IPv6 too, except for upstream listeners. A listener is
+/// left as it is if the plan already has an IPv6 listener on the same port.
 pub fn open_to_ipv6(plan: &mut Plan) {
     let addresses = plan
         .listeners
         .iter()
         .filter_map(|listener| listener.address.parse().ok());
-    let taken: Vec<_> = addresses
+    let ipv6_ports: Vec<_> = addresses
         .filter(SocketAddr::is_ipv6)
         .map(|address| address.port())
         .collect();
@@ -67,7 +69,7 @@ pub fn open_to_ipv6(plan: &mut Plan) {
     {
         if let Ok(SocketAddr::V4(address)) = listener.address.parse()
             && address.ip().is_unspecified()
-            && !taken.contains(&address.port())
+            && !ipv6_ports.contains(&address.port())
         {
             listener.address = format!("[::]:{}", address.port());
             plan.envoy
@@ -78,6 +80,8 @@ pub fn open_to_ipv6(plan: &mut Plan) {
 }
 
 fn forbidden_warnings(inputs: PlanInputs<'_>) -> impl Iterator<Item = String> {
-    let why = |name| format!("the token lacks the permission for the service {name:?}");
-    inputs.forbidden.iter().map(why)
+    inputs
+        .forbidden
+        .iter()
+        .map(|name| format!("the token lacks the permission for the service {name:?}"))
 }

@@ -15,10 +15,10 @@ use crate::chain::{
     self, Chain, ChainError, ChainRequest, ChainRoute, ChainTarget, PLAN_BYTES_MAX, hundredths,
 };
 
-/// The targets of a plan so far, and the memory of all its parts.
+/// Collects the targets of a plan while it is built, and tracks the memory that the plan uses.
 pub(super) struct Routing<'a> {
     entries: &'a EntryTables,
-    /// For the connections to other proxies.
+    /// True if connections to other proxies must use TLS 1.3.
     needs_tls13: bool,
     pub targets: Vec<Target>,
     /// The positions in `targets`, by the name of the service or query that they call.
@@ -48,8 +48,9 @@ impl<'a> Routing<'a> {
         chain::compile_within(self.entries, request, self.bytes_max / 2)
     }
 
-    /// Counts the memory of a further part. After an error, there is no room for any other.
-    pub fn take(&mut self, bytes: usize) -> Result<(), ChainError> {
+    /// Counts `bytes` against the plan's memory limit. Once a call has failed, all later
+    /// calls fail.
+    pub fn reserve(&mut self, bytes: usize) -> Result<(), ChainError> {
         self.bytes = self.bytes.saturating_add(bytes);
         if self.is_full() {
             Err(ChainError::PlanTooLarge(self.bytes_max))
@@ -62,7 +63,7 @@ impl<'a> Routing<'a> {
         self.bytes > self.bytes_max
     }
 
-    /// Returns the position of the target.
+    /// Adds a target unless an equal one exists, and returns its position in `targets`.
     pub fn add(&mut self, target: Target) -> usize {
         let same_name = self
             .positions_by_name
@@ -88,7 +89,7 @@ impl<'a> Routing<'a> {
         }
     }
 
-    /// A route for all requests to one target.
+    /// Adds `target`, and returns a route that sends all requests to it.
     pub fn route_to(&mut self, target: Target) -> Route {
         let split = Split {
             weight: 1,
@@ -105,7 +106,8 @@ impl<'a> Routing<'a> {
         route
     }
 
-    /// The way to the instances of a service, or to the results of a prepared query.
+    /// Builds the site that routes calls to the instances of a service, or to the results of a
+    /// prepared query. If this fails, the targets that it has added are removed again.
     pub fn site(
         &mut self,
         request: &ChainRequest<'_>,
@@ -127,22 +129,29 @@ impl<'a> Routing<'a> {
             passive_check: config.passive_health_check.clone(),
             ..Target::default()
         };
-        let known = self.targets.len();
-        let routes = chain
-            .routes
-            .iter()
-            .map(|route| self.route(request, &chain, route, &shared));
-        let routes = routes.collect::<Result<_, _>>();
+
+        let earlier_targets = self.targets.len();
+        let mut routes = Vec::new();
+        for route in &chain.routes {
+            match self.route(request, &chain, route, &shared) {
+                Ok(route) => routes.push(route),
+                Err(error) => {
+                    self.keep_first_targets(earlier_targets);
+                    return Err(error);
+                }
+            }
+        }
         Ok(Site {
             service: request.service.to_owned(),
             protocol: chain.protocol,
             datacenter: request.datacenter.to_owned(),
-            routes: routes.inspect_err(|_| self.keep_first_targets(known))?,
+            routes,
             ..Site::default()
         })
     }
 
-    /// `shared` has the fields that all targets of the site have in common.
+    /// Converts one route of a chain. `shared` holds the fields that all targets of the
+    /// site have in common.
     fn route(
         &mut self,
         request: &ChainRequest<'_>,
@@ -171,9 +180,10 @@ impl<'a> Routing<'a> {
                 targets,
                 headers,
             };
-            self.take(size::of_split(&split, &self.targets))?;
+            self.reserve(size::of_split(&split, &self.targets))?;
             splits.push(split);
         }
+
         let bare = Route {
             service: request.service.to_owned(),
             condition: route.definition.http_match(),
@@ -183,17 +193,18 @@ impl<'a> Routing<'a> {
             destination,
             ..Route::default()
         };
-        self.take(size::of_route(&bare, &[]))?;
+        self.reserve(size::of_route(&bare, &[]))?;
         Ok(Route { splits, ..bare })
     }
 }
 
-/// Completes `rest` with what a chain says of a target.
+/// Converts the target of a chain into the target of a plan. The fields that the chain does not
+/// determine come from `rest`.
 pub(super) fn target(found: &ChainTarget, protocol: Protocol, rest: Target) -> Target {
     let subset = found.subset_definition();
     let mut balancing = found.resolver.load_balancer.clone().unwrap_or_default();
     if !protocol.is_http() {
-        // A connection has no headers, cookies or parameters.
+        // A TCP connection has no headers, cookies or query parameters that could be hashed.
         balancing
             .hash_policies
             .retain(|policy| !policy.field.is_set());
@@ -217,7 +228,7 @@ pub(super) fn target(found: &ChainTarget, protocol: Protocol, rest: Target) -> T
     }
 }
 
-/// A target whose instances are the services themselves, and not their sidecars.
+/// Returns a template for a target whose instances are the services themselves, not their sidecars.
 pub(super) fn in_catalog() -> Target {
     Target {
         source: Source {
@@ -228,12 +239,19 @@ pub(super) fn in_catalog() -> Target {
     }
 }
 
-/// Without HTTP/2, each request has a connection of its own. 0 for no limit.
+/// Returns the limit on concurrent requests to an instance, or 0 for no limit. Without HTTP/2, each
+/// request needs its own connection, so the limit on connections applies too.
 fn requests_max(limits: &UpstreamLimits, protocol: Protocol) -> u64 {
-    let requests = limits
-        .max_concurrent_requests
-        .filter(|_| protocol.is_http());
-    let connections = limits.max_connections.filter(|_| !protocol.is_http2());
+    let requests = if protocol.is_http() {
+        limits.max_concurrent_requests
+    } else {
+        None
+    };
+    let connections = if protocol.is_http2() {
+        None
+    } else {
+        limits.max_connections
+    };
     let given = requests
         .into_iter()
         .chain(connections)
@@ -241,7 +259,8 @@ fn requests_max(limits: &UpstreamLimits, protocol: Protocol) -> u64 {
     given.min().unwrap_or_default().unsigned_abs()
 }
 
-/// The codes of gRPC are below 100, so one list has both kinds.
+/// Returns the status codes on which a route retries. gRPC status codes are below 100, so they
+/// share the list with HTTP status codes.
 fn retry_statuses(destination: &RouteDestination) -> Vec<u64> {
     let listed = destination
         .retry_on_status_codes
@@ -267,9 +286,9 @@ fn statuses_of(condition: RetryCondition) -> Option<RangeInclusive<u64>> {
         RetryCondition::ResourceExhausted => 8..=8,
         RetryCondition::Internal => 13..=13,
         RetryCondition::Unavailable => 14..=14,
-        // The proxy retries these whenever that is safe.
+        // The proxy always retries these failures when that is safe, so they need no status code.
         RetryCondition::ConnectFailure | RetryCondition::RefusedStream => return None,
-        // No proxy of the mesh limits rates.
+        // No proxy in the mesh limits request rates, so this condition never occurs.
         RetryCondition::EnvoyRateLimited => return None,
     })
 }

@@ -40,14 +40,14 @@ pub(super) fn add_listeners(builder: &mut Builder<'_>) {
     }
     let paths = builder.proxy.expose.paths.clone().unwrap_or_default();
     for path in paths.iter().chain(&registration.exposed_checks) {
-        if builder.take_site(&[]).is_ok() {
+        if builder.reserve_site(&[]).is_ok() {
             add_exposed(builder, path);
         }
     }
     for upstream in &builder.proxy.upstreams.clone().unwrap_or_default() {
-        if let Err(why) = add_upstream(builder, upstream) {
+        if let Err(error) = add_upstream(builder, upstream) {
             builder.warn(format!(
-                "the upstream {:?} is closed: {why}",
+                "the upstream {:?} is closed: {error}",
                 upstream.destination_name
             ));
         }
@@ -71,12 +71,12 @@ fn add_inbound(builder: &mut Builder<'_>) {
     builder.add_inbound(vec![site]);
 }
 
-/// Several paths may share a port.
+/// Adds a route for an exposed path. Paths with the same port and role share one listener.
 fn add_exposed(builder: &mut Builder<'_>, path: &ExposePath) {
     let given = builder
         .findings
         .protocol(&Keyword::parse(&path.protocol), "Expose.Paths.Protocol");
-    // Without HTTP, the port would open every path.
+    // Always use HTTP. A TCP listener cannot match paths, so it would expose the whole application.
     let protocol = given
         .known()
         .filter(|known| known.is_http())
@@ -88,6 +88,7 @@ fn add_exposed(builder: &mut Builder<'_>, path: &ExposePath) {
         },
         ..application_route(builder, path.local_path_port, protocol)
     };
+
     let address = builder.public_address(path.listener_port);
     let role = if path.parsed_from_check {
         Role::ExposedCheck
@@ -133,8 +134,10 @@ fn application_route(builder: &mut Builder<'_>, port: i64, protocol: Protocol) -
     })
 }
 
+/// Checks the settings of an upstream that do not depend on any configuration entry.
+///
 /// # Errors
-/// If the upstream cannot have a listener, whatever the entries say.
+/// Fails if the upstream has no local port, or uses a feature that Tribune does not support.
 pub fn check_upstream(upstream: &Upstream) -> Result<(), ClosedUpstream> {
     if upstream.local_bind_port == 0 {
         Err(ClosedUpstream::NoPort)
@@ -149,7 +152,8 @@ pub fn check_upstream(upstream: &Upstream) -> Result<(), ClosedUpstream> {
 
 fn add_upstream(builder: &mut Builder<'_>, upstream: &Upstream) -> Result<(), ClosedUpstream> {
     check_upstream(upstream)?;
-    builder.take_site(&[])?;
+    builder.reserve_site(&[])?;
+
     let findings = &mut builder.findings;
     let config = UpstreamConfig::read(&upstream.config.clone().unwrap_or_default(), findings);
     if needs_mesh_gateway(&config.mesh_gateway.mode) {
@@ -157,6 +161,7 @@ fn add_upstream(builder: &mut Builder<'_>, upstream: &Upstream) -> Result<(), Cl
             .without_effect
             .push("Upstreams.Config.mesh_gateway".to_owned());
     }
+
     let request = ChainRequest {
         service: &upstream.destination_name,
         subset: "",

@@ -1,4 +1,4 @@
-//! The listener of a terminating gateway, which takes the calls for services outside the mesh.
+//! The listener of a terminating gateway, which accepts calls to services outside the mesh.
 
 use std::sync::Arc;
 
@@ -18,20 +18,19 @@ use crate::{gateway, or, warnings};
 pub(super) fn add_listener(builder: &mut Builder<'_>) {
     let inputs = builder.inputs;
     let name = &builder.registration.service;
-    let entry = inputs
-        .entries
-        .find::<TerminatingGateway>(name)
-        .unwrap_or_else(|| {
-            builder.warn(format!(
-                "there is no {} entry named {name:?} yet",
-                kind::TERMINATING
-            ));
-            TerminatingGateway::default()
-        });
+    let entry = inputs.entries.find::<TerminatingGateway>(name);
+    if entry.is_none() {
+        builder.warn(format!(
+            "there is no {} entry named {name:?} yet",
+            kind::TERMINATING
+        ));
+    }
+    let entry = entry.unwrap_or_default();
     builder
         .plan
         .warnings
         .extend(warnings::of_missing_sni(&entry.services));
+
     let forbidden = inputs.forbidden.iter().map(String::as_str).collect_set();
     let mut sites = Vec::new();
     for (service, item) in gateway::expand(&entry.services, inputs.wildcard) {
@@ -46,7 +45,8 @@ pub(super) fn add_listener(builder: &mut Builder<'_>) {
     builder.add_inbound(sites);
 }
 
-/// One for the service, and one for each of its subsets.
+/// Returns one site for the service and one for each of its subsets, as far as the plan's memory
+/// limit allows.
 fn sites_of(builder: &mut Builder<'_>, service: &str, item: &LinkedService) -> Vec<Site> {
     let inputs = builder.inputs;
     let resolver = Arc::new(inputs.entries.find_or_empty::<ServiceResolver>(service));
@@ -69,12 +69,18 @@ fn sites_of(builder: &mut Builder<'_>, service: &str, item: &LinkedService) -> V
         cert: given(&item.cert_file),
         key: given(&item.key_file),
     };
-    let site = |subset: &str| {
-        builder.take_site(&intentions).ok()?;
-        let with_subset = |name: &str| ChainTarget {
-            subset: name.to_owned(),
-            ..whole.clone()
-        };
+    let with_subset = |name: &str| ChainTarget {
+        subset: name.to_owned(),
+        ..whole.clone()
+    };
+
+    // The empty subset name stands for the service as a whole.
+    let subsets = std::iter::once("").chain(resolver.subsets.keys().map(String::as_str));
+    let mut sites = Vec::new();
+    for subset in subsets {
+        if builder.reserve_site(&intentions).is_err() {
+            break;
+        }
         let instances = with_subset(or(subset, &resolver.default_subset));
         let route = builder.routing.route_to(Target {
             server_name: item.sni.clone(),
@@ -82,17 +88,14 @@ fn sites_of(builder: &mut Builder<'_>, service: &str, item: &LinkedService) -> V
             rewrites_host: !item.disable_auto_host_rewrite,
             ..target(&instances, protocol, in_catalog())
         });
-        Some(Site {
+        sites.push(Site {
             service: service.to_owned(),
             datacenter: inputs.datacenter.to_owned(),
             server_name: with_subset(subset).server_name().to_lowercase(),
             protocol,
             intentions: intentions.clone(),
             routes: vec![route],
-        })
-    };
-    [""].into_iter()
-        .chain(resolver.subsets.keys().map(String::as_str))
-        .map_while(site)
-        .collect()
+        });
+    }
+    sites
 }

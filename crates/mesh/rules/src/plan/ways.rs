@@ -1,4 +1,4 @@
-//! Where the plan of a proxy takes the calls that it makes.
+//! Answers questions about a proxy's plan: which services the proxy can call, and by which route.
 
 use std::collections::BTreeSet;
 
@@ -7,18 +7,18 @@ use tribune_mesh_model::condition::{RequestCondition, TextTest};
 use tribune_mesh_model::plan::{Listener, Plan, Role, Route, Site, SourceKind, Target};
 use tribune_ordering::Order as _;
 
-/// The way through one listener to a service.
+/// How a proxy's calls reach a service through one of its listeners.
 #[derive(Debug, PartialEq)]
 pub struct Way {
     pub port: u16,
     pub protocol: Protocol,
-    /// The service that the client asks for, if that is another one whose chain leads here.
+    /// The service that the client asks for, if that is a different service whose chain leads here.
     pub through: Option<String>,
-    /// Each gets a part of the traffic, and has its targets in the order of failover.
+    /// One item for each share of the traffic, which lists that share's targets in failover order.
     pub choices: Vec<Vec<Target>>,
 }
 
-/// A route that some request can take.
+/// A route that a request can reach, because no earlier route for its host matches everything.
 struct LiveRoute<'a> {
     listener: &'a Listener,
     site: &'a Site,
@@ -26,26 +26,28 @@ struct LiveRoute<'a> {
 }
 
 impl Way {
-    /// The way of the calls that ask for a service, or else of the ones that end there.
+    /// Finds the way of the calls that ask for `service`. If there are none, finds the way of the
+    /// calls that ask for another service and are routed to `service`.
     pub fn find(plan: &Plan, service: &str) -> Option<Way> {
         let routes = live_routes(plan);
         let ends_there = |target: &&Target| target.source.name.eq_ignore_ascii_case(service);
-        let asked = routes
+        let direct_route = routes
             .iter()
             .find(|live| live.route.service.eq_ignore_ascii_case(service));
-        let first = asked.or_else(|| {
+        let first = direct_route.or_else(|| {
             routes.iter().find(|live| {
                 live.choices(plan)
                     .flatten()
                     .any(|target| ends_there(&target))
             })
         })?;
-        let of_client = routes.iter().filter(|live| {
+
+        let same_service = routes.iter().filter(|live| {
             live.listener.address == first.listener.address
                 && live.route.service == first.route.service
         });
-        let all = of_client.flat_map(|live| live.choices(plan));
-        let mut choices: Vec<Vec<Target>> = match asked {
+        let all = same_service.flat_map(|live| live.choices(plan));
+        let mut choices: Vec<Vec<Target>> = match direct_route {
             Some(_) => all
                 .map(|failover| failover.into_iter().cloned().collect())
                 .collect(),
@@ -55,25 +57,32 @@ impl Way {
                 .map(|target| vec![target.clone()])
                 .collect(),
         };
-        let names = |failover: &Vec<Target>| {
-            failover
-                .iter()
-                .map(|target| target.server_name.clone())
-                .collect::<Vec<_>>()
+        choices.order_by_cached_key(|failover| server_names(failover));
+        choices.dedup_by_key(|failover| server_names(failover));
+
+        let through = if direct_route.is_some() {
+            None
+        } else {
+            Some(first.route.service.clone())
         };
-        choices.order_by_cached_key(names);
-        choices.dedup_by_key(|failover| names(failover));
         Some(Way {
             port: first.listener.address.rsplit(':').next()?.parse().ok()?,
             protocol: first.site.protocol,
-            through: asked.is_none().then(|| first.route.service.clone()),
+            through,
             choices,
         })
     }
 }
 
-/// The services of the mesh that a proxy may call. Their intentions decide on its calls. A split
-/// without a weight counts, since a rollout is about to give it one.
+fn server_names(targets: &[Target]) -> Vec<String> {
+    targets
+        .iter()
+        .map(|target| target.server_name.clone())
+        .collect()
+}
+
+/// Returns the services in the mesh that a proxy may call, and whose intentions therefore decide on
+/// its calls. A split with a weight of zero counts too, since a rollout is about to raise it.
 pub fn callees(plan: &Plan) -> BTreeSet<Callee<'_>> {
     let mut callees = BTreeSet::new();
     for LiveRoute { route, .. } in live_routes(plan) {
@@ -92,7 +101,8 @@ pub fn callees(plan: &Plan) -> BTreeSet<Callee<'_>> {
 pub struct Callee<'a> {
     pub service: &'a str,
     pub datacenter: &'a str,
-    /// The service whose chain leads there, which may be the same.
+    /// The service that the client asks for. Its chain leads to `service`, and the two may
+    /// be equal.
     pub asked_for: &'a str,
 }
 
@@ -103,10 +113,12 @@ impl<'a> LiveRoute<'a> {
     }
 }
 
-/// No request gets past a route of its host that takes all.
+/// Returns the routes of the upstream and ingress listeners that a request can reach. A route is
+/// unreachable if an earlier route for the same host matches every request.
 fn live_routes(plan: &Plan) -> Vec<LiveRoute<'_>> {
     let mut live = Vec::new();
-    let is_outbound = |own: &&Listener| own.role == Role::Upstream || own.role.is_ingress();
+    let is_outbound =
+        |listener: &&Listener| listener.role == Role::Upstream || listener.role.is_ingress();
     for listener in plan.listeners.iter().filter(is_outbound) {
         for site in &listener.sites {
             let mut served_hosts = BTreeSet::<&str>::new();
@@ -118,7 +130,7 @@ fn live_routes(plan: &Plan) -> Vec<LiveRoute<'_>> {
                         route,
                     });
                 }
-                if takes_all(&route.condition.condition()) {
+                if matches_every_request(&route.condition.condition()) {
                     served_hosts.insert(route.host.as_str());
                 }
             }
@@ -127,14 +139,13 @@ fn live_routes(plan: &Plan) -> Vec<LiveRoute<'_>> {
     live
 }
 
-fn takes_all(
-    RequestCondition {
+fn matches_every_request(condition: &RequestCondition) -> bool {
+    let RequestCondition {
         path,
         methods,
         headers,
         parameters,
-    }: &RequestCondition,
-) -> bool {
+    } = condition;
     let is_any_path =
         path.test == TextTest::Present || path.test == TextTest::Prefix("/".to_owned());
     is_any_path && methods.is_empty() && headers.is_empty() && parameters.is_empty()

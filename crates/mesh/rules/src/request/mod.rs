@@ -14,7 +14,7 @@ pub struct Request<'a> {
     pub method: &'a str,
     pub path: &'a str,
     pub query: &'a str,
-    /// All values of the header with a name in lower case.
+    /// Returns all values of a header, given its name in lower case.
     pub header: &'a dyn Fn(&str) -> Vec<String>,
 }
 
@@ -28,7 +28,7 @@ impl Request<'_> {
     }
 }
 
-/// Conditions that must all hold.
+/// A compiled `RequestCondition`. A request matches only if it meets all of the conditions.
 #[derive(Debug)]
 pub struct RequestMatch {
     path: TextMatch,
@@ -55,51 +55,39 @@ enum Test {
 }
 
 impl RequestMatch {
+    /// Compiles a condition.
+    ///
     /// # Errors
-    /// If a regular expression is invalid.
+    /// Fails if a regular expression is invalid.
     pub fn new(condition: &RequestCondition) -> Result<RequestMatch, FilterError> {
-        let named = |list: &[NamedCondition]| {
-            let compile =
-                |own: &NamedCondition| Ok((own.name.clone(), TextMatch::new(&own.value)?));
-            list.iter().map(compile).collect::<Result<_, FilterError>>()
-        };
         Ok(RequestMatch {
             path: TextMatch::new(&condition.path)?,
             methods: condition.methods.clone(),
-            headers: named(&condition.headers)?,
-            parameters: named(&condition.parameters)?,
+            headers: compile_named(&condition.headers)?,
+            parameters: compile_named(&condition.parameters)?,
         })
     }
 
-    /// Compiles one regular expression at a time, and keeps none.
+    /// Validates a condition. Its regular expressions are compiled one at a time, and none is kept.
     ///
     /// # Errors
-    /// As for [`RequestMatch::new`].
+    /// Fails if a regular expression is invalid.
     pub fn check(condition: &RequestCondition) -> Result<(), FilterError> {
         regexes(condition).try_for_each(|regex| Pattern::whole(regex).map(drop))
     }
 
-    /// A repeated header counts as one, with commas between its values. A rule that denies also
-    /// matches each value alone, a method in any case, and a request that is too costly to compare.
+    /// Returns true if the request meets all conditions. `denies` is true if the conditions belong
+    /// to a rule that denies. Such a rule matches more broadly, so that a caller cannot evade it:
+    /// it also matches each value of a repeated header, a method in any case, and a request that is
+    /// too expensive to compare.
     pub fn matches(&self, request: &Request<'_>, denies: bool) -> bool {
         let budget = &Budget::default();
-        let has_header = |(name, test): &(String, TextMatch)| {
-            let values = match &**name {
-                ":method" => vec![request.method.to_owned()],
-                ":path" if request.query.is_empty() => vec![request.path.to_owned()],
-                ":path" => vec![format!("{}?{}", request.path, request.query)],
-                ":authority" => (request.header)("host"),
-                name => (request.header)(name),
-            };
-            test.matches(values.first().map(|_| values.join(",")).as_deref(), budget)
-                || denies && values.iter().any(|value| test.matches(Some(value), budget))
-        };
-        let is_method = |method: &String| {
-            method == request.method || denies && method.eq_ignore_ascii_case(request.method)
-        };
-        let matches = (self.methods.is_empty() || self.methods.iter().any(is_method))
+        let matches = self.matches_method(request.method, denies)
             && self.path.matches(Some(request.path), budget)
-            && self.headers.iter().all(has_header)
+            && self
+                .headers
+                .iter()
+                .all(|(name, test)| test.matches_header(request, name, denies, budget))
             && self
                 .parameters
                 .iter()
@@ -111,7 +99,20 @@ impl RequestMatch {
         }
     }
 
-    /// The length of the part of a path that `PrefixRewrite` replaces.
+    fn matches_method(&self, method: &str, ignores_case: bool) -> bool {
+        if self.methods.is_empty() {
+            return true;
+        }
+        self.methods.iter().any(|listed| {
+            if ignores_case {
+                listed.eq_ignore_ascii_case(method)
+            } else {
+                listed == method
+            }
+        })
+    }
+
+    /// Returns the length of the part of a path that `PrefixRewrite` replaces.
     pub fn prefix_bytes(&self) -> usize {
         if let Test::Exact(text) | Test::Prefix(text) = &self.path.test {
             text.len()
@@ -121,7 +122,15 @@ impl RequestMatch {
     }
 }
 
-/// About as much memory as the regular expressions of a plan's routes take in the built-in proxy.
+fn compile_named(conditions: &[NamedCondition]) -> Result<Vec<(String, TextMatch)>, FilterError> {
+    conditions
+        .iter()
+        .map(|named| Ok((named.name.clone(), TextMatch::new(&named.value)?)))
+        .collect()
+}
+
+/// Estimates the memory that the built-in proxy needs for the regular expressions in a plan's
+/// routes, in bytes.
 pub fn route_regex_bytes(plan: &Plan) -> usize {
     let sites = plan.listeners.iter().flat_map(|listener| &listener.sites);
     sites
@@ -130,7 +139,8 @@ pub fn route_regex_bytes(plan: &Plan) -> usize {
         .sum()
 }
 
-/// The same for its intentions.
+/// Estimates the memory that the built-in proxy needs for the regular expressions in a plan's
+/// intentions, in bytes.
 pub fn intention_regex_bytes(plan: &Plan) -> usize {
     let sites = plan.listeners.iter().flat_map(|listener| &listener.sites);
     let permissions = sites
@@ -185,6 +195,34 @@ impl TextMatch {
         })
     }
 
+    /// Tests the request's header `name`. The values of a repeated header are joined with commas.
+    /// For a rule that denies, each value is also tested separately.
+    fn matches_header(
+        &self,
+        request: &Request<'_>,
+        name: &str,
+        denies: bool,
+        budget: &Budget,
+    ) -> bool {
+        let values = match name {
+            ":method" => vec![request.method.to_owned()],
+            ":path" if request.query.is_empty() => vec![request.path.to_owned()],
+            ":path" => vec![format!("{}?{}", request.path, request.query)],
+            ":authority" => (request.header)("host"),
+            name => (request.header)(name),
+        };
+        let joined = if values.is_empty() {
+            None
+        } else {
+            Some(values.join(","))
+        };
+        if self.matches(joined.as_deref(), budget) {
+            return true;
+        }
+        denies && values.iter().any(|value| self.matches(Some(value), budget))
+    }
+
+    /// Tests a value. An absent value (`None`) matches only an inverted test for presence.
     fn matches(&self, text: Option<&str>, budget: &Budget) -> bool {
         let Some(text) = text else {
             return self.is_inverted && matches!(self.test, Test::Present);
@@ -194,14 +232,14 @@ impl TextMatch {
         } else {
             text
         };
-        self.is_inverted
-            != match &self.test {
-                Test::Present => true,
-                Test::Exact(whole) => text == whole,
-                Test::Prefix(start) => text.starts_with(start),
-                Test::Suffix(end) => text.ends_with(end),
-                Test::Contains(part) => text.contains(part),
-                Test::Regex(pattern) => pattern.is_match(text, budget),
-            }
+        let passes = match &self.test {
+            Test::Present => true,
+            Test::Exact(whole) => text == whole,
+            Test::Prefix(start) => text.starts_with(start),
+            Test::Suffix(end) => text.ends_with(end),
+            Test::Contains(part) => text.contains(part),
+            Test::Regex(pattern) => pattern.is_match(text, budget),
+        };
+        passes != self.is_inverted
     }
 }

@@ -1,16 +1,16 @@
-//! The value that a route gives a header: text with Envoy's variables, such as `%HOSTNAME%`.
+//! Parses the values that routes set in headers: text with Envoy's variables, such as `%HOSTNAME%`.
 //!
 //! Source: Envoy 1.39 documentation, "Custom request/response headers" and "Access logging".
 
-/// A piece of a value. Each variable has its text, with both percent signs.
+/// A piece of a header value. Each variable keeps its original text, including both percent signs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
     Text(String),
     Variable(Variable, String),
-    /// Only Envoy fills it in.
+    /// A variable that Envoy substitutes, but the built-in proxy does not.
     OfEnvoy(String),
-    /// No proxy fills it in. Some, such as `%ENVIRONMENT()%`, would let the owner of a service read
-    /// the secrets of its callers.
+    /// A variable that no proxy substitutes. Some of these, such as `%ENVIRONMENT()%`, would let
+    /// the owner of a service read the secrets of its callers.
     Unknown(String),
 }
 
@@ -19,15 +19,16 @@ pub enum Variable {
     Address(Endpoint, AddressPart),
     Protocol,
     HostName,
-    /// Its format has no other specifiers than `%s` and `%3f`; empty for RFC 3339.
+    /// The time when the request started, with a format that uses no specifiers other than `%s` and
+    /// `%3f`. An empty format means RFC 3339.
     StartTime(String),
-    /// The first of these headers that the request has.
+    /// The value of the first of these headers that is present in the request.
     Header(Vec<String>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Endpoint {
-    /// The client, or the one that a trusted proxy names.
+    /// The original client: the address that a trusted proxy reports, or else the direct client.
     Origin,
     Client,
     Proxy,
@@ -40,7 +41,8 @@ pub enum AddressPart {
     Port,
 }
 
-/// `%%` is one percent sign. Any other that begins no variable stays, as in `a%20b`.
+/// Splits a header value into text and variables. `%%` stands for one percent sign. Any other
+/// percent sign that does not start a variable is kept as text, as in `a%20b`.
 pub fn parse(value: &str) -> Vec<Part> {
     let mut parts = Vec::new();
     let mut text = String::new();
@@ -52,7 +54,8 @@ pub fn parse(value: &str) -> Vec<Part> {
             rest = after.strip_prefix('%').unwrap_or(after);
             continue;
         };
-        parts.extend([Part::Text(std::mem::take(&mut text)), part(inner)]);
+        parts.push(Part::Text(std::mem::take(&mut text)));
+        parts.push(part(inner));
         rest = after;
     }
     parts.push(Part::Text(text + rest));
@@ -60,19 +63,21 @@ pub fn parse(value: &str) -> Vec<Part> {
     parts
 }
 
-/// What follows a percent sign, if it is `NAME[(ARGUMENT)][:LENGTH]%`, and the text after that.
+/// Parses the `text` after a percent sign. If it starts with `NAME[(ARGUMENT)][:LENGTH]%`, returns
+/// the variable without its percent signs, and the text that follows it.
 fn split_variable(text: &str) -> Option<(&str, &str)> {
-    let is_of_name = |sign: char| sign.is_ascii_uppercase() || sign.is_ascii_digit() || sign == '_';
-    let mut rest = text.trim_start_matches(is_of_name);
-    // Two hexadecimal digits are an escape.
-    if text.len() - rest.len() < 3 || !text.starts_with(|sign: char| sign.is_ascii_uppercase()) {
+    let is_name_char = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
+    let mut rest = text.trim_start_matches(is_name_char);
+    // A name needs three characters, so that a URL escape such as `%C3` is not taken for a
+    // variable.
+    if text.len() - rest.len() < 3 || !text.starts_with(|c: char| c.is_ascii_uppercase()) {
         return None;
     }
     if rest.starts_with('(') {
         rest = rest.split_once(')')?.1;
     }
     if let Some(length) = rest.strip_prefix(':') {
-        rest = length.trim_start_matches(|sign: char| sign.is_ascii_digit());
+        rest = length.trim_start_matches(|c: char| c.is_ascii_digit());
     }
     Some((text.strip_suffix(rest)?, rest.strip_prefix('%')?))
 }
@@ -88,21 +93,19 @@ fn part(inner: &str) -> Part {
 }
 
 fn variable(inner: &str) -> Option<Variable> {
-    let argument = |name: &str| {
-        inner
-            .strip_prefix(name)?
-            .strip_prefix('(')?
-            .strip_suffix(')')
-    };
-    if let Some(names) = argument("REQ") {
+    if let Some(names) = argument_of(inner, "REQ") {
         return Some(Variable::Header(
             names.split('?').map(str::to_lowercase).collect(),
         ));
     }
-    if let Some(format) = argument("START_TIME") {
+    if let Some(format) = argument_of(inner, "START_TIME") {
         let is_known = !format.replace("%s", "").replace("%3f", "").contains('%');
-        return is_known.then(|| Variable::StartTime(format.to_owned()));
+        if !is_known {
+            return None;
+        }
+        return Some(Variable::StartTime(format.to_owned()));
     }
+
     let endpoints = [
         ("DOWNSTREAM_REMOTE_", Endpoint::Origin),
         ("DOWNSTREAM_DIRECT_REMOTE_", Endpoint::Client),
@@ -110,19 +113,29 @@ fn variable(inner: &str) -> Option<Variable> {
     ];
     let address = endpoints
         .into_iter()
-        .find_map(|(start, end)| Some((end, inner.strip_prefix(start)?)));
+        .find_map(|(prefix, endpoint)| Some((endpoint, inner.strip_prefix(prefix)?)));
     Some(match (inner, address) {
         ("PROTOCOL", _) => Variable::Protocol,
         ("HOSTNAME", _) => Variable::HostName,
         ("START_TIME", _) => Variable::StartTime(String::new()),
-        (_, Some((end, "ADDRESS"))) => Variable::Address(end, AddressPart::Whole),
-        (_, Some((end, "ADDRESS_WITHOUT_PORT"))) => Variable::Address(end, AddressPart::Ip),
-        (_, Some((end, "PORT"))) => Variable::Address(end, AddressPart::Port),
+        (_, Some((endpoint, "ADDRESS"))) => Variable::Address(endpoint, AddressPart::Whole),
+        (_, Some((endpoint, "ADDRESS_WITHOUT_PORT"))) => {
+            Variable::Address(endpoint, AddressPart::Ip)
+        }
+        (_, Some((endpoint, "PORT"))) => Variable::Address(endpoint, AddressPart::Port),
         _ => return None,
     })
 }
 
-/// The value as Envoy must get it.
+/// Returns `ARGUMENT` if `variable` has the form `name(ARGUMENT)`.
+fn argument_of<'a>(variable: &'a str, name: &str) -> Option<&'a str> {
+    variable
+        .strip_prefix(name)?
+        .strip_prefix('(')?
+        .strip_suffix(')')
+}
+
+/// Escapes a header value for Envoy, so that Envoy substitutes only the variables known here.
 pub fn for_envoy(value: &str) -> String {
     let written = |part| match part {
         Part::Text(text) | Part::Unknown(text) => text.replace('%', "%%"),

@@ -12,19 +12,24 @@ pub(super) fn service_defaults(entry: &ServiceDefaults) -> Result<(), InvalidEnt
         "service-defaults name must be the name of a service, and not a wildcard"
     );
     let upstreams = entry.upstream_config.clone().unwrap_or_default();
-    let protocols = (upstreams
+    let override_protocols = upstreams
         .overrides
         .iter()
-        .map(|upstream| &upstream.protocol))
-    .chain([&entry.protocol])
-    .chain(upstreams.defaults.iter().map(|upstream| &upstream.protocol));
-    let mut errors: Vec<_> = protocols
-        .filter_map(|name| Some(protocol(name).err()?.0))
-        .collect();
+        .map(|upstream| &upstream.protocol);
+    let default_protocol = upstreams.defaults.iter().map(|upstream| &upstream.protocol);
+    let mut errors = Vec::new();
+    for name in override_protocols
+        .chain([&entry.protocol])
+        .chain(default_protocol)
+    {
+        if let Err(InvalidEntry(error)) = protocol(name) {
+            errors.push(error);
+        }
+    }
     if upstreams
         .overrides
         .iter()
-        .any(|upstream| ["", WILDCARD].contains(&&*upstream.name))
+        .any(|upstream| upstream.name.is_empty() || upstream.name == WILDCARD)
     {
         errors.push("each of UpstreamConfig.Overrides needs the Name of one service".to_owned());
     }
@@ -74,8 +79,9 @@ pub(super) fn mesh(entry: &Mesh) -> Result<(), InvalidEntry> {
     let tls = entry.tls.clone().unwrap_or_default();
     for (settings, direction) in [(tls.incoming, "incoming"), (tls.outgoing, "outgoing")] {
         let settings = settings.unwrap_or_default();
-        tls_versions(&settings.min_version, &settings.max_version)
-            .map_err(|why| why.after(&format!("error in {direction} TLS configuration: ")))?;
+        tls_versions(&settings.min_version, &settings.max_version).map_err(|error| {
+            error.with_prefix(&format!("error in {direction} TLS configuration: "))
+        })?;
     }
     let normalization = entry.http.clone().unwrap_or_default().normalization();
     one_of("HeadersWithUnderscoresAction", &normalization.underscores)?;

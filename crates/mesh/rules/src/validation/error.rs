@@ -1,10 +1,10 @@
-//! The error of an invalid entry, and the rules that several kinds share.
+//! The error for an invalid configuration entry, and the checks that several kinds of entry share.
 
 use tribune_mesh_model::entry::error_list;
 
 pub(super) const NO_SAMENESS: &str = "sameness-groups are an enterprise-only feature";
 
-/// The rule that an entry breaks. Its writer can only show it, so one variant is enough.
+/// Describes the rule that an entry breaks. Callers only display this error, so a message suffices.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidEntry(pub(crate) String);
@@ -19,9 +19,9 @@ impl InvalidEntry {
         }
     }
 
-    /// Says which part of the entry is meant.
-    pub(super) fn after(self, place: &str) -> InvalidEntry {
-        InvalidEntry(format!("{place}{self}"))
+    /// Prepends `prefix`, which says which part of the entry is invalid, to the message.
+    pub(super) fn with_prefix(self, prefix: &str) -> InvalidEntry {
+        InvalidEntry(format!("{prefix}{self}"))
     }
 }
 

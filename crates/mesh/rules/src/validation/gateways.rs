@@ -39,7 +39,7 @@ pub(super) fn ingress(entry: &IngressGateway) -> Result<(), InvalidEntry> {
             tls_versions(&tls.min_version, &tls.max_version)?;
         }
         ingress_services(services, protocol.is_http())
-            .map_err(|why| InvalidEntry(format!("{why} (listener on port {port})")))?;
+            .map_err(|error| InvalidEntry(format!("{error} (listener on port {port})")))?;
     }
     Ok(())
 }
@@ -62,8 +62,9 @@ fn ingress_services(services: &[IngressService], is_http: bool) -> Result<(), In
         require!(!name.is_empty(), "Service name cannot be blank");
         let is_wildcard = name == WILDCARD;
         let changes_headers = request_headers.is_set() || response_headers.is_set();
+        let needs_http = is_wildcard || !hosts.is_empty() || changes_headers;
         require!(
-            is_http || !is_wildcard && hosts.is_empty() && !changes_headers,
+            is_http || !needs_http,
             "a wildcard, Hosts and headers need an HTTP protocol"
         );
         require!(
@@ -84,9 +85,12 @@ fn ingress_services(services: &[IngressService], is_http: bool) -> Result<(), In
 }
 
 fn is_host_pattern(host: &str) -> bool {
+    if host == WILDCARD {
+        return true;
+    }
     let name = host.strip_prefix("*.").unwrap_or(host);
-    let is_of_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
-    host == WILDCARD || !name.is_empty() && name.bytes().all(is_of_name)
+    let is_host_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
+    !name.is_empty() && name.bytes().all(is_host_byte)
 }
 
 pub(super) fn terminating(entry: &TerminatingGateway) -> Result<(), InvalidEntry> {
@@ -105,8 +109,9 @@ pub(super) fn terminating(entry: &TerminatingGateway) -> Result<(), InvalidEntry
             "Service {name:?} was specified more than once within a namespace"
         );
         let has_identity = cert_file.is_set() || key_file.is_set();
+        let has_all_files = ca_file.is_set() && cert_file.is_set() && key_file.is_set();
         require!(
-            !has_identity || ca_file.is_set() && cert_file.is_set() && key_file.is_set(),
+            !has_identity || has_all_files,
             "Service {name:?} must have a CertFile, CAFile, and KeyFile specified for TLS \
              origination"
         );

@@ -1,4 +1,5 @@
-//! Checks the conditions on requests, and the changes of their headers.
+//! Validates the HTTP conditions of routes and intentions, and the changes that are made to
+//! headers.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,8 @@ use crate::request::RequestMatch;
 const METHODS: [&str; 9] = [
     "GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "CONNECT", "OPTIONS", "TRACE",
 ];
-/// A change of these could make two requests out of one.
+/// The headers that an entry may not change. They control the framing of messages, so changing one
+/// could turn a single request into two.
 const FRAMING_HEADERS: [&str; 4] = [
     "content-length",
     "transfer-encoding",
@@ -26,7 +28,7 @@ const HEADER_TESTS: &str = "Present, Exact, Prefix, Suffix, or Regex";
 const PARAMETER_TESTS: &str = "Present, Exact, or Regex";
 
 pub(super) fn route_match(http: &HttpMatch, place: String) -> Result<(), InvalidEntry> {
-    let place = Place {
+    let place = ConditionPath {
         field_prefix: format!("{place} "),
         whole: place,
     };
@@ -54,7 +56,7 @@ pub(super) fn route_match(http: &HttpMatch, place: String) -> Result<(), Invalid
 }
 
 pub(super) fn permission(http: &HttpPermission, place: String) -> Result<(), InvalidEntry> {
-    let place = Place {
+    let place = ConditionPath {
         field_prefix: format!("{place}."),
         whole: place,
     };
@@ -73,15 +75,16 @@ pub(super) fn permission(http: &HttpPermission, place: String) -> Result<(), Inv
     place.methods_and_patterns(&http.condition())
 }
 
-/// How messages name a condition, and one of its fields.
-struct Place {
+/// Names the condition that is being validated, for error messages. `whole` refers to the condition
+/// itself, and `field_prefix` is put before the name of one of its fields.
+struct ConditionPath {
     whole: String,
     field_prefix: String,
 }
 
-impl Place {
+impl ConditionPath {
     fn paths(&self, exact: &str, prefix: &str, regex: &str) -> Result<(), InvalidEntry> {
-        let Place {
+        let ConditionPath {
             whole,
             field_prefix,
         } = self;
@@ -91,18 +94,19 @@ impl Place {
                 "{field_prefix}{name} doesn't start with '/': {path:?}"
             );
         }
+        let path_count = [exact, prefix, regex]
+            .iter()
+            .filter(|path| !path.is_empty())
+            .count();
         require!(
-            [exact, prefix, regex]
-                .iter()
-                .filter(|path| !path.is_empty())
-                .count()
-                <= 1,
+            path_count <= 1,
             "{whole} should only contain at most one of PathExact, PathPrefix, or PathRegex"
         );
         Ok(())
     }
 
-    /// A header or a parameter needs a name, and one of its tests.
+    /// Checks that a condition on a header or query parameter has a name, and exactly one
+    /// of `tests`.
     fn named(
         &self,
         item: &str,
@@ -123,7 +127,7 @@ impl Place {
     }
 
     fn methods_and_patterns(&self, condition: &RequestCondition) -> Result<(), InvalidEntry> {
-        let Place {
+        let ConditionPath {
             whole,
             field_prefix,
         } = self;
@@ -138,11 +142,11 @@ impl Place {
                 "{field_prefix}Methods contains {method:?} more than once"
             );
         }
-        RequestMatch::check(condition).map_err(|why| match why {
+        RequestMatch::check(condition).map_err(|error| match error {
             FilterError::Limit { what, limit } => InvalidEntry(format!(
                 "{whole} has more than {limit} {what}, {OVER_LIMIT}"
             )),
-            why => InvalidEntry(format!("{whole}: {why}")),
+            error => InvalidEntry(format!("{whole}: {error}")),
         })
     }
 }
@@ -156,15 +160,18 @@ pub(super) fn header_edits(given: &Option<HeaderEdits>) -> Result<(), InvalidEnt
                 "the header {name} contains a control character"
             );
         }
-        edits.remove.iter().try_for_each(|name| header_name(name))?;
+        for name in &edits.remove {
+            header_name(name)?;
+        }
     }
     Ok(())
 }
 
 fn header_name(name: &str) -> Result<(), InvalidEntry> {
-    let is_of_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
+    let is_token_byte =
+        |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     require!(
-        !name.is_empty() && name.bytes().all(is_of_token),
+        !name.is_empty() && name.bytes().all(is_token_byte),
         "{name:?} is not the name of a header"
     );
     require!(

@@ -15,7 +15,7 @@ pub(super) fn validate(entry: &ServiceIntentions) -> Result<(), InvalidEntry> {
     let mut seen = BTreeSet::new();
     for (at, source) in entry.sources.iter().enumerate() {
         validate_source(source, &entry.name)
-            .map_err(|why| why.after(&format!("Sources[{at}].")))?;
+            .map_err(|error| error.with_prefix(&format!("Sources[{at}].")))?;
         require!(
             seen.insert((source.peer.as_str(), source.name.as_str())),
             "Sources[{at}] defines {:?} more than once",
@@ -25,6 +25,7 @@ pub(super) fn validate(entry: &ServiceIntentions) -> Result<(), InvalidEntry> {
     Ok(())
 }
 
+/// Checks that `name` is either a complete service name or the wildcard `*`.
 fn whole_name(name: &str) -> Result<(), InvalidEntry> {
     require!(!name.is_empty(), "Name is required");
     require!(
@@ -57,14 +58,12 @@ fn validate_source(source: &IntentionSource, destination: &str) -> Result<(), In
     );
     for (at, permission) in source.permissions.iter().enumerate() {
         let place = format!("Permissions[{at}].");
-        action(&permission.action).map_err(|why| why.after(&place))?;
-        match permission
-            .http
-            .as_ref()
-            .filter(|condition| condition.is_set())
-        {
-            Some(condition) => http::permission(condition, format!("{place}HTTP"))?,
-            None => {
+        action(&permission.action).map_err(|error| error.with_prefix(&place))?;
+        match &permission.http {
+            Some(condition) if condition.is_set() => {
+                http::permission(condition, format!("{place}HTTP"))?
+            }
+            _ => {
                 return Err(InvalidEntry(format!(
                     "{place}HTTP needs a path, a header or a method"
                 )));

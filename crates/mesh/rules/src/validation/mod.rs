@@ -1,4 +1,5 @@
-//! Checks an entry by itself. `write` then checks it together with the others.
+//! Validates a configuration entry in isolation. The module `write` then checks it against the
+//! other entries.
 //!
 //! Source of the messages: recordings config_entry/, random/config_entry*.
 
@@ -18,16 +19,18 @@ pub(crate) use self::error::require;
 use crate::OVER_LIMIT;
 use crate::warnings::Restriction;
 
-/// Room for the intentions of several thousand callers, in one entry of the log.
+/// The maximum size of an entry as JSON. This fits the intentions of several thousand callers, and
+/// the entry still fits into one entry of the Raft log.
 const ENTRY_BYTES_MAX: usize = 480 << 10;
+/// The maximum number of pairs in an entry's `Meta`.
 /// Source: Consul 2.1 documentation, "Service defaults configuration reference".
 const META_PAIRS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 256;
 
-/// Checks an entry by itself.
+/// Validates an entry without regard to other entries. `row` must be the same entry as a row.
 ///
 /// # Errors
-/// With the first rule that it breaks.
+/// Returns the first rule that the entry breaks.
 pub fn validate(entry: &Entry, row: &EntryRow) -> Result<(), InvalidEntry> {
     sizes(entry, row)?;
     if let Some(restriction) = Restriction::of_entry(entry) {

@@ -1,4 +1,4 @@
-//! Checks a resolver, a splitter or a router by itself.
+//! Validates a resolver, a splitter or a router without regard to other entries.
 
 use std::collections::BTreeSet;
 
@@ -20,9 +20,9 @@ pub(super) fn resolver(entry: &ServiceResolver) -> Result<(), InvalidEntry> {
         default_subset,
         ..
     } = entry;
-    subsets
-        .iter()
-        .try_for_each(|(name, definition)| subset(name, definition))?;
+    for (name, definition) in subsets {
+        subset(name, definition)?;
+    }
     require!(
         default_subset.is_empty() || subsets.contains_key(default_subset),
         "DefaultSubset {default_subset:?} is not a valid subset"
@@ -62,10 +62,10 @@ fn subset(name: &str, definition: &Subset) -> Result<(), InvalidEntry> {
          alphanumeric characters, and contain lower case alphanumeric characters or '-' in between"
     );
     if !definition.filter.is_empty()
-        && let Err(why) = Filter::new(&definition.filter, &INSTANCE)
+        && let Err(error) = Filter::new(&definition.filter, &INSTANCE)
     {
-        let why = format!("Filter for subset {name:?} is not a valid expression: {why}");
-        return Err(InvalidEntry(why));
+        let message = format!("Filter for subset {name:?} is not a valid expression: {error}");
+        return Err(InvalidEntry(message));
     }
     Ok(())
 }

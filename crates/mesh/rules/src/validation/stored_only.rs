@@ -1,4 +1,4 @@
-//! Checks the kinds that no proxy uses, as far as Consul's clients expect it.
+//! Validates the kinds of entry that no proxy uses, to the extent that Consul's clients expect.
 
 use tribune_mesh_model::codec::Field as _;
 use tribune_mesh_model::entry::{Entry, ExportedServices, HttpRoute, PathMatch, PathTest};
@@ -10,8 +10,10 @@ pub(super) fn validate(entry: &Entry) -> Result<(), InvalidEntry> {
         Entry::ExportedServices(entry) => exports(entry)?,
         Entry::SamenessGroup(_) => return Err(InvalidEntry(NO_SAMENESS.to_owned())),
         Entry::RateLimit(_) => {
-            let why = "Tribune cannot enforce this entry: set limits.request_limits on the servers";
-            return Err(InvalidEntry(why.to_owned()));
+            return Err(InvalidEntry(
+                "Tribune cannot enforce this entry: set limits.request_limits on the servers"
+                    .to_owned(),
+            ));
         }
         Entry::ApiGateway(entry) => {
             for listener in entry.listeners.iter() {
