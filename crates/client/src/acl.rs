@@ -1,4 +1,4 @@
-//! Tokens and policies.
+//! The API for ACL tokens and policies.
 //!
 //! Source: recording acl/basic.
 
@@ -9,7 +9,8 @@ use tribune_api::decode::{Unknown, from_value};
 use crate::call::{Call, Read, Reply, Transport, Write, json, nothing, optional};
 use crate::error::Error;
 
-/// See [`crate::Client::acl`]. Reads need the permission `acl = "read"`, writes `acl = "write"`.
+/// The API for ACL tokens and policies, which [`crate::Client::acl`] returns. Reads need the
+/// permission `acl = "read"`, and writes need `acl = "write"`.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -36,24 +37,26 @@ impl Acl<'_> {
         )
     }
 
-    /// One token. An unknown accessor is an error.
+    /// Reads a token by its accessor id. An unknown id is an error.
     #[inline]
     pub fn token(&self, accessor_id: &str) -> Read<Token> {
         Read::new(self.0, Call::new("GET", TOKEN, accessor_id), json)
     }
 
-    /// The token that sends this request. It needs no permission.
+    /// Reads the token that this request is sent with. No permission is required.
     pub fn own_token(&self) -> Read<Token> {
         Read::new(self.0, Call::new("GET", TOKEN, "self"), json)
     }
 
-    /// All tokens. The option `policy` selects those that link to a policy id.
+    /// Lists all tokens. Set the option `policy` to a policy id to list only the tokens that link
+    /// to that policy.
     #[inline]
     pub fn tokens(&self) -> Read<Vec<Token>> {
         Read::new(self.0, Call::new("GET", "/v1/acl/tokens", ""), list)
     }
 
-    /// Replaces the token with the same accessor. It loses the policies and roles that you omit.
+    /// Replaces the token with the same accessor id. The token loses any policies and roles that
+    /// you omit.
     #[inline]
     pub fn update_token(&self, token: &Token) -> Write<Token> {
         Write::new(
@@ -78,13 +81,13 @@ impl Acl<'_> {
         )
     }
 
-    /// The policy with this id, or none.
+    /// Reads a policy by its id, or returns `None` if it does not exist.
     #[inline]
     pub fn policy(&self, id: &str) -> Read<Option<Policy>> {
         Read::new(self.0, Call::new("GET", POLICY, id), optional)
     }
 
-    /// The policy with this name, or none.
+    /// Reads a policy by its name, or returns `None` if it does not exist.
     #[inline]
     pub fn policy_by_name(&self, name: &str) -> Read<Option<Policy>> {
         Read::new(
@@ -94,7 +97,8 @@ impl Acl<'_> {
         )
     }
 
-    /// All policies, without their rules. Read one with [`Acl::policy`] before you update it.
+    /// Lists all policies without their rules. Read a policy with [`Acl::policy`] before you update
+    /// it, so that you do not erase its rules.
     #[inline]
     pub fn policies(&self) -> Read<Vec<Policy>> {
         Read::new(self.0, Call::new("GET", "/v1/acl/policies", ""), list)
@@ -116,7 +120,8 @@ impl Acl<'_> {
     }
 }
 
-/// In these lists, an empty field can be `null`, which only the API's own decoder accepts.
+/// Decodes a list of tokens or policies. An empty field in these lists can be `null`, which only
+/// the lenient decoder of `tribune_api` accepts.
 fn list<T: DeserializeOwned>(reply: Reply) -> Result<Vec<T>, Error> {
     let path = reply.path.clone();
     from_value(json(reply)?, Unknown::Ignore).map_err(|error| Error::Decode {

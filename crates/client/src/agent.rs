@@ -1,4 +1,4 @@
-//! One agent: itself, its services and its checks.
+//! The API of the agent that the client is connected to, including its services and checks.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,12 @@ use crate::call::{Call, Read, Transport, Write, json, list, nothing, optional};
 use crate::error::Error;
 use crate::monitor::LogStream;
 
-/// See [`crate::Client::agent`].
+/// The API of the connected agent, which [`crate::Client::agent`] returns.
 #[derive(Debug)]
 pub struct Agent<'a>(pub(crate) &'a Transport);
 
 impl Agent<'_> {
-    /// The agent's configuration, its member and its metrics.
+    /// Reads the agent's configuration, its gossip member record and its statistics.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -28,6 +28,8 @@ impl Agent<'_> {
         Read::new(self.0, Call::new("GET", "/v1/agent/self", ""), json)
     }
 
+    /// Reads the version of the agent.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
     /// println!("{:?}", client.agent().version().await?);
@@ -63,7 +65,8 @@ impl Agent<'_> {
         Read::new(self.0, Call::new("GET", "/v1/agent/services", ""), json)
     }
 
-    /// Why each instance of a service is in the answers to clients or not. Tribune's own route.
+    /// Explains, for each instance of a service, why clients do or do not discover it. Only Tribune
+    /// serves this route.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -78,7 +81,7 @@ impl Agent<'_> {
         )
     }
 
-    /// One service, or none.
+    /// Reads one of the agent's services by its id, or returns `None` if it does not exist.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -101,8 +104,8 @@ impl Agent<'_> {
         Read::new(self.0, Call::new("GET", "/v1/agent/checks", ""), json)
     }
 
-    /// Registers a service and its checks, or replaces it. Its other checks stay; see
-    /// [`Agent::replace_service`].
+    /// Registers a service with its checks, or replaces the service with the same id. Existing
+    /// checks that the definition omits are kept; use [`Agent::replace_service`] to remove them.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -114,7 +117,8 @@ impl Agent<'_> {
         Write::new(self.0, call, nothing)
     }
 
-    /// As [`Agent::register_service`], and removes the service's other checks.
+    /// Registers a service like [`Agent::register_service`], and also removes any of its checks
+    /// that the definition omits.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -127,6 +131,8 @@ impl Agent<'_> {
             .option("replace-existing-checks", true)
     }
 
+    /// Removes a service from the agent.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
     /// client.agent().deregister_service("web").await?;
@@ -140,6 +146,8 @@ impl Agent<'_> {
         )
     }
 
+    /// Registers a health check with the agent.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
     /// let check = serde_json::from_str(r#"{"Name": "job", "TTL": "30s"}"#)?;
@@ -152,6 +160,8 @@ impl Agent<'_> {
         Write::new(self.0, call, nothing)
     }
 
+    /// Removes a health check from the agent.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
     /// client.agent().deregister_check("job").await?;
@@ -165,8 +175,8 @@ impl Agent<'_> {
         )
     }
 
-    /// Reports the state of a TTL check, such as [`STATUS_PASSING`], and starts its time again. A
-    /// service's only check has the id `service:<service id>`.
+    /// Sets the status of a TTL check, such as [`STATUS_PASSING`], and restarts its TTL. If a
+    /// service has a single check, that check's id is `service:<service id>`.
     ///
     /// [`STATUS_PASSING`]: tribune_api::health::STATUS_PASSING
     ///
@@ -185,8 +195,8 @@ impl Agent<'_> {
         Write::new(self.0, call, nothing)
     }
 
-    /// Puts the node into maintenance, for a reason: its services count as critical until `None`
-    /// ends it.
+    /// Puts the node into maintenance mode with the given reason, or ends the mode if `reason` is
+    /// `None`. During maintenance, all services of the node count as critical.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -198,7 +208,8 @@ impl Agent<'_> {
         Write::new(self.0, maintenance(call, reason), nothing)
     }
 
-    /// The same for one service.
+    /// Puts one service into maintenance mode with the given reason, or ends the mode if `reason`
+    /// is `None`.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -210,6 +221,8 @@ impl Agent<'_> {
         Write::new(self.0, maintenance(call, reason), nothing)
     }
 
+    /// Makes the agent join the cluster of the agent at `address`.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
     /// client.agent().join("10.0.0.1").await?;
@@ -223,7 +236,7 @@ impl Agent<'_> {
         )
     }
 
-    /// Makes the agent leave the cluster and end.
+    /// Makes the agent leave the cluster and shut down.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -249,8 +262,8 @@ impl Agent<'_> {
         Write::new(self.0, call, nothing)
     }
 
-    /// The lines that the agent logs from now on, at this level (`trace` to `error`, or
-    /// empty for `info`) and above.
+    /// Streams the lines that the agent logs from now on, at `level` and above. The level ranges
+    /// from `trace` to `error`, and an empty string means `info`.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -272,7 +285,7 @@ impl Agent<'_> {
         LogStream::open(self.0, &call).await
     }
 
-    /// Reads the configuration again.
+    /// Makes the agent reload its configuration.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {

@@ -1,4 +1,5 @@
-//! The catalog: all nodes and services, healthy or not. `health` has the healthy instances.
+//! The catalog API, which lists all nodes and services regardless of their health. Use the `health`
+//! module to find healthy instances.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +9,12 @@ use tribune_api::catalog::{
 
 use crate::call::{Call, Read, Transport, Write, json, list, nothing};
 
-/// See [`crate::Client::catalog`].
+/// The catalog API, which [`crate::Client::catalog`] returns.
 #[derive(Debug)]
 pub struct Catalog<'a>(pub(crate) &'a Transport);
 
 impl Catalog<'_> {
-    /// Names, the local one first.
+    /// Lists the names of all datacenters, starting with the local one.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -28,6 +29,8 @@ impl Catalog<'_> {
         )
     }
 
+    /// Lists all nodes of the datacenter.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
     /// for node in client.catalog().nodes().await? {
@@ -39,7 +42,7 @@ impl Catalog<'_> {
         Read::new(self.0, Call::new("GET", "/v1/catalog/nodes", ""), list)
     }
 
-    /// The tags of each service, in no order.
+    /// Lists all services by name, each with its tags in no particular order.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -61,7 +64,7 @@ impl Catalog<'_> {
         Read::new(self.0, Call::new("GET", "/v1/catalog/service/", name), list)
     }
 
-    /// A node and its services; both are `None` for an unknown node.
+    /// Reads a node and its services. Both fields of the result are `None` for an unknown node.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -76,8 +79,8 @@ impl Catalog<'_> {
         )
     }
 
-    /// Writes to the catalog itself, for nodes without an agent. A node's agent would undo this:
-    /// register its services with the agent.
+    /// Registers a node, service or check directly in the catalog. Use this only for nodes without
+    /// an agent. An agent would undo the change, so register its services with the agent instead.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -91,6 +94,8 @@ impl Catalog<'_> {
         Write::new(self.0, call, nothing)
     }
 
+    /// Removes a node, service or check directly from the catalog.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
     /// let mut node = api::catalog::CatalogDeregistration::default();

@@ -1,4 +1,4 @@
-//! The handle that programs start from, with one accessor per noun. Cheap to clone.
+//! `Client`, the entry point of this crate. It has one accessor for each part of the API.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::lock::Lock;
 use crate::{agent, catalog, coordinate, event, health, kv, session, snapshot, status, txn};
 
-/// An agent, over HTTP or a unix socket.
+/// A client for one agent, which it reaches over HTTP, HTTPS or a Unix socket. Clones are cheap.
 ///
 /// ```no_run
 /// # async fn run() -> Result<(), tribune_client::Error> {
@@ -26,7 +26,7 @@ use crate::{agent, catalog, coordinate, event, health, kv, session, snapshot, st
 pub struct Client(pub(crate) Transport);
 
 impl Client {
-    /// Connects on the first request.
+    /// Creates a client. No connection is opened until the first request.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -35,12 +35,12 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The address is not usable, or a file for TLS.
+    /// The address is invalid, or a TLS file cannot be used.
     pub fn new(config: Config) -> Result<Self, Error> {
         Client::with_proxies(config, &Proxies::default())
     }
 
-    /// The same with proxies on the way to the agent.
+    /// Creates a client that reaches the agent through HTTP proxies.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -50,12 +50,12 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`Client::new`], or the address of a proxy is not usable.
+    /// Fails like [`Client::new`], and also if the address of a proxy is invalid.
     pub fn with_proxies(config: Config, proxies: &Proxies) -> Result<Self, Error> {
         Transport::new(config, proxies).map(Client)
     }
 
-    /// The same client, which shares its connections, with other times.
+    /// Changes the timeouts of this client. It still shares its connections with its clones.
     ///
     /// ```no_run
     /// # use {std::time::Duration, tribune_client::*};
@@ -70,7 +70,8 @@ impl Client {
         self
     }
 
-    /// Reads the token from a file for each request, so that it can be replaced.
+    /// Makes the client read its token from a file for each request, so that the token can be
+    /// rotated while the program runs.
     ///
     /// ```no_run
     /// # use tribune_client::*; fn run(client: Client) {
@@ -83,8 +84,8 @@ impl Client {
         self
     }
 
-    /// The agent that the `CONSUL_*` variables name; without them that of this machine. It uses the
-    /// proxies of the environment.
+    /// Creates a client from the `CONSUL_*` environment variables and the proxy variables. If they
+    /// are not set, the client connects to the agent on this machine.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -93,13 +94,13 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`Config::from_env`] and [`Client::new`].
+    /// Fails for the same reasons as [`Config::from_env`] and [`Client::new`].
     pub fn from_env() -> Result<Self, Error> {
         let proxies = Proxies::from_lookup(crate::config::env_var_lossy);
         Client::with_proxies(Config::from_env()?, &proxies)
     }
 
-    /// Keys and values.
+    /// Returns the API of the key/value store.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -110,22 +111,23 @@ impl Client {
         kv::Kv(&self.0)
     }
 
-    /// Earlier versions of keys, and undo.
+    /// Returns the API for reading earlier versions of keys and for undoing changes.
     pub fn history(&self) -> kv::History<'_> {
         kv::History(&self.0)
     }
 
-    /// Changes of a whole prefix, at once or as a staged rollout.
+    /// Returns the API for pushes, which change all keys under a prefix, either at once or as a
+    /// staged rollout.
     pub fn pushes(&self) -> kv::Pushes<'_> {
         kv::Pushes(&self.0)
     }
 
-    /// Tokens and policies.
+    /// Returns the API for ACL tokens and policies.
     pub fn acl(&self) -> Acl<'_> {
         Acl(&self.0)
     }
 
-    /// Sessions.
+    /// Returns the API for sessions.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -136,7 +138,7 @@ impl Client {
         session::Sessions(&self.0)
     }
 
-    /// The agent itself, with its services and checks.
+    /// Returns the API of the connected agent, including its services and checks.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -147,7 +149,7 @@ impl Client {
         agent::Agent(&self.0)
     }
 
-    /// All nodes and services.
+    /// Returns the API of the catalog, which lists all nodes and services.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -158,7 +160,7 @@ impl Client {
         catalog::Catalog(&self.0)
     }
 
-    /// Checks, and the instances that pass them.
+    /// Returns the API for health checks and healthy service instances.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -169,7 +171,7 @@ impl Client {
         health::Health(&self.0)
     }
 
-    /// Network coordinates.
+    /// Returns the API for network coordinates.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -180,7 +182,7 @@ impl Client {
         coordinate::Coordinates(&self.0)
     }
 
-    /// The leader and the voters.
+    /// Returns the API that reports the Raft leader and the voting servers.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -191,7 +193,7 @@ impl Client {
         status::Status(&self.0)
     }
 
-    /// The servers, for operators.
+    /// Returns the API with which operators manage the servers.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -202,7 +204,7 @@ impl Client {
         status::Operator(&self.0)
     }
 
-    /// Backups and restores.
+    /// Returns the API for saving and restoring backups.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -213,7 +215,7 @@ impl Client {
         snapshot::Snapshots(&self.0)
     }
 
-    /// Messages to all agents.
+    /// Returns the API for user events, which are messages to all agents.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -224,7 +226,7 @@ impl Client {
         event::Events(&self.0)
     }
 
-    /// All operations take effect, or none does.
+    /// Runs a transaction, in which either all operations take effect or none does.
     ///
     /// ```no_run
     /// # async fn run(client: tribune_client::Client) -> Result<(), tribune_client::Error> {
@@ -243,7 +245,7 @@ impl Client {
         )
     }
 
-    /// A lock on a key by Consul's convention; see [`Lock`].
+    /// Creates a distributed lock on `key` that follows Consul's convention. See [`Lock`].
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -254,8 +256,8 @@ impl Client {
         Lock::new(self.0.clone(), key.into())
     }
 
-    /// A service whose healthy instances share the requests of this program; see
-    /// [`BalancedService`].
+    /// Creates a client-side load balancer, which spreads this program's requests over the healthy
+    /// instances of a service. See [`BalancedService`].
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -266,7 +268,7 @@ impl Client {
         BalancedService::new(&self.0, service.into())
     }
 
-    /// Any route that has no method here.
+    /// Sends a `GET` request to any path. Use this for routes that have no method in this crate.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -277,7 +279,7 @@ impl Client {
         Read::new(&self.0, Call::new("GET", path, ""), bytes)
     }
 
-    /// Any route that has no method here.
+    /// Sends a `PUT` request to any path. Use this for routes that have no method in this crate.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -288,7 +290,7 @@ impl Client {
         Write::new(&self.0, Call::new("PUT", path, "").with_body(body), bytes)
     }
 
-    /// Any route that has no method here.
+    /// Sends a `DELETE` request to any path. Use this for routes that have no method in this crate.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -299,7 +301,7 @@ impl Client {
         Write::new(&self.0, Call::new("DELETE", path, ""), bytes)
     }
 
-    /// Any route whose answer is long, or has no end.
+    /// Sends a `GET` request and streams the response, for routes with a long or endless body.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -313,11 +315,11 @@ impl Client {
         Download::open(&self.0, &Call::new("GET", path, "")).await
     }
 
-    /// The rule behind the last refusal by access control, if the agent named it.
+    /// Returns the ACL rule that caused the most recent denial, if the agent reported the rule.
     ///
     /// ```no_run
     /// # fn run(client: tribune_client::Client) {
-    /// let why = client.last_denial().unwrap_or_default();
+    /// let rule = client.last_denial().unwrap_or_default();
     /// # }
     /// ```
     pub fn last_denial(&self) -> Option<String> {

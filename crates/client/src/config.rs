@@ -1,5 +1,5 @@
-//! How to reach an agent: its address, the token, TLS, and the `CONSUL_*` variables. It opens no
-//! connection.
+//! The settings for reaching an agent: its address, the token and TLS, and the `CONSUL_*` variables
+//! that supply them. This module does not open connections.
 
 use std::fmt;
 use std::io::Read as _;
@@ -12,11 +12,11 @@ use tribune_api::flags::parse_bool;
 use crate::error::{Error, io_text};
 use crate::tls::TlsFiles;
 
-/// The agent's address where nothing names another.
+/// The address of the agent if none is configured.
 pub const ADDRESS_DEFAULT: &str = "127.0.0.1:8500";
 const HOST_DEFAULT: &str = "127.0.0.1";
 
-/// A token. Neither `Debug` nor errors show it.
+/// A secret, such as an ACL token. Neither its `Debug` output nor any error reveals it.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -27,6 +27,8 @@ const HOST_DEFAULT: &str = "127.0.0.1";
 pub struct Token(String);
 
 impl Token {
+    /// Wraps a secret.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
     /// let token = Token::new(std::env::var("MY_TOKEN")?);
@@ -36,6 +38,8 @@ impl Token {
         Token(secret.into())
     }
 
+    /// Returns the secret in plain text.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
     /// assert_eq!(Token::new("abc").secret(), "abc");
@@ -46,8 +50,10 @@ impl Token {
     }
 
     pub(crate) fn header(&self) -> Result<hyper::header::HeaderValue, Error> {
-        let why = "the token contains a line break or another control character";
-        self.0.parse().map_err(|_| Error::Invalid(why.to_owned()))
+        let reason = "the token contains a line break or another control character";
+        self.0
+            .parse()
+            .map_err(|_| Error::Invalid(reason.to_owned()))
     }
 }
 
@@ -67,26 +73,29 @@ impl fmt::Debug for Token {
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Config {
-    /// `host:port`, `http://host:port/prefix`, `https://...` or `unix:///path`. Without a port it
-    /// is 80, and 443 with TLS. Empty means [`ADDRESS_DEFAULT`].
+    /// The agent's address: `host:port`, `http://host:port/prefix`, `https://...` or
+    /// `unix:///path`. The port defaults to 80, or to 443 with TLS. An empty address means
+    /// [`ADDRESS_DEFAULT`].
     pub address: String,
     pub token: Option<Token>,
-    /// `user:password` of HTTP basic authentication, for a proxy in front of the agent.
+    /// The `user:password` for HTTP basic authentication, for a proxy in front of the agent.
     pub basic_auth: Option<Token>,
     pub datacenter: Option<String>,
     pub namespace: Option<String>,
     pub partition: Option<String>,
-    /// Any server may answer reads; see [`Read::stale`](crate::Read::stale).
+    /// Lets any server answer reads, not only the leader. See [`Read::stale`](crate::Read::stale).
     pub stale: bool,
     /// Uses TLS if `address` has no scheme.
     pub tls: bool,
-    /// The roots that TLS trusts, and the client's certificate.
+    /// The files with the trusted root certificates and with the client's certificate.
     pub tls_files: TlsFiles,
-    /// Accepts any certificate of the agent.
+    /// Accepts the agent's TLS certificate without verifying it.
     pub tls_skip_verify: bool,
 }
 
 impl Config {
+    /// Creates the default settings for the agent at `address`.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
     /// let config = Config::new("unix:///run/tribune.sock");
@@ -99,7 +108,7 @@ impl Config {
         }
     }
 
-    /// The settings of the environment.
+    /// Reads the settings from the `CONSUL_*` environment variables.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -116,7 +125,8 @@ impl Config {
         Config::from_lookup(env_var_lossy)
     }
 
-    /// As [`Config::from_env`], from any source of variables. An empty one counts as absent.
+    /// Reads the settings like [`Config::from_env`], but gets each variable from `lookup`. An empty
+    /// variable counts as unset.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -125,7 +135,7 @@ impl Config {
     /// ```
     ///
     /// # Errors
-    /// As [`Config::from_env`].
+    /// Fails for the same reasons as [`Config::from_env`].
     pub fn from_lookup(lookup: impl Fn(&str) -> Option<String>) -> Result<Self, Error> {
         let read = |name: &str| lookup(name).filter(|value| !value.is_empty());
         let mut config = Config::new(read("CONSUL_HTTP_ADDR").unwrap_or_default());
@@ -142,13 +152,9 @@ impl Config {
         });
         config.namespace = read("CONSUL_NAMESPACE");
         config.partition = read("CONSUL_PARTITION");
-        let switch = |name: &str| {
-            let bad = |value| format!("{name} must be true or false, not {value:?}");
-            let parse = |text: String| parse_bool(&text).ok_or_else(|| Error::Invalid(bad(text)));
-            read(name).map(parse).transpose()
-        };
-        config.tls = switch("CONSUL_HTTP_SSL")?.unwrap_or(false);
-        config.tls_skip_verify = !switch("CONSUL_HTTP_SSL_VERIFY")?.unwrap_or(true);
+        config.tls = parse_switch("CONSUL_HTTP_SSL", read("CONSUL_HTTP_SSL"))?.unwrap_or(false);
+        let verify = parse_switch("CONSUL_HTTP_SSL_VERIFY", read("CONSUL_HTTP_SSL_VERIFY"))?;
+        config.tls_skip_verify = !verify.unwrap_or(true);
         let path = |name: &str| read(name).map(PathBuf::from);
         config.tls_files = TlsFiles {
             ca_file: path("CONSUL_CACERT"),
@@ -161,37 +167,50 @@ impl Config {
     }
 }
 
+/// Parses the value of the boolean variable `name`, if it is set.
+fn parse_switch(name: &str, value: Option<String>) -> Result<Option<bool>, Error> {
+    let Some(value) = value else {
+        return Ok(None);
+    };
+    match parse_bool(&value) {
+        Some(is_on) => Ok(Some(is_on)),
+        None => Err(Error::Invalid(format!(
+            "{name} must be true or false, not {value:?}"
+        ))),
+    }
+}
+
 /// Reads an environment variable. Bytes that are not UTF-8 are replaced, so that such a value fails
 /// where it is used, instead of silently selecting the default.
 pub(crate) fn env_var_lossy(name: &str) -> Option<String> {
     std::env::var_os(name).map(|value| value.to_string_lossy().into_owned())
 }
 
-/// How long a client waits, and pauses after errors; see [`Client::with_timeouts`].
+/// The timeouts of a client, and its backoff after errors. See [`Client::with_timeouts`].
 ///
 /// ```
 /// use std::time::Duration;
 /// use tribune_client::{Client, Config, Timeouts};
 ///
 /// # fn main() -> Result<(), tribune_client::Error> {
-/// let patience = Timeouts { answer: Duration::from_secs(5), ..Timeouts::default() };
-/// let client = Client::new(Config::default())?.with_timeouts(patience);
+/// let timeouts = Timeouts { answer: Duration::from_secs(5), ..Timeouts::default() };
+/// let client = Client::new(Config::default())?.with_timeouts(timeouts);
 /// # Ok(()) }
 /// ```
 ///
 /// [`Client::with_timeouts`]: crate::Client::with_timeouts
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// For a connection, and then for its TLS: 10 seconds by default.
+    /// The time allowed for connecting, and again for the TLS handshake. The default is 10 seconds.
     pub connect: Duration,
-    /// For an answer, besides the time that a read waits for a change: one minute by default.
-    /// [`Read::timeout`](crate::Read::timeout) sets it for one request.
+    /// The time allowed for a response, on top of the wait of a blocking query. The default is one
+    /// minute. [`Read::timeout`](crate::Read::timeout) overrides it for one request.
     pub answer: Duration,
     /// The pause of a [`Watch`](crate::Watch) after an error: 100 ms by default. Each further error
     /// doubles it.
     pub pause_min: Duration,
-    /// The longest such pause, and so the time until a watch notices that the agent is back: 30
-    /// seconds by default.
+    /// The longest pause of a watch after repeated errors. It bounds how long a watch takes to
+    /// notice that the agent is back. The default is 30 seconds.
     pub pause_max: Duration,
 }
 
@@ -199,8 +218,8 @@ impl Default for Timeouts {
     fn default() -> Self {
         Timeouts {
             connect: Duration::from_secs(10),
-            // More than a healthy agent needs, including the seven seconds for which it waits for
-            // a leader.
+            // A healthy agent responds well within a minute, even if it first waits seven seconds
+            // for a leader.
             answer: Duration::from_secs(60),
             pause_min: Duration::from_millis(100),
             pause_max: Duration::from_secs(30),
@@ -208,7 +227,7 @@ impl Default for Timeouts {
     }
 }
 
-/// The token in a file, without the blanks around it.
+/// Reads a token from a file, and removes the white space around it.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -219,8 +238,9 @@ impl Default for Timeouts {
 /// # Errors
 /// The file cannot be read or is empty.
 pub fn token_file(path: &str) -> Result<Token, Error> {
-    let failed = |why: String| Error::Invalid(format!("Error loading token file: {why}"));
-    // A pipe is allowed, as in `<(vault read ...)`, so the length is not known.
+    let failed = |reason: String| Error::Invalid(format!("Error loading token file: {reason}"));
+    // The read needs a limit because the path may be a pipe of unknown length, as in
+    // `<(vault read ...)`.
     const FILE_BYTES_MAX: u64 = 1 << 20;
     let mut bytes = Vec::new();
     let read = std::fs::File::open(path)
@@ -236,13 +256,14 @@ pub fn token_file(path: &str) -> Result<Token, Error> {
     }
 }
 
-/// A parsed address.
+/// The parsed address of an agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Endpoint {
-    /// `host` is without brackets; `prefix` is empty or begins with a slash and ends without one.
+    /// A TCP address. `host` has no IPv6 brackets. `prefix` is a path that is put before each
+    /// route, and is either empty or has a leading slash and no trailing slash.
     Tcp {
         host: String,
-        /// None: that of the scheme.
+        /// The explicit port, or `None` for the default port of the scheme.
         port: Option<u16>,
         prefix: String,
         tls: bool,
@@ -273,8 +294,8 @@ impl Endpoint {
         if authority.contains('@') {
             return Err(bad_address(address));
         }
-        if let Some(meant) = with_brackets(authority) {
-            let advice = format!("write an IPv6 address with a port as {meant}");
+        if let Some(bracketed) = with_brackets(authority) {
+            let advice = format!("write an IPv6 address with a port as {bracketed}");
             return Err(Error::Invalid(format!(
                 "{}: {advice}",
                 bad_address(address)
@@ -287,7 +308,7 @@ impl Endpoint {
             .map_err(|_| bad_address(address))?;
         let host = match (host, authority) {
             (_, "") => return Err(bad_address(address)),
-            // A port alone means this machine.
+            // An address with only a port, such as `:8500`, refers to this machine.
             ("", _) => HOST_DEFAULT,
             (host, _) => host,
         };
@@ -320,7 +341,7 @@ impl Endpoint {
         }
     }
 
-    /// `host`, or `host:port`, as error texts and the `Host` header name it.
+    /// Returns `host` or `host:port`, for error messages and the `Host` header.
     pub(crate) fn authority(&self) -> String {
         match self {
             Endpoint::Tcp { host, port, .. } => {
@@ -331,7 +352,7 @@ impl Endpoint {
                 };
                 port.map_or_else(|| host.clone(), |port| format!("{host}:{port}"))
             }
-            // HTTP requires a host header, which cannot hold a path.
+            // HTTP requires a `Host` header, which cannot contain the path of a socket.
             Endpoint::Unix(_) => "127.0.0.1".to_string(),
         }
     }
@@ -357,7 +378,8 @@ pub(crate) fn split_authority(authority: &str) -> (&str, Option<&str>) {
     }
 }
 
-/// For an IPv6 address with one of an agent's usual ports after it, as `$HOST_IP:8500` gives.
+/// Detects an IPv6 address that is followed by an agent's usual port without brackets, as
+/// `$HOST_IP:8500` produces. Returns the correct spelling, such as `[::1]:8500`.
 fn with_brackets(authority: &str) -> Option<String> {
     let (host, port) = authority.rsplit_once(':')?;
     let host: std::net::Ipv6Addr = host.parse().ok()?;
@@ -367,17 +389,17 @@ fn with_brackets(authority: &str) -> Option<String> {
 fn bad_address(address: &str) -> Error {
     if address.contains('@') {
         // The error leaves out this address, to keep the password out of logs.
-        let why = "the address must not contain a user name or password: \
-                   set CONSUL_HTTP_AUTH=USER:PASSWORD instead";
-        return Error::Invalid(why.to_owned());
+        let reason = "the address must not contain a user name or password: \
+                      set CONSUL_HTTP_AUTH=USER:PASSWORD instead";
+        return Error::Invalid(reason.to_owned());
     }
     Error::Invalid(format!("{address:?} is not the address of an agent"))
 }
 
-/// A token that another program may replace.
+/// A token file that is read for each request, because another program may rotate the token.
 pub(crate) struct TokenFile {
     path: String,
-    /// For the moment in which the file is missing or empty.
+    /// The last token that was read. It is used while the file is briefly missing or empty.
     last: Mutex<Option<Token>>,
 }
 
@@ -390,13 +412,20 @@ impl TokenFile {
     }
 
     pub fn token(&self) -> Option<Token> {
-        // A pipe can be read only once.
+        // Only a regular file is read again, because a pipe can be read only once.
         let is_file = std::fs::metadata(&self.path).is_ok_and(|found| found.is_file());
-        let read = is_file.then(|| token_file(&self.path).ok()).flatten();
+        let current = if is_file {
+            token_file(&self.path).ok()
+        } else {
+            None
+        };
+
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        *last = read
-            .filter(|token| !token.secret().is_empty())
-            .or(last.take());
+        if let Some(token) = current
+            && !token.secret().is_empty()
+        {
+            *last = Some(token);
+        }
         last.clone()
     }
 }

@@ -1,4 +1,4 @@
-//! Network coordinates: where nodes are, measured in round-trip time.
+//! The API for network coordinates, which estimate the round-trip time between nodes.
 //!
 //! Source: Consul 2.1 documentation, "Coordinates API" and "Network coordinates".
 
@@ -6,12 +6,12 @@ use tribune_api::coordinate::{Coordinate, CoordinateEntry, DatacenterMap};
 
 use crate::call::{Call, Read, Transport, list};
 
-/// See [`crate::Client::coordinate`].
+/// The API for network coordinates, which [`crate::Client::coordinate`] returns.
 #[derive(Debug)]
 pub struct Coordinates<'a>(pub(crate) &'a Transport);
 
 impl Coordinates<'_> {
-    /// The nodes of the datacenter.
+    /// Lists the coordinates of the nodes in the datacenter.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -22,7 +22,7 @@ impl Coordinates<'_> {
         Read::new(self.0, Call::new("GET", "/v1/coordinate/nodes", ""), list)
     }
 
-    /// The servers of every datacenter.
+    /// Lists the coordinates of the servers in every datacenter.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -38,8 +38,8 @@ impl Coordinates<'_> {
     }
 }
 
-/// The estimated round-trip time in seconds. None between points of different models, and if it
-/// overflows.
+/// Estimates the round-trip time between two coordinates, in seconds. Returns `None` if they have
+/// different numbers of dimensions, or if the result is not finite.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -55,7 +55,8 @@ pub fn round_trip_s(from: &Coordinate, to: &Coordinate) -> Option<f64> {
     let squares = from.vec.iter().zip(&to.vec).map(|(a, b)| (a - b) * (a - b));
     let raw = squares.sum::<f64>().sqrt() + from.height + to.height;
     let adjusted = raw + from.adjustment + to.adjustment;
-    Some(if adjusted > 0.0 { adjusted } else { raw }).filter(|seconds| seconds.is_finite())
+    let seconds = if adjusted > 0.0 { adjusted } else { raw };
+    seconds.is_finite().then_some(seconds)
 }
 
 #[cfg(test)]

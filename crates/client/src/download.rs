@@ -1,4 +1,4 @@
-//! An answer that is long, or has no end. Only one part of it is in memory.
+//! Streams a long or endless response body. Only one chunk of it is in memory at a time.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -9,7 +9,8 @@ use crate::call::{Call, Transport};
 use crate::connection::Connection;
 use crate::error::Error;
 
-/// An answer that arrives in parts; see [`crate::Client::download`]. Dropping it ends the request.
+/// A response body that arrives in chunks, as [`crate::Client::download`] returns it. Dropping it
+/// cancels the request.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -39,12 +40,13 @@ impl Download {
                 });
             }
             let body = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
+            // If the body cannot be read, the error still reports the status.
             let body = body.map(|body| body.to_bytes()).unwrap_or_default();
             Err(Error::refusal(head.status.as_u16(), &body))
         })
     }
 
-    /// The next part; none at the end of the answer.
+    /// Returns the next chunk of the body, or `None` at its end.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -72,5 +74,5 @@ impl Download {
     }
 }
 
-/// A refusal is one line.
+/// Limits how much of an error response is read. An agent's error message is normally one line.
 const REFUSAL_BYTES_MAX: usize = 64 * 1024;

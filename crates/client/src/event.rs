@@ -5,7 +5,7 @@ use tribune_api::event::UserEvent;
 
 use crate::call::{Call, Read, Transport, Write, json, list};
 
-/// See [`crate::Client::event`].
+/// The API for user events, which [`crate::Client::event`] returns.
 #[derive(Debug)]
 pub struct Events<'a>(pub(crate) &'a Transport);
 
@@ -26,7 +26,8 @@ impl Events<'_> {
         )
     }
 
-    /// The last events this agent saw, oldest first; `name` may be empty for all.
+    /// Lists the recent events with this name that the agent has seen, oldest first. An empty
+    /// `name` lists all recent events.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {

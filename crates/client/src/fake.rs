@@ -1,5 +1,5 @@
-//! An agent for tests: HTTP on a loopback port, answered by a closure. It knows nothing of Consul
-//! but what a test tells it.
+//! A fake agent for tests. It serves HTTP on a loopback port, and a closure from the test produces
+//! each response. It implements none of Consul's behaviour itself.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -21,7 +21,7 @@ use crate::{Client, Config};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FakeRequest {
-    /// `PUT /v1/kv/a?cas=1`.
+    /// The method and target of the request, such as `PUT /v1/kv/a?cas=1`.
     pub(crate) line: String,
     pub(crate) body: Bytes,
     pub(crate) token: String,
@@ -34,7 +34,7 @@ pub(crate) struct FakeResponse {
     pub(crate) body: Bytes,
 }
 
-/// An answer with an index.
+/// Builds a response whose `X-Consul-Index` header is `index`.
 pub(crate) fn respond(status: u16, index: u64, body: impl Into<Bytes>) -> FakeResponse {
     let headers = vec![("X-Consul-Index", index.to_string())];
     FakeResponse {
@@ -44,8 +44,8 @@ pub(crate) fn respond(status: u16, index: u64, body: impl Into<Bytes>) -> FakeRe
     }
 }
 
-type Answering = Pin<Box<dyn Future<Output = FakeResponse> + Send>>;
-type Handler = Arc<dyn Fn(FakeRequest) -> Answering + Send + Sync>;
+type ResponseFuture = Pin<Box<dyn Future<Output = FakeResponse> + Send>>;
+type Handler = Arc<dyn Fn(FakeRequest) -> ResponseFuture + Send + Sync>;
 
 pub(crate) struct Fake {
     pub(crate) address: String,
@@ -98,7 +98,8 @@ impl Fake {
         }
     }
 
-    /// Gives these answers in turn, then waits forever, as a blocking query does.
+    /// Starts a fake agent that sends these responses in order. Any later request waits forever,
+    /// like a blocking query.
     pub(crate) async fn script(answers: Vec<FakeResponse>) -> Fake {
         let left = Arc::new(Mutex::new(answers.into_iter()));
         Fake::new(move |_| {
@@ -164,7 +165,7 @@ async fn serve(stream: Box<dyn Stream>, handler: Handler) {
             Ok::<_, Infallible>(response.body(Full::new(answer.body)).unwrap())
         }
     });
-    // A client that goes away in the middle is part of the tests.
+    // The error is ignored because some tests disconnect in the middle of a request.
     let _ = http1::Builder::new()
         .serve_connection(TokioIo::new(stream), service)
         .await;

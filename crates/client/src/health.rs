@@ -1,10 +1,10 @@
-//! Checks, and the instances of services with their checks.
+//! The health API, which lists checks, and service instances together with their checks.
 
 use tribune_api::health::{CheckServiceNode, HealthCheck};
 
 use crate::call::{Call, Read, Transport, list};
 
-/// See [`crate::Client::health`].
+/// The health API, which [`crate::Client::health`] returns.
 #[derive(Debug)]
 pub struct Health<'a>(pub(crate) &'a Transport);
 

@@ -1,18 +1,18 @@
-//! A Rust client of Tribune, and of any agent with Consul's HTTP API. Start with
-//! [`Client::from_env`]. It supports HTTP, HTTPS and unix sockets, and runs on tokio. It keeps no
-//! state between requests but open connections, and the instances of a [`BalancedService`].
+//! A Rust client for Tribune, and for any agent that serves Consul's HTTP API. Start with
+//! [`Client::from_env`]. The client supports HTTP, HTTPS and Unix sockets, and runs on tokio.
+//! Between requests, it keeps only open connections and the instances of a [`BalancedService`].
 //!
-//! HTTPS uses the provider that the program has installed in rustls, and otherwise one of its own.
-//! On processors without the instructions ADX or AES that one has TLS 1.3 only. For older servers,
-//! install a provider or enable the feature `ring`.
+//! HTTPS uses the crypto provider that the program has installed in rustls, or else a built-in one.
+//! On processors without the ADX or AES instructions, the built-in provider supports only TLS 1.3.
+//! To reach older servers from such a processor, install a provider or enable the `ring` feature.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
-// Programs keep these types in their own, and derive `Debug` for those.
+// Users embed this crate's types in their own types, and need to derive `Debug` for them.
 #![warn(missing_debug_implementations)]
 
-// A request with a large JSON type is `#[inline]` if Tribune's own commands do not send it. Only
-// the programs that do send it then compile its encoder and its decoder.
+// In these modules, a request method with a large JSON type is `#[inline]` if Tribune's commands do
+// not call it. Its encoder and decoder are then compiled only into the programs that do call it.
 mod acl;
 pub mod agent;
 pub mod balanced;

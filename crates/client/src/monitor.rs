@@ -1,5 +1,5 @@
-//! The log of an agent while it is written. An agent that logs faster than the reader reads drops
-//! lines.
+//! The live log of an agent. The agent drops lines if it logs faster than the client reads.
 
-/// See [`crate::agent::Agent::monitor`]. Its parts are whole lines, or parts of lines.
+/// The log stream that [`crate::agent::Agent::monitor`] returns. A chunk may end in the middle of
+/// a line.
 pub type LogStream = crate::Download;

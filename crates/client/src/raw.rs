@@ -14,7 +14,7 @@ pub use crate::kv::exact::{SHORTENED, is_clean};
 pub use crate::watch::next_index;
 use crate::{Client, Error};
 
-/// A client with this TLS instead of what its settings say, even on a Unix socket.
+/// Creates a client that uses `tls` instead of the TLS settings in `config`, even on a Unix socket.
 pub fn with_tls(config: crate::Config, tls: Option<rustls::ClientConfig>) -> Result<Client, Error> {
     crate::call::Transport::with_tls(config, tls).map(Client)
 }
@@ -24,7 +24,7 @@ pub fn config(client: &Client) -> &crate::Config {
     client.0.settings().0
 }
 
-/// The host of a client's agent; empty with a Unix socket.
+/// Returns the host of the client's agent, or an empty string if the agent is on a Unix socket.
 pub fn host(client: &Client) -> String {
     match client.0.settings().1 {
         Endpoint::Tcp { host, .. } => host.clone(),
@@ -32,7 +32,7 @@ pub fn host(client: &Client) -> String {
     }
 }
 
-/// Reads `route`, followed by an encoded name.
+/// Sends a `GET` request for `route` followed by the URL-encoded `name`, and returns its JSON.
 pub async fn get(
     client: &Client,
     route: &str,
@@ -42,7 +42,7 @@ pub async fn get(
     read(client, (route, name), params).await
 }
 
-/// The same as a request that can also give the index of its answer.
+/// Builds the request that `get` sends, for callers that also need the index of the response.
 pub fn read(
     client: &Client,
     (route, name): (&str, &str),
@@ -52,7 +52,8 @@ pub fn read(
     Read::new(&client.0, call, json)
 }
 
-/// Null stands for no body, in the request and in the answer.
+/// Sends a request with a JSON body, and returns the JSON response. In both directions,
+/// `Value::Null` represents an empty body.
 pub async fn send(
     client: &Client,
     method: &'static str,
@@ -63,7 +64,7 @@ pub async fn send(
     send_with(client, method, (route, name), &[], body).await
 }
 
-/// The same with parameters.
+/// Sends a JSON request like `send`, with additional query parameters.
 pub async fn send_with(
     client: &Client,
     method: &'static str,
@@ -87,7 +88,7 @@ pub async fn send_with(
     .await
 }
 
-/// Reads a response that has no end.
+/// Sends a `GET` request and streams its response, which may be endless.
 pub async fn stream(
     client: &Client,
     route: &str,
@@ -96,7 +97,7 @@ pub async fn stream(
     crate::Download::open(&client.0, &with_all(Call::new("GET", route, ""), params)).await
 }
 
-/// Sends an archive to a route for restores.
+/// Uploads a backup archive to one of the restore routes.
 pub async fn restore(
     client: &Client,
     route: &str,
@@ -109,23 +110,23 @@ pub async fn restore(
         .await
 }
 
-/// An answer.
+/// An undecoded response to a blocking query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetched {
     /// The HTTP status.
     pub status: u16,
-    /// `X-Consul-Index`; 0 if there is none.
+    /// The value of the `X-Consul-Index` header, or 0 if it is missing.
     pub index: u64,
-    /// True if access control has left out rows.
+    /// True if the response omits results that the token is not allowed to read.
     pub is_filtered: bool,
-    /// The body.
+    /// The raw bytes of the response body.
     pub body: Bytes,
 }
 
-/// Reads a path with its query, as a blocking query.
+/// Sends a blocking query for `target`, which is a path together with its query string.
 ///
 /// # Errors
-/// If there is no answer.
+/// No response arrives. An HTTP error status is not an error here.
 pub async fn fetch(client: &Client, target: String) -> Result<Fetched, Error> {
     let mut call = Call::new("GET", "", "");
     call.path = target;
@@ -141,8 +142,9 @@ pub async fn fetch(client: &Client, target: String) -> Result<Fetched, Error> {
     })
 }
 
-fn with_all(call: Call, params: &[(&'static str, &str)]) -> Call {
-    params
-        .iter()
-        .fold(call, |call, (name, value)| call.with(name, value))
+fn with_all(mut call: Call, params: &[(&'static str, &str)]) -> Call {
+    for (name, value) in params {
+        call = call.with(name, value);
+    }
+    call
 }

@@ -1,4 +1,5 @@
-//! Backups of the whole state. Archives are streams, so their size does not matter for the memory.
+//! Saves and restores backups of the cluster's state. Archives are streamed, so a large one does
+//! not need more memory.
 
 use std::io;
 use std::time::Duration;
@@ -15,15 +16,15 @@ use crate::download::Download;
 use crate::error::Error;
 
 const PART_BYTES: usize = 256 << 10;
-/// Many times what the largest restore takes.
+/// The timeout of a restore, which is many times longer than the largest restore takes.
 const RESTORE_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
 
-/// See [`crate::Client::snapshot`].
+/// The API for backups, which [`crate::Client::snapshot`] returns.
 #[derive(Debug)]
 pub struct Snapshots<'a>(pub(crate) &'a Transport);
 
 impl Snapshots<'_> {
-    /// An archive of the present state.
+    /// Downloads a backup archive of the current state.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -41,7 +42,8 @@ impl Snapshots<'_> {
         Download::open(self.0, &Call::new("GET", "/v1/snapshot", "")).await
     }
 
-    /// Replaces the state by that of an archive. An agent of Consul returns an empty report.
+    /// Replaces the cluster's state with the contents of an archive. A Consul agent returns an
+    /// empty report.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -50,7 +52,7 @@ impl Snapshots<'_> {
     /// ```
     ///
     /// # Errors
-    /// The archive is damaged, or the cluster cannot take it.
+    /// The archive is damaged, or the cluster cannot restore it.
     pub async fn restore(
         &self,
         archive: impl AsyncRead + Unpin + Send + 'static,
@@ -59,7 +61,7 @@ impl Snapshots<'_> {
             .await
     }
 
-    /// Makes the keys with a prefix match an archive's keys. Tribune's own route.
+    /// Restores only the keys under `prefix` from an archive. Only Tribune serves this route.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -69,7 +71,7 @@ impl Snapshots<'_> {
     /// ```
     ///
     /// # Errors
-    /// As [`Snapshots::restore`], or the archive has no such key.
+    /// Fails like [`Snapshots::restore`], and also if the archive contains no key under `prefix`.
     pub async fn restore_keys(
         &self,
         prefix: &str,
@@ -82,7 +84,8 @@ impl Snapshots<'_> {
         .await
     }
 
-    /// Replaces only the tokens, policies, roles and auth methods. Tribune's own route.
+    /// Restores only the ACL tokens, policies, roles and auth methods from an archive. Only Tribune
+    /// serves this route.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -100,7 +103,8 @@ impl Snapshots<'_> {
             .await
     }
 
-    /// How scheduled backups go; none without them. Tribune's own route.
+    /// Reads the status of scheduled backups, or returns `None` if no backups are scheduled. Only
+    /// Tribune serves this route.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -123,7 +127,10 @@ impl Snapshots<'_> {
         let parts = stream::try_unfold(archive, |mut archive| async {
             let mut part = BytesMut::with_capacity(PART_BYTES);
             let count = archive.read_buf(&mut part).await?;
-            io::Result::Ok((count > 0).then(|| (Frame::data(part.freeze()), archive)))
+            if count == 0 {
+                return io::Result::Ok(None);
+            }
+            Ok(Some((Frame::data(part.freeze()), archive)))
         });
         let call = Call {
             time_max: Some(RESTORE_TIME_MAX),

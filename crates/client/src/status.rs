@@ -1,4 +1,4 @@
-//! The leader and the other servers, for clients and for operators.
+//! The status API, which reports the leader and its peers, and the API for operating the servers.
 
 use tribune_api::operator::feature::{FeatureGate, FeatureGateChange, FeatureGateChanged};
 use tribune_api::operator::{
@@ -7,12 +7,12 @@ use tribune_api::operator::{
 
 use crate::call::{Call, Read, Transport, Write, json, list, nothing};
 
-/// See [`crate::Client::status`].
+/// The status API, which [`crate::Client::status`] returns.
 #[derive(Debug)]
 pub struct Status<'a>(pub(crate) &'a Transport);
 
 impl Status<'_> {
-    /// The leader's address; empty while there is none.
+    /// Reads the leader's address, which is empty while there is no leader.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -35,12 +35,12 @@ impl Status<'_> {
     }
 }
 
-/// See [`crate::Client::operator`].
+/// The API for operating the servers, which [`crate::Client::operator`] returns.
 #[derive(Debug)]
 pub struct Operator<'a>(pub(crate) &'a Transport);
 
 impl Operator<'_> {
-    /// The servers with their votes and the ends of their logs.
+    /// Lists the Raft servers, with whether each one votes and the last index of its log.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -70,7 +70,7 @@ impl Operator<'_> {
         )
     }
 
-    /// The same for the server with this address.
+    /// Removes the server with this Raft address from the cluster.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -85,7 +85,8 @@ impl Operator<'_> {
         )
     }
 
-    /// Lets another server lead: that with this node id, or any.
+    /// Transfers leadership to the server with this node id, or to any other server if `id` is
+    /// `None`.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -113,8 +114,8 @@ impl Operator<'_> {
         Read::new(self.0, Call::new("GET", AUTOPILOT, ""), json)
     }
 
-    /// Replaces the settings of autopilot, if nobody else has changed them since they were read:
-    /// otherwise false.
+    /// Replaces the autopilot settings. Returns false and changes nothing if someone else has
+    /// modified them since `settings` was read.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -128,7 +129,7 @@ impl Operator<'_> {
         Write::new(self.0, call.with_json(settings), json)
     }
 
-    /// The feature gates; none until all servers know them.
+    /// Lists the feature gates. The list is empty until all servers support feature gates.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -139,7 +140,7 @@ impl Operator<'_> {
         Read::new(self.0, Call::new("GET", "/v1/operator/features", ""), list)
     }
 
-    /// One feature gate.
+    /// Reads one feature gate by its name.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -150,8 +151,8 @@ impl Operator<'_> {
         Read::new(self.0, Call::new("GET", FEATURE, name), json)
     }
 
-    /// Sets a feature gate; only if the last change of any gate has the index `cas`, unless that
-    /// is 0.
+    /// Enables or disables a feature gate. If `cas` is not 0, the change is applied only if `cas`
+    /// is the index of the most recent change to any gate.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {

@@ -18,14 +18,15 @@ use crate::kv::Value;
 /// ```
 #[derive(Clone, Debug, PartialEq)]
 pub enum TxnOutcome {
-    /// One result for each operation that has one, in their order.
+    /// The transaction was applied. The list contains the results of the operations that return
+    /// one, in order.
     Applied(Vec<TxnResult>),
-    /// Nothing was changed: the operations that failed, with their reasons.
+    /// Nothing was changed. The list contains the operations that failed, with their reasons.
     Refused(Vec<TxnError>),
 }
 
 pub(crate) fn outcome(reply: Reply) -> Result<TxnOutcome, Error> {
-    // 409 has a body of the same form.
+    // A refused transaction has status 409, and its body has the same form as that of a success.
     if reply.status == 409 {
         let answer: TxnAnswer = reply.json()?;
         return Ok(TxnOutcome::Refused(answer.errors.unwrap_or_default()));
@@ -45,7 +46,8 @@ pub fn set(key: impl Into<String>, value: impl Into<Value>) -> TxnOp {
     with_value("set", key, value, 0)
 }
 
-/// Sets a key only if its `modify_index` is still this one; 0 means only if it is absent.
+/// Sets a key only if it still has the given `modify_index`. An index of 0 sets the key only if it
+/// does not exist.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -78,7 +80,7 @@ pub fn delete(key: impl Into<String>) -> TxnOp {
     op("delete", key, KvOp::default())
 }
 
-/// Refuses the transaction unless the key's `modify_index` is this one.
+/// Makes the transaction fail unless the key has the given `modify_index`.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {

@@ -1,7 +1,8 @@
-//! A read that repeats: it returns each change of its answer once. It is not a queue: of two
-//! changes between two requests only the later is seen, as with every blocking query.
-//! Invariant: an index that goes backwards starts the watch again. A restored or replaced cluster
-//! could take days to reach the old index.
+//! Repeats a blocking query, and returns each change of its result once. A watch is not a queue: if
+//! the result changes twice between two requests, only the later change is seen.
+//!
+//! Invariant: the watch starts over when the index goes backwards, because a restored or replaced
+//! cluster could take days to reach the old index.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
@@ -15,10 +16,10 @@ use crate::call::{Answer, Read, Reply};
 use crate::config::Timeouts;
 use crate::error::Error;
 
-/// Limits the requests to an agent that answers at once without a change.
+/// The pause after an unchanged response. It prevents a busy loop if the agent does not block.
 const PAUSE_UNCHANGED: Duration = Duration::from_millis(100);
 
-/// The changes of a [`Read`]; see [`Read::watch`].
+/// Follows the result of a [`Read`] as it changes. Create one with [`Read::watch`].
 ///
 /// ```no_run
 /// # async fn run(client: tribune_client::Client) {
@@ -34,9 +35,10 @@ const PAUSE_UNCHANGED: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct Watch<T> {
     read: Read<T>,
-    /// The index of the last answer; zero reads the present one.
+    /// The index that the next request blocks on. Zero reads the current result without blocking.
     index: u64,
-    /// The last answer that was returned: an index may rise without a change.
+    /// The status and body of the last response that was returned to the caller. They are compared
+    /// with each new response, because the index can rise although the result is unchanged.
     seen: Option<(u16, Bytes)>,
     failures: u32,
     not_before: Option<Instant>,
@@ -53,7 +55,7 @@ impl<T> Watch<T> {
         }
     }
 
-    /// The present answer at the first call, then each change.
+    /// Returns the current result on the first call. Each later call waits for the next change.
     ///
     /// Dropping the future loses nothing: the next call continues from the same index.
     ///
@@ -65,23 +67,23 @@ impl<T> Watch<T> {
     /// ```
     ///
     /// # Errors
-    /// See [`Error`]. The watch goes on after an error: the next call waits for a growing pause
-    /// and tries again. A caller may stop at a final error: see [`Error::is_transient`].
+    /// See [`Error`]. The watch remains usable after an error: the next call backs off and then
+    /// retries. Use [`Error::is_transient`] to decide whether retrying is worthwhile.
     pub async fn next(&mut self) -> Result<Answer<T>, Error> {
         loop {
             if let Some(instant) = self.not_before {
                 sleep_until(instant).await;
                 self.not_before = None;
             }
-            let reply = match self.ask().await {
+            let reply = match self.send_query().await {
                 Ok(reply) => reply,
-                Err(error) => return Err(self.failed(error)),
+                Err(error) => return Err(self.record_failure(error)),
             };
             let meta = reply.meta.clone();
             self.index = next_index(self.index, meta.index);
-            if self.is_known(&reply) {
-                // No change is lost, since the next request names the index. The pause limits the
-                // requests to an agent that answers at once without a change.
+            if self.is_unchanged(&reply) {
+                // The pause prevents a busy loop if the agent responds without blocking. No change
+                // is missed during the pause, because the next request includes the index.
                 self.failures = 0;
                 self.not_before = Some(Instant::now() + PAUSE_UNCHANGED);
                 continue;
@@ -93,12 +95,12 @@ impl<T> Watch<T> {
                     self.seen = Some(seen);
                     return Ok(Answer { value, meta });
                 }
-                Err(error) => return Err(self.failed(error)),
+                Err(error) => return Err(self.record_failure(error)),
             }
         }
     }
 
-    /// The same as a stream, which never ends.
+    /// Converts the watch into an endless stream of changes and errors.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -109,7 +111,7 @@ impl<T> Watch<T> {
         unfold(self, async |mut watch| Some((watch.next().await, watch)))
     }
 
-    async fn ask(&self) -> Result<Reply, Error> {
+    async fn send_query(&self) -> Result<Reply, Error> {
         let Read {
             transport,
             call,
@@ -124,12 +126,13 @@ impl<T> Watch<T> {
         transport.send(&read.call).await
     }
 
-    fn is_known(&self, reply: &Reply) -> bool {
+    fn is_unchanged(&self, reply: &Reply) -> bool {
         matches!(&self.seen, Some((status, body)) if *status == reply.status && *body == reply.body)
     }
 
-    /// After an error the watch starts again from the present answer: the agent may be another one.
-    fn failed(&mut self, error: Error) -> Error {
+    /// Schedules the backoff and returns `error`. The index is reset as well, because the next
+    /// request may reach a different agent.
+    fn record_failure(&mut self, error: Error) -> Error {
         self.not_before =
             Some(Instant::now() + pause(self.failures, &self.read.transport.timeouts));
         self.failures = self.failures.saturating_add(1);
@@ -138,7 +141,7 @@ impl<T> Watch<T> {
     }
 }
 
-/// The index for the next request.
+/// Returns the index that the next blocking query should wait on.
 ///
 /// Source: Consul 2.1 documentation, "Blocking queries": reset an index that goes backwards, and
 /// never block with one below 1.
@@ -150,8 +153,8 @@ pub fn next_index(requested: u64, returned: u64) -> u64 {
     }
 }
 
-/// A pause that doubles with each failure, spread over its upper half so that the clients of one
-/// agent do not come back together.
+/// Returns the backoff after a number of consecutive failures. It doubles with each failure, and is
+/// randomly shortened by up to half, so that an agent's clients do not all retry at the same time.
 pub(crate) fn pause(failures: u32, limits: &Timeouts) -> Duration {
     let full = limits
         .pause_min
@@ -162,7 +165,8 @@ pub(crate) fn pause(failures: u32, limits: &Timeouts) -> Duration {
     half + Duration::from_millis(u64::try_from(u128::from(random()) % steps).unwrap_or(0))
 }
 
-/// A random number. The hasher's keys are random per instance: enough to spread, and no dependency.
+/// Returns a random number from the keys of a new `RandomState`. That is random enough for jitter,
+/// and avoids a dependency.
 pub(crate) fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }

@@ -1,4 +1,5 @@
-//! Every command there is, and its group in the help. Help, dispatch and flags read this table.
+//! The table of all commands, and their groups in the help. Dispatch, help and shell completion all
+//! read this table.
 
 use tribune_cli_agent::{agent, demo, lb, validate};
 use tribune_cli_base::Command;
@@ -11,7 +12,7 @@ use tribune_cli_kv::{lock, session, sync, watch};
 
 use super::{package, version};
 
-/// Each top-level command is in exactly one group.
+/// The sections of the program's help. Each top-level command must be in exactly one group.
 pub const GROUPS: &[Group] = &[
     Group {
         title: "Start here",
@@ -65,7 +66,8 @@ pub const GROUPS: &[Group] = &[
     },
 ];
 
-/// In alphabetical order, which is that of all other lists of commands.
+/// All commands. Keep them in alphabetical order, because lists of commands are printed in this
+/// order.
 pub const COMMANDS: &[Command] = &[
     tribune_cli_acl::COMMAND,
     tribune_cli_acl::apply::COMMAND,

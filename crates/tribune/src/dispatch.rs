@@ -1,7 +1,7 @@
-//! Finds the command of a command line in the table, and runs it.
+//! Looks up the command that the arguments refer to, and runs it.
 //!
-//! Invariant: the exit code and both streams match what Consul's program gives for every command
-//! that it has too. Source: transcripts/cli.
+//! Invariant: for every command that Consul also has, the exit code, standard output and standard
+//! error match Consul's. Source: transcripts/cli.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -14,11 +14,11 @@ use crate::command_table::{COMMANDS, GROUPS};
 use crate::package::container;
 use crate::{package, suggestion, unsupported, version};
 
-/// The command line names no command. Source: transcripts/cli/general.txt.
+/// The exit code if the arguments do not name a command. Source: transcripts/cli/general.txt.
 const EXIT_NO_COMMAND: u8 = 127;
 
-/// Consul has the command, and this program does not have it yet.
-const EXIT_LATER: u8 = 1;
+/// The exit code for a Consul command that Tribune does not support.
+const EXIT_UNSUPPORTED: u8 = 1;
 
 /// Runs the command line of the process.
 pub fn main() -> ExitCode {
@@ -27,13 +27,19 @@ pub fn main() -> ExitCode {
     }
     tribune_os::net::resolver::use_built_in_resolver();
     version::BUILD.install();
+
     let mut arguments = std::env::args_os();
-    let called = arguments.next().unwrap_or_default();
-    let name = Path::new(&called)
+    let program_path = arguments.next().unwrap_or_default();
+    let name = Path::new(&program_path)
         .file_name()
         .and_then(|name| name.to_str());
     let is_container = name == Some(container::ENTRY_POINT);
-    let mut console = Console::of_process(name.filter(|_| !is_container).unwrap_or("tribune"));
+    let program = match name {
+        Some(name) if !is_container => name,
+        _ => "tribune",
+    };
+    let mut console = Console::of_process(program);
+
     let arguments: Vec<OsString> = arguments.collect();
     let words: Vec<String> = arguments
         .iter()
@@ -44,50 +50,51 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     console.arguments = arguments;
+
     let words = if is_container {
-        container::words(&console, &words)
-    } else {
-        Ok(words)
-    };
-    let code = words
-        .map(|words| run(&mut console, &words))
-        .map_err(|why| why.to_string());
-    let lost = |error| {
-        Err(format!(
-            "Error writing the output: {}",
-            tribune_client::io_text(&error)
-        ))
-    };
-    match console.write_error.take().map_or(code, lost) {
-        Ok(code) => ExitCode::from(code),
-        Err(why) => {
-            console.error(&why);
-            ExitCode::FAILURE
+        match container::words(&console, &words) {
+            Ok(words) => words,
+            Err(error) => {
+                console.error(&error.to_string());
+                return ExitCode::FAILURE;
+            }
         }
+    } else {
+        words
+    };
+
+    let code = run(&mut console, &words);
+    if let Some(error) = console.write_error.take() {
+        let reason = tribune_client::io_text(&error);
+        console.error(&format!("Error writing the output: {reason}"));
+        return ExitCode::FAILURE;
     }
+    ExitCode::from(code)
 }
 
-/// An argument that is not UTF-8, and that the command would therefore get wrong.
+/// Returns the first argument that is not valid UTF-8 and that the command would misread.
 pub fn unreadable_argument(arguments: &[OsString]) -> Option<&OsString> {
-    // Keys and values are bytes. `Console::bytes_of` looks the original bytes up by the lossy text,
-    // so two different arguments with the same lossy text are refused.
+    // These `kv` commands accept any bytes as keys and values.
     let takes_bytes = match arguments {
         [group, name, ..] if group == "kv" => ["delete", "get", "import", "put"]
             .iter()
             .any(|known| name == known),
         _ => false,
     };
-    let is_ambiguous = |word: &OsString| {
-        let text = word.to_string_lossy();
-        arguments
-            .iter()
-            .any(|other| other != word && other.to_string_lossy() == text)
-    };
     let mut not_utf8 = arguments.iter().filter(|word| word.to_str().is_none());
-    not_utf8.find(|word| !takes_bytes || is_ambiguous(word))
+    not_utf8.find(|word| !takes_bytes || is_ambiguous(word, arguments))
 }
 
-/// Runs a command line and answers its exit code.
+/// Returns true if a different argument has the same lossy UTF-8 form as `word`.
+/// `Console::bytes_of` looks up the original bytes by that form, so it could not tell them apart.
+fn is_ambiguous(word: &OsString, arguments: &[OsString]) -> bool {
+    let text = word.to_string_lossy();
+    arguments
+        .iter()
+        .any(|other| other != word && other.to_string_lossy() == text)
+}
+
+/// Runs a command line and returns its exit code.
 pub fn run(console: &mut Console, words: &[String]) -> u8 {
     if let Some(word) = words.first() {
         match word.as_str() {
@@ -96,7 +103,7 @@ pub fn run(console: &mut Console, words: &[String]) -> u8 {
                 version::print(console);
                 return 0;
             }
-            // Nomad starts the image of a sidecar with Envoy's arguments.
+            // Nomad starts a sidecar's image with Envoy's arguments, which begin with `-c`.
             "-c" => {
                 return run(
                     console,
@@ -113,10 +120,11 @@ pub fn run(console: &mut Console, words: &[String]) -> u8 {
     }
     if let Some(name) = unsupported::find(words) {
         console.error(&unsupported::refusal(console.program(), name));
-        return EXIT_LATER;
+        return EXIT_UNSUPPORTED;
     }
     if let Some(mut help) = help_words(words) {
-        // A parent answers a surplus word itself, as an unknown subcommand.
+        // Surplus words after a parent command are kept, so that they are reported as an unknown
+        // subcommand.
         if let Some((command, surplus)) = find(&help)
             && !matches!(command.run, Run::Parent)
         {
@@ -126,6 +134,7 @@ pub fn run(console: &mut Console, words: &[String]) -> u8 {
         help.push("-help".to_owned());
         return run(console, &help);
     }
+
     let Some((command, rest)) = find(words) else {
         console.eprint(&program_help(console));
         if let Some(error) = suggestion::unknown_command("", words) {
@@ -137,14 +146,15 @@ pub fn run(console: &mut Console, words: &[String]) -> u8 {
         Ok(()) => 0,
         Err(failure) => report(console, command, failure),
     };
-    // Last, so that it is visible below the usage.
+    // The hint is printed last, so that it is visible below a long usage text.
     if let Some(hint) = hint(console, command, rest, code) {
         console.error_lines(&hint);
     }
     code
 }
 
-/// Scripts that call the program `consul` get the list of commands in Consul's form.
+/// Returns the program's help. When the program is invoked as `consul`, the commands are listed in
+/// Consul's format, because scripts may parse it.
 fn program_help(console: &Console) -> String {
     if console.is_consul() {
         help::program_as_list(console.program(), COMMANDS)
@@ -153,13 +163,15 @@ fn program_help(console: &Console) -> String {
     }
 }
 
-/// What the user may have meant by the words after a command that has ended with `code`.
+/// Suggests what the user may have meant by `rest`, the arguments of a command that has exited with
+/// `code`.
 fn hint(console: &Console, command: &Command, rest: &[String], code: u8) -> Option<String> {
     let has_failed = code != 0;
     match command.run {
         Run::Parent if has_failed => suggestion::unknown_command(command.name, rest),
         _ if console.is_consul() => None,
-        // `kv list -help` has shown the help of `kv`.
+        // A line such as `kv list -help` succeeds by showing the help of `kv`, but `list` is still
+        // an unknown subcommand.
         Run::Parent if !rest.first()?.starts_with('-') => {
             suggestion::unknown_command(command.name, rest)
         }
@@ -168,24 +180,24 @@ fn hint(console: &Console, command: &Command, rest: &[String], code: u8) -> Opti
     }
 }
 
-/// The words without `help`, if they ask for help as `help kv get` and `kv help get` do.
+/// Detects a request for help such as `help kv get` or `kv help get`, and returns the arguments
+/// without the word `help`.
 fn help_words(words: &[String]) -> Option<Vec<String>> {
-    let before = match find(words) {
-        Some((
-            Command {
-                run: Run::Parent, ..
-            },
-            rest,
-        )) => words.len() - rest.len(),
+    let parent_length = match find(words) {
+        Some((command, rest)) if matches!(command.run, Run::Parent) => words.len() - rest.len(),
         Some(_) => return None,
         None => 0,
     };
-    let (parent, rest) = words.split_at_checked(before)?;
-    let (_, words) = rest.split_first().filter(|(word, _)| *word == "help")?;
-    Some([parent, words].concat())
+    let (parent, rest) = words.split_at_checked(parent_length)?;
+    let (first, topic) = rest.split_first()?;
+    if first != "help" {
+        return None;
+    }
+    Some([parent, topic].concat())
 }
 
-/// The command with the longest name that `words` begin with, and the words after it.
+/// Finds the command with the longest name that `words` starts with. Also returns the arguments
+/// after that name.
 pub fn find(words: &[String]) -> Option<(&'static Command, &[String])> {
     let longest = COMMANDS
         .iter()
@@ -202,17 +214,7 @@ pub fn find(words: &[String]) -> Option<(&'static Command, &[String])> {
 }
 
 fn run_command(console: &mut Console, command: &Command, rest: &[String]) -> Result<(), Failure> {
-    let wants_help = |word: &String| matches!(word.as_str(), "-h" | "-help" | "--help");
-    // The words after the flags of these commands belong to another program.
-    let runs_program = command.word_rule == WordRule::Program;
-    let of_program = runs_program.then(|| flags::parse(&command.all_flags(), rest).ok());
-    let own_words = rest.len() - of_program.flatten().map_or(0, |parsed| parsed.words.len());
-    if rest
-        .iter()
-        .take(own_words)
-        .take_while(|word| *word != "--")
-        .any(wants_help)
-    {
+    if asks_for_help(command, rest) {
         console.print(&help::command(console.program(), command, COMMANDS));
         return Ok(());
     }
@@ -227,12 +229,30 @@ fn run_command(console: &mut Console, command: &Command, rest: &[String]) -> Res
     }
 }
 
+/// Returns true if the command's own arguments contain a help flag.
+fn asks_for_help(command: &Command, arguments: &[String]) -> bool {
+    let mut own_count = arguments.len();
+    // A command such as `lock` runs another program, and a help flag in that program's command line
+    // is not meant for Tribune.
+    if command.word_rule == WordRule::Program
+        && let Ok(parsed) = flags::parse(&command.all_flags(), arguments)
+    {
+        own_count -= parsed.words.len();
+    }
+    arguments
+        .iter()
+        .take(own_count)
+        .take_while(|word| *word != "--")
+        .any(|word| matches!(word.as_str(), "-h" | "-help" | "--help"))
+}
+
 fn warn_of_ignored(console: &mut Console, words: &[String]) {
     let warnings: Vec<String> = words.iter().map(|word| warning_for_ignored(word)).collect();
     warn_unless_consul(console, &warnings);
 }
 
-/// Scripts that call the program `consul` get Consul's output, which has no such warnings.
+/// Prints warnings, unless the program is invoked as `consul`. Scripts then expect Consul's output,
+/// which does not contain these warnings.
 fn warn_unless_consul(console: &mut Console, warnings: &[String]) {
     if !console.is_consul() {
         for warning in warnings {
@@ -241,12 +261,13 @@ fn warn_unless_consul(console: &mut Console, warnings: &[String]) {
     }
 }
 
-/// An error comes first for programs, and again below a long usage for people.
+/// Prints a command's failure and returns its exit code. The error comes first, where scripts
+/// expect it. If the usage is shown, the error is repeated below it, where a person will see it.
 fn report(console: &mut Console, command: &Command, failure: Failure) -> u8 {
     if let Some(text) = &failure.text {
         console.error_lines(text);
     }
-    // Scripts that call it `consul` get Consul's output.
+    // The reason for an ACL denial is omitted under the name `consul`, to match Consul's output.
     if let Some(reason) = console
         .last_client
         .as_ref()
@@ -264,7 +285,8 @@ fn report(console: &mut Console, command: &Command, failure: Failure) -> u8 {
     failure.code
 }
 
-/// The end of an error about an unknown flag.
+/// Returns a "did you mean" suffix if `text` is the error about an unknown flag and the command has
+/// a similar flag. Otherwise returns an empty string.
 fn nearest_flag(command: &Command, text: &str) -> String {
     let Some(name) = text.strip_prefix(tribune_api::flags::UNKNOWN) else {
         return String::new();

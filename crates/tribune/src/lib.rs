@@ -1,7 +1,8 @@
-//! The program: an agent, and the command line to one. It decides nothing.
+//! The `tribune` program, which is both the agent and its command-line client. This crate finds the
+//! command to run, and the crates in `crates/cli` implement most commands.
 //!
-//! A new command is a `Command` in a crate of `crates/cli`, and a row in `command_table`. One at
-//! the top level also goes into a group there.
+//! To add a command, define a `Command` in one of those crates and add it to `command_table`. A
+//! top-level command must also be listed in one of the groups there.
 
 #![forbid(unsafe_code)]
 

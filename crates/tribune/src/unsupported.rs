@@ -1,8 +1,8 @@
-//! The commands of Consul that this program does not have.
+//! Recognises the Consul commands that Tribune does not support, and explains that to the user.
 
 use tribune_api::messages;
 
-/// Commands of Consul that this program does not have.
+/// The names of the Consul commands that Tribune does not support.
 pub const MISSING: &[&str] = &[
     "connect redirect-traffic",
     "exec",
@@ -15,7 +15,7 @@ pub const MISSING: &[&str] = &[
 const NO_EXEC: &str = "Tribune has no \"exec\", which would let whoever writes a key run programs \
     on all nodes: use ssh, or \"event\" with a watch";
 
-/// The name of a missing command that the words begin with.
+/// Returns the name of the unsupported command that `words` starts with, if there is one.
 pub(crate) fn find(words: &[String]) -> Option<&'static str> {
     MISSING.iter().copied().find(|name| {
         let count = name.split(' ').count();

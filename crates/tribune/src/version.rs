@@ -1,4 +1,5 @@
-//! `version`: ours, and the Consul release we are compatible with, which other programs ask for.
+//! The `version` command. It prints Tribune's version and the Consul release that Tribune is
+//! compatible with, because other programs check that release.
 
 use serde_json::json;
 use tribune_cli_base::output::{FORMAT_FLAG, indented, wants_json};
@@ -30,10 +31,12 @@ pub(crate) const BUILD: Build = Build {
     },
 };
 
-/// The gossip protocol versions of the compatible release: the default, the lowest, the highest.
+/// The default, lowest and highest gossip protocol versions of the compatible Consul release.
 const PROTOCOL: (u8, u8, u8) = (2, 2, 3);
 
-/// Source: transcripts/cli/general.txt; `TribuneVersion` is ours.
+/// Prints the version as text or as JSON. The JSON has Consul's fields, plus `TribuneVersion`.
+///
+/// Source: transcripts/cli/general.txt.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if !wants_json(flags)? {
         print(console);
@@ -52,7 +55,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Scripts that call the program `consul` read its version from the first line, in this form.
+/// Prints the version as text. When the program is invoked as `consul`, the first line has Consul's
+/// format, because scripts parse it.
 pub(crate) fn print(console: &mut Console) {
     if console.is_consul() {
         console.line(&format!("Consul v{CONSUL_VERSION}"));

@@ -1,4 +1,4 @@
-//! Commands as data: the rows of the table. Parsing, help and dispatch all read them.
+//! The definition of a command. Argument parsing, help and dispatch all read these definitions.
 
 use std::fmt::Display;
 
@@ -7,22 +7,23 @@ use super::flags::{Flag, Parsed};
 use super::words::WordRule;
 use super::{http, message};
 
-/// One row of the table.
+/// The definition of one command, which is a row in the program's table of commands.
 pub struct Command {
-    /// Words, with a blank between: `kv get`.
+    /// The full name of the command, with spaces between its words, such as `kv get`.
     pub name: &'static str,
-    /// One line for lists of commands.
+    /// A one-line summary, which is shown in lists of commands.
     pub synopsis: &'static str,
-    /// The words after the name in the usage line. The parser takes their number from here.
+    /// The part of the usage line after the name, such as `[options] KEY`. The parser derives the
+    /// maximum number of positional arguments from it.
     pub arguments: &'static str,
-    /// What happens to surplus words, and to flags that follow a word.
+    /// How the command treats surplus positional arguments, and flags that follow one.
     pub word_rule: WordRule,
-    /// Paragraphs of help. `{program}` is the name the program was called by.
+    /// The help text. `{program}` is replaced by the name under which the program was invoked.
     pub help: &'static str,
     pub flags: &'static [Flag],
-    /// The flags of the HTTP API that it has besides its own.
+    /// Selects the flags of the HTTP API that the command accepts in addition to `flags`.
     pub api: Api,
-    /// The exit code if a flag or a word is refused.
+    /// The exit code for an invalid flag or positional argument.
     pub bad_flags_code: u8,
     pub run: Run,
 }
@@ -31,17 +32,20 @@ pub struct Command {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Api {
     None,
-    /// For the agent itself.
+    /// The command sends requests that the agent answers itself.
     Agent,
-    /// For the servers, also of another datacenter.
+    /// The command sends requests for the servers, so it also accepts `-datacenter` and `-stale`.
     Servers,
 }
 
+/// What happens when a command is run.
 pub enum Run {
-    /// Has commands below it and does nothing itself.
+    /// The command only groups subcommands, and does nothing itself.
     Parent,
+    /// The function receives the parsed flags and positional arguments.
     Flags(fn(&mut Console, &Parsed) -> Result<(), Failure>),
-    /// Runs an agent, and so parses its words by the flags of the configuration.
+    /// The function runs an agent. It receives the raw arguments, because the configuration crate
+    /// parses an agent's flags.
     Agent(fn(&mut Console, &[String]) -> Result<(), Failure>),
 }
 
@@ -54,19 +58,22 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// A message of one line. It may quote anything, because line breaks in it are escaped.
+    /// Creates a failure with a one-line message. Line breaks in `text` are escaped, so it may
+    /// quote untrusted input.
     pub fn text(text: impl Into<String>) -> Self {
         Failure::multiline(message::escape_message(&text.into()))
     }
 
-    /// The message `context: error`. It has one line, unless the error is a list of errors.
+    /// Creates a failure with the message `context: error`. The message takes one line, unless
+    /// `error` is a list of errors.
     pub fn of_error(context: &str, error: &dyn Display) -> Self {
         let context = message::escape_message(context);
         let error = message::error_lines(&error.to_string());
         Failure::multiline(format!("{context}: {error}"))
     }
 
-    /// A message whose line breaks stay. The caller must escape any text that it quotes.
+    /// Creates a failure whose message keeps its line breaks. The caller must escape any untrusted
+    /// text in it.
     pub fn multiline(text: impl Into<String>) -> Self {
         Failure {
             code: 1,
@@ -90,7 +97,7 @@ impl Failure {
         }
     }
 
-    /// For a command that has printed its errors already.
+    /// Creates a failure without a message, for a command that has already printed its errors.
     pub fn code(code: u8) -> Self {
         Failure {
             code,
@@ -107,7 +114,7 @@ pub fn failed<E: Display>(context: impl Display) -> impl Fn(E) -> Failure {
 }
 
 impl Command {
-    /// A command that only has others below it.
+    /// The default fields of a command that only groups subcommands.
     pub const PARENT: Command = Command {
         name: "",
         synopsis: "",
@@ -120,26 +127,26 @@ impl Command {
         run: Run::Parent,
     };
 
-    /// The usual fields of a command that calls the servers.
+    /// Default field values for a command that calls the servers.
     pub const FOR_SERVERS: Command = Command {
         arguments: "[options]",
         api: Api::Servers,
         ..Command::PARENT
     };
 
-    /// The usual fields of a command that calls the agent itself.
+    /// Default field values for a command that calls the agent itself.
     pub const FOR_AGENT: Command = Command {
         api: Api::Agent,
         ..Command::FOR_SERVERS
     };
 
-    /// The usual fields of a command without the flags of the API.
+    /// Default field values for a command without the flags of the API.
     pub const LOCAL: Command = Command {
         api: Api::None,
         ..Command::FOR_SERVERS
     };
 
-    /// The paragraphs of help, or the synopsis if there are none.
+    /// Returns the command's help text, or its synopsis if it has no help text.
     pub fn description(&self, program: &str) -> String {
         match self.help.trim() {
             "" => format!("{}.", self.synopsis),
@@ -155,7 +162,7 @@ impl Command {
         self.api_flags().into_iter().chain(self.flags).collect()
     }
 
-    /// The flags that the help lists as the command's own.
+    /// Returns the command's flags, without those that all commands of the HTTP API share.
     pub fn own_flags(&self) -> Vec<Flag> {
         match self.run {
             Run::Agent(_) => agent_flags(),
@@ -172,17 +179,15 @@ impl Command {
     }
 }
 
-/// The flags of `agent`, from the table of the configuration.
+/// Returns the flags of the `agent` command, which the configuration crate defines.
 fn agent_flags() -> Vec<Flag> {
-    let of_row = |flag: tribune_config::flags::Flag| {
+    let mut flags = Vec::new();
+    for flag in tribune_config::flags::flags() {
         if flag.is_bool {
-            Flag::bool(flag.name, flag.doc)
+            flags.push(Flag::bool(flag.name, flag.doc));
         } else {
-            Flag::text(flag.name, flag.doc)
+            flags.push(Flag::text(flag.name, flag.doc));
         }
-    };
-    tribune_config::flags::flags()
-        .into_iter()
-        .map(of_row)
-        .collect()
+    }
+    flags
 }

@@ -1,7 +1,9 @@
-//! The process as commands see it: its streams, its environment and its name. Tests replace them. A
-//! closed stream is not an error, since `| head` closes one.
-//! Invariant: data from outside cannot control the terminal, for example clear the screen. Only
-//! [`Console::write`] passes bytes on as they are, and [`Console::data`] to a file or a pipe.
+//! A command's access to the standard streams, the environment and the program's name. Tests can
+//! replace all of them. A closed output stream is not an error, because `| head` closes it.
+//!
+//! Invariant: untrusted data cannot control the terminal, for example clear the screen. Control
+//! characters are escaped, except by [`Console::write`], and by [`Console::data`] when the output
+//! is a file or a pipe.
 
 use std::borrow::Cow;
 use std::ffi::OsString;
@@ -20,36 +22,38 @@ use super::command::Failure;
 use super::flags::Parsed;
 use super::{http, message};
 
-/// The largest input from standard input or a file: more than any value or export that a server
-/// accepts, and less than would exhaust the memory.
+/// Limits the input from standard input or a file, so that it cannot exhaust the memory. The limit
+/// is larger than any value or export that a server accepts.
 const INPUT_BYTES_MAX: u64 = 1 << 30;
-/// The longest answer to a question.
+/// Limits what is read as the user's answer to a yes/no question.
 const ANSWER_BYTES_MAX: u64 = 1 << 10;
 
-/// The characters at which some program ends a line. Python's `splitlines` knows all of them.
+/// The characters that some programs treat as a line break, such as Python's `splitlines`.
 const LINE_BREAKS: [char; 10] = [
     '\n', '\r', '\x0b', '\x0c', '\x1c', '\x1d', '\x1e', '\u{85}', '\u{2028}', '\u{2029}',
 ];
 
-/// The value of an environment variable.
+/// A function that looks up an environment variable by its name.
 type Variables = dyn Fn(&str) -> Option<OsString>;
 
+/// The streams and the environment of the running command.
 pub struct Console {
     program: String,
-    /// The words of the command line as they came.
+    /// The raw command-line arguments, before any conversion to UTF-8.
     pub arguments: Vec<OsString>,
     out: Box<dyn Write>,
     out_is_terminal: bool,
-    /// Why some output is lost, such as a full disk.
+    /// The last error that caused output to be lost, such as a full disk.
     pub write_error: Option<io::Error>,
-    /// True once the reader of the output has gone.
+    /// True once the reader of standard output has closed the pipe.
     pub is_output_closed: bool,
     err: Box<dyn Write>,
     input: Box<dyn Read>,
-    /// True if a person can answer a question.
+    /// True if standard input is a terminal, so that the command can ask the user a question.
     pub input_is_terminal: bool,
     variables: Box<Variables>,
-    /// The client of the command, which knows why a request was refused.
+    /// The client that the command created last. It is kept so that the program can report which
+    /// ACL rule denied a request.
     pub last_client: Option<Client>,
 }
 
@@ -74,13 +78,14 @@ impl Console {
         &self.program
     }
 
-    /// True if the program is called by the name of Consul's. Then scripts get exactly its output,
-    /// without additions.
+    /// Returns true if the program was invoked as `consul`. Commands then print exactly what Consul
+    /// prints, without additions, because scripts depend on that output.
     pub fn is_consul(&self) -> bool {
         self.program == "consul"
     }
 
-    /// The bytes of a word, which may not be UTF-8.
+    /// Returns the original bytes of a command-line argument. They differ from `word` if the
+    /// argument was not valid UTF-8.
     pub fn bytes_of<'a>(&'a self, word: &'a str) -> &'a [u8] {
         if !word.contains(char::REPLACEMENT_CHARACTER) {
             return word.as_bytes();
@@ -92,8 +97,8 @@ impl Console {
         argument.map_or(word.as_bytes(), |argument| argument.as_bytes())
     }
 
-    /// An environment variable. Bytes that are not UTF-8 are replaced, so that such a value is not
-    /// mistaken for an unset variable.
+    /// Returns an environment variable. Bytes that are not UTF-8 are replaced, so that such a value
+    /// is not mistaken for an unset variable.
     pub fn variable(&self, name: &str) -> Option<String> {
         self.variable_os(name)
             .map(|value| value.to_string_lossy().into_owned())
@@ -103,28 +108,30 @@ impl Console {
         (self.variables)(name)
     }
 
-    /// True also for a variable that is not set.
+    /// Returns true if an environment variable is valid UTF-8 or is not set.
     pub fn is_variable_utf8(&self, name: &str) -> bool {
         self.variable_os(name)
             .is_none_or(|value| value.to_str().is_some())
     }
 
-    /// A line of output, and never more than one.
+    /// Prints `text` as exactly one line. Line breaks in it are escaped.
     pub fn line(&mut self, text: &str) {
         self.write(format!("{}\n", visible::line(text)).as_bytes());
     }
 
-    /// Lines of output. The caller must escape untrusted text with [`visible::line`].
+    /// Prints `text` and keeps its line breaks. The caller must escape untrusted parts with
+    /// [`visible::line`].
     pub fn print(&mut self, text: &str) {
         self.write(visible::text(text).as_bytes());
     }
 
-    /// True if a person reads the output, and not a script.
+    /// Returns true if standard output is a terminal, which means that a person is reading it.
     pub fn is_terminal(&self) -> bool {
         self.out_is_terminal
     }
 
-    /// A name within data, on one line. A program gets it exactly, unless it has a line break.
+    /// Prepares a name, such as a key, for printing on one line. The name is escaped for a
+    /// terminal. A pipe or a file gets it unchanged, unless it contains a line break.
     pub fn name<'a>(&self, text: &'a str) -> Cow<'a, str> {
         if self.out_is_terminal || text.contains(LINE_BREAKS) {
             visible::line(text)
@@ -133,7 +140,7 @@ impl Console {
         }
     }
 
-    /// Data as it is for a program or a file, and as text for a terminal.
+    /// Writes `bytes` unchanged to a pipe or a file, but escapes them for a terminal.
     pub fn data(&mut self, bytes: &[u8]) {
         if self.out_is_terminal {
             return self.write(visible::bytes(bytes).as_bytes());
@@ -141,7 +148,7 @@ impl Console {
         self.write(bytes);
     }
 
-    /// Bytes as they are.
+    /// Writes `bytes` to standard output without any escaping.
     pub fn write(&mut self, bytes: &[u8]) {
         match self.out.write_all(bytes).and_then(|()| self.out.flush()) {
             Ok(()) => {}
@@ -150,13 +157,13 @@ impl Console {
         }
     }
 
-    /// One message to standard error. Line breaks in it are escaped.
+    /// Prints a one-line message to standard error. Line breaks in it are escaped.
     pub fn error(&mut self, text: &str) {
         let _ = writeln!(self.err, "{}", message::escape_message(text));
     }
 
-    /// A message of several lines to standard error. Unlike [`Console::error`], it keeps line
-    /// breaks, so the caller must escape untrusted text with [`visible::line`].
+    /// Prints several lines to standard error. Unlike [`Console::error`], this keeps line breaks,
+    /// so the caller must escape untrusted text with [`visible::line`].
     pub fn error_lines(&mut self, text: &str) {
         self.eprint(&format!("{text}\n"));
     }
@@ -166,25 +173,27 @@ impl Console {
         let _ = self.err.write_all(visible::text(text).as_bytes());
     }
 
-    /// A line for a person who waits, in place of the one before. An empty one clears it.
+    /// Shows a progress line that overwrites the previous one, if the output is a terminal. An
+    /// empty `text` clears the line.
     pub fn progress(&mut self, text: &str) {
         if self.out_is_terminal {
             self.write(format!("\r{}\x1b[K", visible::line(text)).as_bytes());
         }
     }
 
-    /// Lines for a person who waits, in place of those before. Long ones are cut by the terminal.
+    /// Shows several progress lines that overwrite the previous ones, if the output is a terminal.
+    /// The terminal truncates long lines instead of wrapping them.
     pub fn live(&mut self, text: &str) {
         if self.out_is_terminal {
-            let (text, up) = (
-                visible::text(text),
-                "\x1b[A".repeat(text.matches('\n').count()),
-            );
-            self.write(format!("\r\x1b[J\x1b[?7l{text}\x1b[?7h{up}\r").as_bytes());
+            let cursor_up = "\x1b[A".repeat(text.matches('\n').count());
+            let text = visible::text(text);
+            // The escape sequences clear the screen below the cursor, turn line wrapping off while
+            // the text is written, and move the cursor back to the first line.
+            self.write(format!("\r\x1b[J\x1b[?7l{text}\x1b[?7h{cursor_up}\r").as_bytes());
         }
     }
 
-    /// Asks a question. True if the next line of the input is `y` or `yes`.
+    /// Asks a yes/no question, and returns true if the next line of input is `y` or `yes`.
     pub fn confirm(&mut self, question: &str) -> bool {
         self.eprint(&format!("{} [y/N] ", visible::line(question)));
         let mut answer = String::new();
@@ -200,10 +209,13 @@ impl Console {
     }
 
     pub fn client(&mut self, flags: &Parsed) -> Result<Client, Failure> {
-        http::client(self, flags).inspect(|client| self.last_client = Some(client.clone()))
+        let client = http::client(self, flags)?;
+        self.last_client = Some(client.clone());
+        Ok(client)
     }
 
-    /// Sends a request and waits for its answer. `failure` is what an error's text begins with.
+    /// Sends a request and blocks until its response arrives. An error is reported with `failure`
+    /// as its prefix.
     pub fn wait<T, E: Display>(
         &self,
         request: impl IntoFuture<Output = Result<T, E>>,
@@ -213,7 +225,7 @@ impl Console {
         wait_for(request, failure)
     }
 
-    /// A console with these streams and variables, for tests of commands.
+    /// Creates a console with the given streams and environment variables, for tests of commands.
     pub fn for_test(
         out: impl Write + 'static,
         err: impl Write + 'static,
@@ -235,7 +247,7 @@ impl Console {
         }
     }
 
-    /// The same console for a program with another name.
+    /// Changes the name under which the program appears to have been invoked.
     pub fn called(self, program: &str) -> Self {
         Console {
             program: program.to_owned(),
@@ -244,7 +256,8 @@ impl Console {
     }
 }
 
-/// The body of [`Console::wait`], which all requests with the same result share.
+/// Implements [`Console::wait`]. The future's type is erased, so that this code is compiled once
+/// for each result type instead of once for each request.
 fn wait_for<T, E: Display>(
     request: Pin<&mut dyn Future<Output = Result<T, E>>>,
     failure: &str,
@@ -255,7 +268,7 @@ fn wait_for<T, E: Display>(
     }
 }
 
-/// For a command that prints between its requests.
+/// Creates an async runtime, for a command that needs to print between its requests.
 pub fn runtime() -> Result<Runtime, Failure> {
     let built = Builder::new_current_thread().enable_all().build();
     built
@@ -263,7 +276,8 @@ pub fn runtime() -> Result<Runtime, Failure> {
         .map_err(|error| Failure::text(format!("cannot start: {error}")))
 }
 
-/// Hides the types of futures from tokio, which would compile its scheduler for each command.
+/// A tokio runtime that erases the type of each future that it runs. Otherwise tokio's scheduler
+/// would be compiled again for each command.
 pub struct Runtime(tokio::runtime::Runtime);
 
 impl Runtime {
@@ -290,7 +304,7 @@ impl Runtime {
     }
 }
 
-/// The whole content of a stream.
+/// Reads a stream to its end, up to `INPUT_BYTES_MAX`.
 ///
 /// # Errors
 /// The stream cannot be read, or is too long.

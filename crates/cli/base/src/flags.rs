@@ -1,4 +1,4 @@
-//! The flags of commands, as data, and their values. It knows no command.
+//! Defines and parses command-line flags. This module does not depend on any particular command.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tribune_api::messages;
 
 use super::Failure;
 
-/// A flag, as data.
+/// The definition of a command-line flag.
 #[derive(Clone, Copy, Debug)]
 pub struct Flag {
     pub name: &'static str,
@@ -20,18 +20,18 @@ pub struct Flag {
 /// What a flag's value may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Takes no word; `-x=false` clears it.
+    /// A switch that does not consume the next argument. `-x=false` turns it off.
     Bool,
     Text,
-    /// A `uint64` in any of Go's notations.
+    /// An unsigned 64-bit integer in any of Go's notations, such as `42` or `0x2a`.
     Uint,
-    /// A `uint64` of decimal digits.
+    /// An unsigned 64-bit integer that consists of decimal digits only.
     Count,
-    /// The same as `Uint` up to 65535.
+    /// A port number up to 65535, in any of Go's integer notations.
     Port,
-    /// May appear more than once.
+    /// A string flag that may be given more than once.
     List,
-    /// As a list, and each value is `key=value`.
+    /// A flag that may be given more than once, with values of the form `key=value`.
     Map,
 }
 
@@ -93,7 +93,7 @@ impl Flag {
     }
 }
 
-/// The flags of a command line, with valid values, and the words after them.
+/// A parsed command line: the validated flag values, and the positional arguments in `words`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parsed {
     values: HashMap<&'static str, Vec<String>>,
@@ -144,18 +144,18 @@ impl Parsed {
         self.text(name).and_then(|text| go_uint(text).ok())
     }
 
-    /// A time such as `30s`, which is not negative.
+    /// Parses the value of a flag as a duration such as `30s`. A negative duration is an error.
     pub fn duration(&self, name: &str) -> Result<Option<Duration>, Failure> {
         let Some(text) = self.text(name) else {
             return Ok(None);
         };
-        let why = match text.parse::<GoDuration>() {
+        let reason = match text.parse::<GoDuration>() {
             Ok(time) if time.0 >= 0 => return Ok(Some(time.to_std())),
             Ok(_) => "it is negative".to_owned(),
             Err(error) => error.to_string(),
         };
         Err(Failure::with_usage(format!(
-            "invalid value {text:?} for flag -{name}: {why}"
+            "invalid value {text:?} for flag -{name}: {reason}"
         )))
     }
 
@@ -163,7 +163,8 @@ impl Parsed {
         self.values.get(name).map_or(&[], Vec::as_slice)
     }
 
-    /// Reads the flags among the words too, for commands that allow them anywhere.
+    /// Parses the flags that appear between or after the positional arguments, for commands that
+    /// allow flags anywhere.
     pub fn with_later_flags(mut self, flags: &[&'static Flag]) -> Result<Parsed, FlagError> {
         let mut words = Vec::new();
         while !self.words.is_empty() {
@@ -177,17 +178,15 @@ impl Parsed {
         Ok(Parsed { words, ..self })
     }
 
-    /// The first word after the flags that looks like one of them.
+    /// Returns the first positional argument that spells one of `flags`.
     pub fn misplaced(&self, flags: &[&Flag]) -> Option<&str> {
-        let is_flag = |word: &&String| {
-            let name = word.strip_prefix("--").or_else(|| word.strip_prefix('-'));
-            let name = name.map(|name| name.split('=').next().unwrap_or_default());
-            flags.iter().any(|flag| Some(flag.name) == name)
-        };
-        self.words.iter().find(is_flag).map(String::as_str)
+        self.words
+            .iter()
+            .map(String::as_str)
+            .find(|word| is_known_flag(word, flags))
     }
 
-    /// Pairs in the order of the command line.
+    /// Returns the `key=value` pairs of a map flag, in the order of the command line.
     pub fn map(&self, name: &str) -> impl Iterator<Item = (&str, &str)> {
         self.list(name)
             .iter()
@@ -195,14 +194,23 @@ impl Parsed {
     }
 }
 
-/// Reads `words` by the flags a command has.
+/// Returns true if `word` is `-name` or `--name` for one of `flags`, with or without `=value`.
+fn is_known_flag(word: &str, flags: &[&Flag]) -> bool {
+    let Some(rest) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
+        return false;
+    };
+    let name = rest.split_once('=').map_or(rest, |(name, _)| name);
+    flags.iter().any(|flag| flag.name == name)
+}
+
+/// Parses the arguments in `words`, given the `flags` that the command accepts.
 pub fn parse(flags: &[&'static Flag], words: &[String]) -> Result<Parsed, FlagError> {
     let find = |name: &str| flags.iter().find(|flag| flag.name == name);
     let mut parsed = Parsed::default();
     let is_bool = |name: &str| Some(find(name)?.kind == Kind::Bool);
     let rest = scan(words, is_bool, |name, value| {
         let flag = find(name).ok_or_else(|| FlagError::Unknown(name.to_owned()))?;
-        check(flag, value)?;
+        validate(flag, value)?;
         parsed
             .values
             .entry(flag.name)
@@ -214,42 +222,49 @@ pub fn parse(flags: &[&'static Flag], words: &[String]) -> Result<Parsed, FlagEr
     Ok(parsed)
 }
 
-fn check(flag: &Flag, value: &str) -> Result<(), FlagError> {
-    let name = flag.name.to_owned();
-    let given = value.to_owned();
-    let refuse = |why: String| {
-        Err(FlagError::Value {
-            flag: name.clone(),
-            value: given.clone(),
-            why,
-        })
-    };
+/// Checks that `value` is valid for the kind of `flag`.
+fn validate(flag: &Flag, value: &str) -> Result<(), FlagError> {
     match flag.kind {
         Kind::Text | Kind::List => Ok(()),
         Kind::Bool if parse_bool(value).is_some() => Ok(()),
         Kind::Bool => Err(FlagError::Bool {
-            flag: name,
-            value: given,
+            flag: flag.name.to_owned(),
+            value: value.to_owned(),
         }),
-        Kind::Uint => go_uint(value)
-            .map(|_| ())
-            .or_else(|why| refuse(why.to_string())),
+        Kind::Uint => match go_uint(value) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(invalid_value(flag, value, error.to_string())),
+        },
         // Source: transcripts/cli/operator.txt.
         Kind::Count if value.starts_with('+') || value.parse::<u64>().is_err() => {
-            refuse(messages::not_a_u64(value))
+            Err(invalid_value(flag, value, messages::not_a_u64(value)))
         }
         Kind::Count => Ok(()),
         Kind::Port => match go_uint(value).map(u16::try_from) {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => refuse("a port must be at most 65535".to_string()),
-            Err(why) => refuse(why.to_string()),
+            Ok(Err(_)) => {
+                let reason = "a port must be at most 65535".to_string();
+                Err(invalid_value(flag, value, reason))
+            }
+            Err(error) => Err(invalid_value(flag, value, error.to_string())),
         },
         Kind::Map if value.contains('=') => Ok(()),
-        Kind::Map => refuse(format!("Missing \"=\" value in argument: {value}")),
+        Kind::Map => {
+            let reason = format!("Missing \"=\" value in argument: {value}");
+            Err(invalid_value(flag, value, reason))
+        }
     }
 }
 
-/// Why a string is not an unsigned number, in the words of Go's flags.
+fn invalid_value(flag: &Flag, value: &str, reason: String) -> FlagError {
+    FlagError::Value {
+        flag: flag.name.to_owned(),
+        value: value.to_owned(),
+        why: reason,
+    }
+}
+
+/// The reason why a string is not an unsigned number. The messages match Go's `flag` package.
 #[derive(Debug, thiserror::Error)]
 enum UintError {
     #[error("parse error")]
@@ -258,7 +273,7 @@ enum UintError {
     OutOfRange,
 }
 
-/// Go's `uint64` with a base prefix: `42`, `0x2a`, `0b1`, `0o7`, `07`, `1_000`.
+/// Parses an unsigned integer in Go's notation: `42`, `0x2a`, `0b1`, `0o7`, `07` or `1_000`.
 fn go_uint(text: &str) -> Result<u64, UintError> {
     let lower = text.to_ascii_lowercase();
     let (digits, radix) = match lower.as_bytes() {
@@ -268,9 +283,8 @@ fn go_uint(text: &str) -> Result<u64, UintError> {
         [b'0', _, ..] => (&lower[1..], 8),
         _ => (lower.as_str(), 10),
     };
-    let grouped = digits.contains('_');
     // Underscores are valid only between digits.
-    if grouped && (digits.ends_with('_') || digits.contains("__")) {
+    if digits.ends_with('_') || digits.contains("__") {
         return Err(UintError::Malformed);
     }
     let plain: String = digits.chars().filter(|symbol| *symbol != '_').collect();

@@ -1,12 +1,12 @@
-//! Random keys for the setting `encrypt`.
+//! Generates gossip encryption keys, for the `encrypt` setting.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// For AES-256.
+/// The key length of AES-256.
 const KEY_BYTES: usize = 32;
 
-/// In base64.
+/// Returns a new random gossip key, encoded in base64.
 pub fn new_key() -> String {
     let mut key = [0; KEY_BYTES];
     tribune_os::entropy::fill(&mut key);

@@ -7,7 +7,7 @@ use crate::output::table;
 /// Help is wrapped at this column, as usual for terminals.
 const WIDTH: usize = 80;
 
-/// The commands for one task, under a heading of the program's help.
+/// A set of related commands, which the program's help lists under one heading.
 pub struct Group {
     pub title: &'static str,
     /// The names of top-level commands, the most useful first.
@@ -21,9 +21,10 @@ pub fn program_by_task(program: &str, groups: &[Group], commands: &[Command]) ->
     let mut text = usage(program);
     for group in groups {
         text.push_str(&format!("\n{}:\n", group.title));
-        let find = |name: &&str| commands.iter().find(|command| command.name == *name);
-        for Command { name, synopsis, .. } in group.names.iter().filter_map(find) {
-            text.push_str(&format!("    {name:<width$}  {synopsis}\n"));
+        for name in group.names {
+            if let Some(command) = commands.iter().find(|command| command.name == *name) {
+                text.push_str(&format!("    {name:<width$}  {}\n", command.synopsis));
+            }
         }
     }
     format!("{text}\nFor options and examples, run `{program} help COMMAND`.\n")
@@ -42,12 +43,15 @@ pub fn program_as_list(program: &str, commands: &[Command]) -> String {
     )
 }
 
+/// Returns the usage line of the program, which matches Consul's.
+///
 /// Source: transcripts/cli/general.txt.
 fn usage(program: &str) -> String {
     format!("Usage: {program} [--version] [--help] <command> [<args>]\n")
 }
 
-/// The help of one command. A parent lists the entries of `commands` that are below it.
+/// Returns the help of one command. The help of a parent also lists its subcommands, which are
+/// looked up in `commands`.
 pub fn command(program: &str, command: &Command, commands: &[Command]) -> String {
     let mut text = format!(
         "Usage: {program} {} {}\n\n",
@@ -68,25 +72,28 @@ pub fn command(program: &str, command: &Command, commands: &[Command]) -> String
             table(&children.collect::<Vec<_>>())
         ));
     }
-    let listed = command.own_flags();
-    let command_flags: Vec<_> = listed.iter().collect();
-    for (title, flags) in [
-        ("Command Options", command_flags),
-        ("HTTP API Options", command.api_flags()),
-    ] {
-        if !flags.is_empty() {
-            text.push_str(&format!("\n{title}\n\n"));
-            text.extend(flags.into_iter().map(flag));
-        }
-    }
+    let own_flags = command.own_flags();
+    push_flag_section(&mut text, "Command Options", own_flags.iter().collect());
+    push_flag_section(&mut text, "HTTP API Options", command.api_flags());
     format!("{}\n", text.trim_end())
+}
+
+/// Appends a heading and the help of each flag to `text`, unless there are no flags.
+fn push_flag_section(text: &mut String, title: &str, flags: Vec<&Flag>) {
+    if flags.is_empty() {
+        return;
+    }
+    text.push_str(&format!("\n{title}\n\n"));
+    for flag in flags {
+        text.push_str(&flag_help(flag));
+    }
 }
 
 fn row(name: &str, command: &Command) -> Vec<String> {
     vec![format!("    {name}"), command.synopsis.to_string()]
 }
 
-/// A flag with the kind of its value.
+/// Returns a flag's name with a placeholder for its value, such as `-token=<value>`.
 pub fn spelling(flag: &Flag) -> String {
     let value = match flag.kind {
         Kind::Bool => "",
@@ -97,7 +104,8 @@ pub fn spelling(flag: &Flag) -> String {
     format!("-{}{value}", flag.name)
 }
 
-fn flag(flag: &Flag) -> String {
+/// Returns the help of one flag, indented and wrapped at `WIDTH`.
+fn flag_help(flag: &Flag) -> String {
     let mut text = format!("  {}\n", spelling(flag));
     let mut line = String::new();
     for word in flag.help.split_whitespace() {

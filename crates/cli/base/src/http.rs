@@ -1,5 +1,5 @@
-//! The flags of all commands that use an agent, and the client that follows from them. A flag wins
-//! over its `CONSUL_*` variable.
+//! The flags that all commands share for reaching an agent, and the client that is built from them.
+//! A flag takes precedence over the corresponding `CONSUL_*` environment variable.
 
 use tribune_api::flags::parse_bool;
 use tribune_client::{Client, Config, Proxies};
@@ -8,7 +8,7 @@ use super::command::Failure;
 use super::console::Console;
 use super::flags::{Flag, Parsed};
 
-/// Lists the datacenters with their state. Commands of several groups read it.
+/// The API route that lists the datacenters with their state. Several groups of commands read it.
 pub const DATACENTERS_ROUTE: &str = "/v1/operator/datacenters";
 
 pub(crate) const AGENT_FLAGS: &[Flag] = &[
@@ -66,7 +66,7 @@ pub(crate) const SERVER_FLAGS: &[Flag] = &[
     ),
 ];
 
-/// The flags that replace a variable.
+/// Pairs each environment variable with the flag that overrides it.
 const VARIABLES: &[(&str, &str)] = &[
     ("CONSUL_HTTP_ADDR", "http-addr"),
     ("CONSUL_HTTP_TOKEN", "token"),
@@ -80,72 +80,92 @@ const VARIABLES: &[(&str, &str)] = &[
     ("CONSUL_PARTITION", "partition"),
 ];
 
-/// The variables that are true or false. As in Consul, another text has no effect.
+/// The boolean environment variables. As in Consul, a value that is not a boolean is ignored.
 const SWITCHES: [&str; 2] = ["CONSUL_HTTP_SSL", "CONSUL_HTTP_SSL_VERIFY"];
 
-/// The client that the flags and the environment describe.
+/// Builds the client that the flags and the environment describe.
 pub fn client(console: &mut Console, flags: &Parsed) -> Result<Client, Failure> {
-    let is_unclear = |text: &str| !text.is_empty() && parse_bool(text).is_none();
-    for name in SWITCHES {
-        if let Some(text) = console.variable(name).filter(|text| is_unclear(text)) {
-            console.error(&format!(
-                "{name} has no effect: {text:?} is neither true nor false"
-            ));
-        }
-    }
-    let given = |name: &str| flags.given(name).map(str::to_string);
-    let has_token = given("token").or_else(|| given("token-file")).is_some();
+    warn_about_invalid_switches(console);
     for (variable, flag) in VARIABLES {
         let is_overridden_by_flag =
-            given(flag).is_some() || (has_token && variable.starts_with("CONSUL_HTTP_TOKEN"));
+            flags.given(flag).is_some() || is_overridden_token_variable(flags, variable);
         if !is_overridden_by_flag && !console.is_variable_utf8(variable) {
             return Err(Failure::text(format!(
                 "the variable {variable} is not valid UTF-8"
             )));
         }
     }
-    let lookup = |variable: &str| {
-        let flag = VARIABLES.iter().find(|(name, _)| *name == variable);
-        // A flag for the token wins over both variables, even over a file that cannot be read.
-        let is_ignored = has_token && variable.starts_with("CONSUL_HTTP_TOKEN");
-        let value = flag.and_then(|(_, flag)| given(flag));
-        let is_switch = SWITCHES.contains(&variable);
-        // `login` may be about to fill the file. As in Consul, an empty one is not a token.
-        let is_empty_file = |path: &str| variable == "CONSUL_HTTP_TOKEN_FILE" && is_blank(path);
-        let has_no_effect =
-            |text: &str| is_ignored || is_empty_file(text) || is_switch && is_unclear(text);
-        value.or_else(|| {
-            console
-                .variable(variable)
-                .filter(|text| !has_no_effect(text))
-        })
-    };
-    let config = Config::from_lookup(lookup);
-    let token_file = lookup("CONSUL_HTTP_TOKEN_FILE");
-    let datacenter = given("datacenter");
-    let stale = flags.bool("stale");
-    let proxies = Proxies::from_lookup(|name| console.variable(name));
-    config
-        .and_then(|config| {
-            Client::with_proxies(
-                Config {
-                    datacenter,
-                    stale,
-                    ..config
-                },
-                &proxies,
-            )
-        })
-        .map(|client| {
-            token_file
-                .iter()
-                .fold(client, |client, path| client.with_token_file(path))
-        })
+    build_client(console, flags)
         .map_err(|error| Failure::text(format!("Error connecting to Consul agent: {error}")))
 }
 
-fn is_blank(path: &str) -> bool {
-    // A pipe can be read only once.
-    let is_short = std::fs::metadata(path).is_ok_and(|it| it.is_file() && it.len() < 16);
-    is_short && std::fs::read(path).is_ok_and(|bytes| bytes.trim_ascii().is_empty())
+fn build_client(console: &Console, flags: &Parsed) -> Result<Client, tribune_client::Error> {
+    let config = Config {
+        datacenter: flags.given("datacenter").map(str::to_string),
+        stale: flags.bool("stale"),
+        ..Config::from_lookup(|variable| setting(console, flags, variable))?
+    };
+    let token_file = setting(console, flags, "CONSUL_HTTP_TOKEN_FILE");
+    let proxies = Proxies::from_lookup(|name| console.variable(name));
+
+    let client = Client::with_proxies(config, &proxies)?;
+    match token_file {
+        Some(path) => Ok(client.with_token_file(&path)),
+        None => Ok(client),
+    }
+}
+
+/// Returns the effective value of a `CONSUL_*` variable: the value of its flag if that is given,
+/// and otherwise the value from the environment.
+fn setting(console: &Console, flags: &Parsed, variable: &str) -> Option<String> {
+    if let Some((_, flag)) = VARIABLES.iter().find(|(name, _)| *name == variable)
+        && let Some(value) = flags.given(flag)
+    {
+        return Some(value.to_string());
+    }
+
+    let value = console.variable(variable)?;
+    if is_overridden_token_variable(flags, variable) {
+        return None;
+    }
+    // As in Consul, an empty token file means that there is no token. The `login` command may be
+    // about to fill the file.
+    if variable == "CONSUL_HTTP_TOKEN_FILE" && is_blank_file(&value) {
+        return None;
+    }
+    if SWITCHES.contains(&variable) && is_invalid_bool(&value) {
+        return None;
+    }
+    Some(value)
+}
+
+/// Returns true if `variable` supplies a token and the command line supplies one too. Either token
+/// flag overrides both token variables, even if one of them refers to an unreadable file.
+fn is_overridden_token_variable(flags: &Parsed, variable: &str) -> bool {
+    let has_token_flag = flags.given("token").is_some() || flags.given("token-file").is_some();
+    has_token_flag && variable.starts_with("CONSUL_HTTP_TOKEN")
+}
+
+fn warn_about_invalid_switches(console: &mut Console) {
+    for name in SWITCHES {
+        if let Some(text) = console.variable(name)
+            && is_invalid_bool(&text)
+        {
+            console.error(&format!(
+                "{name} has no effect: {text:?} is neither true nor false"
+            ));
+        }
+    }
+}
+
+fn is_invalid_bool(text: &str) -> bool {
+    !text.is_empty() && parse_bool(text).is_none()
+}
+
+/// Returns true if `path` is a short regular file that contains only white space.
+fn is_blank_file(path: &str) -> bool {
+    // Only regular files are inspected, because reading a pipe here would consume the token.
+    let is_short_file =
+        std::fs::metadata(path).is_ok_and(|metadata| metadata.is_file() && metadata.len() < 16);
+    is_short_file && std::fs::read(path).is_ok_and(|bytes| bytes.trim_ascii().is_empty())
 }

@@ -1,4 +1,5 @@
-//! Data from the command line: a word itself, `@file`, or `-` for standard input.
+//! Loads the data that an argument refers to: `@file` reads a file, `-` reads standard input, and
+//! any other argument is the data itself.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -24,7 +25,8 @@ pub enum InputError {
     },
 }
 
-/// The bytes that `word` stands for.
+/// Returns the data for the argument `word`: standard input for `-`, the contents of the file for
+/// `@file`, and otherwise the argument's own bytes.
 pub fn load(console: &mut Console, word: &str) -> Result<Vec<u8>, InputError> {
     if word == "-" {
         let read = console.read_input();
@@ -46,16 +48,17 @@ pub fn load(console: &mut Console, word: &str) -> Result<Vec<u8>, InputError> {
     read_limited(&mut file).map_err(|error| failed("read", error))
 }
 
-/// The same as text, without a byte-order mark. `what` names it in an error.
+/// Loads an argument's data like `load`, and decodes it as text without a byte-order mark. `what`
+/// describes the data in error messages.
 pub fn load_text(console: &mut Console, word: &str, what: &str) -> Result<String, Failure> {
     let failed =
-        |why: &dyn std::fmt::Display| Failure::text(format!("Error loading {what}: {why}"));
-    let bytes = load(console, word).map_err(|why| failed(&why))?;
-    let text = tribune_api::text::read(&bytes).map_err(|why| failed(&why))?;
+        |error: &dyn std::fmt::Display| Failure::text(format!("Error loading {what}: {error}"));
+    let bytes = load(console, word).map_err(|error| failed(&error))?;
+    let text = tribune_api::text::read(&bytes).map_err(|error| failed(&error))?;
     Ok(text.into_owned())
 }
 
-/// The only word of a command that takes one at most.
+/// Returns the positional argument of a command that accepts at most one.
 ///
 /// Source: transcripts/cli/kv.txt.
 pub fn one_word(words: &[String]) -> Result<Option<&str>, Failure> {

@@ -1,5 +1,5 @@
-//! What all commands are made of: their description, their flags, their streams and their agent.
-//! No command is named here.
+//! The building blocks of all commands: their definition, flags, input and output streams, and
+//! the client for the agent. This crate does not define any command itself.
 
 #![forbid(unsafe_code)]
 

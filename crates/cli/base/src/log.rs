@@ -6,10 +6,9 @@ use tribune_log::Log;
 
 use super::Failure;
 
-/// The log, which tells which instances fail, and the settings of the metrics. Both are set up as
-/// for an agent without a configuration.
+/// Installs the log, in which a proxy reports failing instances, and returns it with the telemetry
+/// settings. Both are derived from the configuration of an agent without configuration files.
 pub fn install_log(level: &str, is_json: bool) -> Result<(Log, TelemetryConfig), Failure> {
-    let failed = |error: String| Failure::text(error);
     let args = parse_agent_args(
         &[
             "-dev",
@@ -21,9 +20,9 @@ pub fn install_log(level: &str, is_json: bool) -> Result<(Log, TelemetryConfig),
         ]
         .map(str::to_owned),
     );
-    let args = args.map_err(|error| failed(error.to_string()))?;
-    let loaded = load(&args, &Machine).map_err(|error| failed(error.to_string()))?;
-    let log = Log::install(&loaded.config.log).map_err(|error| failed(error.to_string()))?;
+    let args = args.map_err(|error| Failure::text(error.to_string()))?;
+    let loaded = load(&args, &Machine).map_err(|error| Failure::text(error.to_string()))?;
+    let log = Log::install(&loaded.config.log).map_err(|error| Failure::text(error.to_string()))?;
     Ok((log, loaded.config.telemetry))
 }
 

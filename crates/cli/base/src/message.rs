@@ -1,4 +1,6 @@
-//! The form of errors and warnings, which often quote text from users.
+//! Escapes errors and warnings for printing, because they often quote untrusted text.
+//!
+//! An agent reports a list of errors as plain text, so lists are recognised by their wording.
 
 use tribune_api::visible;
 
@@ -8,7 +10,7 @@ const FIELD_LIST_HEADING: &str = "decoding failed due to the following error(s):
 /// Each item in a list of fields begins with the name of its field, in quotes.
 const FIELD_START: &str = "\n'";
 const STATUS_START: &str = "Unexpected response code: ";
-/// The words that an agent puts before a list of errors.
+/// The prefixes that an agent may put before a list of errors.
 const LIST_INTRODUCTIONS: [&str; 4] = [
     "Request decoding failed: ",
     "Validation failed: ",
@@ -18,8 +20,8 @@ const LIST_INTRODUCTIONS: [&str; 4] = [
 /// The first words of the line that an agent may put after a list of errors about gossip keys.
 const LIST_CONCLUSIONS: [&str; 2] = ["Nothing was changed.", "The change was made in "];
 
-/// Puts an error or a warning on one line, so that text quoted in it cannot forge another.
-/// Unlike [`visible::line`], which is for values, it drops the line breaks at the end.
+/// Puts an error or a warning on one line, so that quoted text cannot fake a second message.
+/// Unlike [`visible::line`], which is meant for values, this drops trailing line breaks.
 pub fn escape_message(text: &str) -> String {
     visible::line(text.trim_end_matches('\n')).into_owned()
 }
@@ -51,7 +53,8 @@ fn as_counted_list(error: &str) -> Option<String> {
 /// returned escaped, and with its line break.
 fn split_off_last_line(list: &str) -> (&str, String) {
     if let Some((items, line)) = list.rsplit_once('\n') {
-        // The body of a response stands in brackets, and may end with a line break.
+        // The client puts a response body in parentheses. If the body ends with a line break, the
+        // closing parenthesis is on a line of its own.
         let is_bracket = line == ")";
         if is_bracket || LIST_CONCLUSIONS.iter().any(|start| line.starts_with(start)) {
             return (items, format!("\n{}", visible::line(line)));
@@ -73,7 +76,8 @@ fn as_field_list(error: &str) -> Option<String> {
     ))
 }
 
-/// The number in a head such as `2 errors`. Returns `None` if the head contains any other text.
+/// Parses the count in a list heading such as `2 errors`. Returns `None` if the heading contains
+/// any other text, apart from a known prefix.
 fn announced_count(head: &str) -> Option<usize> {
     let rest = without_introduction(head)?;
     let count = rest
@@ -82,7 +86,7 @@ fn announced_count(head: &str) -> Option<usize> {
     count.parse().ok()
 }
 
-/// Removes the words that the client and the agent put before a list.
+/// Removes the known prefixes that the client and the agent put before a list of errors.
 fn without_introduction(head: &str) -> Option<&str> {
     let mut rest = head;
     if let Some(status) = head.strip_prefix(STATUS_START) {

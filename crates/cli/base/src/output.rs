@@ -50,7 +50,7 @@ pub fn json<T: Serialize + ?Sized>(console: &mut Console, value: &T) {
     console.print(&visible::json(&String::from_utf8_lossy(&text)));
 }
 
-/// JSON with an indentation of its own, and a final newline.
+/// Serialises `value` as JSON with the given indentation and a final newline.
 pub fn indented<T: Serialize + ?Sized>(value: &T, indent: &str) -> Result<String, Failure> {
     let mut bytes = Vec::new();
     let formatter = PrettyFormatter::with_indent(indent.as_bytes());
@@ -62,7 +62,8 @@ pub fn indented<T: Serialize + ?Sized>(value: &T, indent: &str) -> Result<String
     ))
 }
 
-/// A new file that only its owner can read. It is deleted unless it is kept.
+/// Creates a file that only its owner can read. The file is deleted when the result is dropped,
+/// unless the caller persists it.
 pub fn private_file(path: &Path) -> io::Result<NamedTempFile> {
     let file = File::options()
         .read(true)
@@ -76,28 +77,27 @@ pub fn private_file(path: &Path) -> io::Result<NamedTempFile> {
     ))
 }
 
-/// Columns as wide as their widest cell. A line end in a cell is escaped.
+/// Formats rows as a table whose columns are as wide as their widest cell. Line breaks in a cell
+/// are escaped.
 pub fn table(rows: &[Vec<String>]) -> String {
     columns(rows, COLUMN_GAP)
 }
 
-/// The same with so many blanks between the columns. Only the last column has none after it, as in
-/// the tables of Consul: a script may count on them.
+/// Formats rows as a table with `gap` spaces between the columns. Every column but the last is
+/// padded, as in Consul's tables, because scripts may rely on that.
 pub fn columns(rows: &[Vec<String>], gap: usize) -> String {
     let cells = rows
         .iter()
         .map(|row| row.iter().map(|cell| visible::line(cell)).collect());
     let rows: Vec<Vec<_>> = cells.collect();
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| {
-        rows.iter()
-            .filter_map(|row| row.get(column))
-            .map(|cell| cell.chars().count())
-            .max()
-    };
-    let widths: Vec<usize> = (0..columns)
-        .map(|column| width(column).unwrap_or(0))
-        .collect();
+    let mut widths = vec![0; columns];
+    for row in &rows {
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = cell.chars().count().max(*width);
+        }
+    }
+
     let mut text = String::new();
     for row in &rows {
         let mut line = String::new();
@@ -115,7 +115,7 @@ pub fn columns(rows: &[Vec<String>], gap: usize) -> String {
     text
 }
 
-/// `Name:  value` lines with the values in one column.
+/// Formats rows as `Name:  value` lines, with the values aligned in one column.
 pub fn block(rows: &[(&str, String)]) -> String {
     let cells = |(name, value): &(&str, String)| vec![format!("{name}:"), value.clone()];
     table(&rows.iter().map(cells).collect::<Vec<_>>())
@@ -125,7 +125,7 @@ pub fn block(rows: &[(&str, String)]) -> String {
 pub fn shell_word(word: &str) -> String {
     if word
         .chars()
-        .all(|sign| sign.is_alphanumeric() || "/._-".contains(sign))
+        .all(|symbol| symbol.is_alphanumeric() || "/._-".contains(symbol))
     {
         return word.to_owned();
     }

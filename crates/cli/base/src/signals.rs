@@ -1,4 +1,4 @@
-//! The signals that would end a command, for commands that must clean up first.
+//! Catches the signals that would terminate the process, for commands that must clean up first.
 
 use std::future::poll_fn;
 use std::os::unix::process::ExitStatusExt as _;
@@ -13,11 +13,12 @@ use super::Failure;
 
 const ENDING_SIGNALS: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 
+/// Listens for the signals that ask a command to exit, and for SIGUSR1 and SIGUSR2.
 pub struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
-    /// Needs a runtime. From now on these signals do not end the process, and neither do those that
-    /// mean nothing to a command, such as SIGALRM.
+    /// Installs the signal handlers, and must be called inside a tokio runtime. Afterwards, neither
+    /// the caught signals nor unused ones such as SIGALRM terminate the process.
     pub fn listen() -> Result<Signals, Failure> {
         let listen = |signal: Signal| {
             let stream = unix::signal(SignalKind::from_raw(signal.as_raw()));
@@ -54,16 +55,18 @@ impl Signals {
     /// Waits for any signal, including SIGUSR1 and SIGUSR2, to forward it to a program.
     pub async fn next_any(&mut self) -> Signal {
         poll_fn(|context| {
-            let mut all = self.0.iter_mut();
-            let came =
-                all.find_map(|(signal, at)| at.poll_recv(context).is_ready().then_some(*signal));
-            came.map_or(Poll::Pending, Poll::Ready)
+            for (signal, stream) in &mut self.0 {
+                if stream.poll_recv(context).is_ready() {
+                    return Poll::Ready(*signal);
+                }
+            }
+            Poll::Pending
         })
         .await
     }
 }
 
-/// The signals that end the process.
+/// Listens for SIGTERM and SIGINT, which ask the process to exit.
 pub struct Ends(unix::Signal, unix::Signal);
 
 impl Ends {

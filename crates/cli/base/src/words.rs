@@ -1,17 +1,19 @@
-//! Reads a command's arguments, and decides what happens to words that it does not understand.
-//! Invariant: no word is dropped in silence. A command takes as many words as its usage line names,
-//! and any other is refused, unless the command's [`WordRule`] allows a warning instead.
-//! Only under the name `consul` does the program leave these warnings out.
+//! Parses a command's arguments, and decides what happens to unexpected positional arguments,
+//! which this crate calls words.
+//!
+//! Invariant: no word is dropped silently. A command accepts as many words as its usage line shows,
+//! and refuses any more, unless its [`WordRule`] allows a warning instead. The program omits these
+//! warnings only when it is invoked as `consul`.
 
 use tribune_api::flags::{FlagError, parse_bool};
 
 use crate::command::{Command, Failure};
 use crate::flags::{Flag, Kind, Parsed, parse};
 
-/// How a command treats the words after its flags.
+/// How a command treats the positional arguments (words) after its flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WordRule {
-    /// More words than the usage line names are refused, and so is a flag among them.
+    /// The command refuses more arguments than its usage line shows, and any flag among them.
     AsInUsage,
     /// Like `AsInUsage`, but flags are also read between and after the words.
     FlagsAnywhere,
@@ -27,18 +29,20 @@ pub enum WordRule {
 }
 
 impl WordRule {
-    /// The usual rule for an old command without words.
+    /// The usual rule for an old command that takes no positional arguments, but ignores them.
     pub const TOLERATED: WordRule = WordRule::Tolerated(HarmlessWords::AllButActions);
 }
 
 /// The words that a command can ignore, and still do what the user meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HarmlessWords {
-    /// All except those that ask for an action, as in `operator certificates renew`.
+    /// Every word is harmless unless it asks for an action, as `renew` does in
+    /// `operator certificates renew`.
     AllButActions,
-    /// Like `AllButActions`, but none if one of these flags is given, as in `maint -enable web`.
+    /// Like `AllButActions`, but no word is harmless if one of the listed flags is given, as in
+    /// `maint -enable web`.
     NoneWithFlags(&'static [&'static str]),
-    /// Only these words.
+    /// Only the listed words are harmless.
     Only(&'static [&'static str]),
 }
 
@@ -61,11 +65,11 @@ const ACTION_WORDS: [&str; 11] = [
     "stop", "upgrade",
 ];
 
-/// The arguments of a command that may run.
+/// A command's arguments after they have been parsed and accepted.
 #[derive(Debug)]
 pub struct CommandLine {
     pub flags: Parsed,
-    /// Lines for standard error.
+    /// Warnings about the arguments, which the caller prints to standard error.
     pub warnings: Vec<String>,
 }
 
@@ -85,7 +89,7 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
     let known = command.all_flags();
     let bad_flag = |error: FlagError| Failure::with_usage(error.to_string());
     let mut flags = parse(&known, arguments).map_err(bad_flag)?;
-    // The words are the last arguments, so this is the argument right before the first word.
+    // The positional arguments come last, so `last_flag` is the argument right before them.
     let last_flag = arguments
         .iter()
         .rev()
@@ -108,11 +112,13 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
             require_usage(command, &flags.words, None)?;
         }
         WordRule::CountedByCommand => {
-            warnings.extend(flag_note.map(|note| format!("Warning: {note}")));
+            if let Some(note) = flag_note {
+                warnings.push(format!("Warning: {note}"));
+            }
         }
         WordRule::Tolerated(harmless) => {
             if !can_ignore_words(&known, &flags, last_flag, harmless) {
-                // The usage line names no word, so this refuses them.
+                // The usage line of such a command shows no arguments, so this refuses any word.
                 require_usage(command, &flags.words, flag_note)?;
             }
             let ignored = std::mem::take(&mut flags.words);
@@ -122,7 +128,8 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
     Ok(CommandLine { flags, warnings })
 }
 
-/// True if the command does what the user meant, although it ignores all words.
+/// Returns true if the command can ignore all its positional arguments and still do what the user
+/// meant.
 fn can_ignore_words(
     known: &[&Flag],
     flags: &Parsed,
@@ -133,7 +140,7 @@ fn can_ignore_words(
         // In `-wan true`, the ignored word agrees with the flag. In `-wan false`, it does not.
         return is_on && flags.words.len() == 1;
     }
-    // An empty variable in a script means nothing.
+    // Empty arguments are harmless, because they come from empty variables in scripts.
     if flags.words.iter().all(String::is_empty) {
         return true;
     }
@@ -143,12 +150,13 @@ fn can_ignore_words(
         .all(|word| harmless.includes(word, flags) && !is_meant_as_flag(known, word))
 }
 
-/// The line on standard error for a word that has no effect.
+/// Returns the warning for a positional argument that has no effect.
 pub fn warning_for_ignored(word: &str) -> String {
     format!("Warning: the argument {word:?} is ignored")
 }
 
-/// Refuses surplus words, and a flag among the words, which `flag_note` describes.
+/// Fails if there are more positional arguments than the usage line allows, or if one of them is a
+/// misplaced flag. `flag_note` is the message about that flag, if there is one.
 ///
 /// Source: transcripts/cli/kv.txt.
 fn require_usage(
@@ -171,7 +179,9 @@ fn require_usage(
             "{word:?} is not the value of a flag. Write -flag=value, and quote a value with spaces"
         ));
     }
-    lines.extend(flag_note);
+    if let Some(note) = flag_note {
+        lines.push(note);
+    }
     if lines.is_empty() {
         Ok(())
     } else {
@@ -179,15 +189,15 @@ fn require_usage(
     }
 }
 
-/// The number of words that a usage line such as `[options] KEY [DATA]` allows. None means any,
-/// which `...` and `--` stand for.
+/// Counts the positional arguments that a usage line such as `[options] KEY [DATA]` allows. Returns
+/// `None` if the line contains `...` or `--`, which allow any number.
 pub fn words_max(usage: &str) -> Option<usize> {
     let mut count = 0_usize;
     for part in usage.split_whitespace() {
         match part.trim_matches(['[', ']']) {
             "options" => {}
             "--" => return None,
-            // The parts on both sides are one word, which the next part adds back.
+            // `A | B` is a single argument, so the two alternatives must be counted only once.
             "|" => count = count.saturating_sub(1),
             flag if flag.starts_with('-') => {}
             repeated if repeated.ends_with("...") => return None,
@@ -197,7 +207,8 @@ pub fn words_max(usage: &str) -> Option<usize> {
     Some(count)
 }
 
-/// The value that the first word was meant to give to the boolean flag before it.
+/// Detects a boolean flag that is followed by a separate value, as in `-wan true`, and returns the
+/// value that the user intended.
 fn intended_bool(known: &[&Flag], last_flag: &str, words: &[String]) -> Option<bool> {
     let name = last_flag.strip_prefix('-')?.trim_start_matches('-');
     known
@@ -206,7 +217,8 @@ fn intended_bool(known: &[&Flag], last_flag: &str, words: &[String]) -> Option<b
     parse_bool(words.first()?)
 }
 
-/// True for `-anything`, and for a flag without its dash, as in `operator certificates rotate`.
+/// Returns true if `word` starts with a dash, or is the name of a flag without its dash, as in
+/// `operator certificates rotate`.
 fn is_meant_as_flag(known: &[&Flag], word: &str) -> bool {
     let name = word.split_once('=').map_or(word, |(name, _)| name);
     word.starts_with('-') || known.iter().any(|flag| flag.name == name)

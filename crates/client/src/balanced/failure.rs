@@ -1,4 +1,4 @@
-//! What a program says of a request that has failed at an instance.
+//! `Failure`, with which a program tells the load balancer how a request to an instance failed.
 
 use std::error::Error;
 use std::time::Duration;
@@ -8,11 +8,11 @@ use tribune_balancer_core::target::RequestResult;
 
 use crate::error::{Cause, ErrorKind};
 
-/// Why a request has no answer; see [`BalancedService::request`]. An answer that only says no, such
-/// as a 404, is none.
+/// The reason why an instance did not answer a request; see [`BalancedService::request`]. A valid
+/// negative response, such as a 404, is not a failure.
 ///
-/// `?` makes one from any error, that of `anyhow` included. The request is then not repeated, since
-/// it may have had an effect, unless the service is [repeatable].
+/// The `?` operator converts any error into a `Failure`, including an `anyhow` error. Such a
+/// request may have had an effect, so it is not retried unless the service is [repeatable].
 ///
 /// [`BalancedService::request`]: super::BalancedService::request
 /// [repeatable]: super::BalancedService::repeatable
@@ -30,7 +30,8 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// The instance accepts no connection. Nothing was sent, so another instance gets the request.
+    /// Reports that the instance did not accept a connection. Nothing was sent, so the request can
+    /// be retried on another instance.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -46,8 +47,8 @@ impl Failure {
         }
     }
 
-    /// The instance failed. The request changes nothing if it is carried out twice, so another
-    /// instance gets it.
+    /// Reports that the instance failed on an idempotent request, which can therefore be retried on
+    /// another instance.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -61,9 +62,9 @@ impl Failure {
         }
     }
 
-    /// There is no answer in time. It may still come, so the request is not repeated.
-    pub(super) fn late(time_max: Duration, elapsed: Elapsed) -> Failure {
-        let cause = Cause::late(&format!("no answer within {time_max:?}"), elapsed);
+    /// Reports a timeout. The instance may still carry out the request, so a retry is not safe.
+    pub(super) fn timed_out(time_max: Duration, elapsed: Elapsed) -> Failure {
+        let cause = Cause::timed_out(&format!("no answer within {time_max:?}"), elapsed);
         Failure {
             result: RequestResult::Failed,
             may_repeat: false,
@@ -87,7 +88,8 @@ fn cause_of(kind: ErrorKind, error: Box<dyn Error + Send + Sync>) -> Cause {
     Cause::new(kind, text_of(&*error), error)
 }
 
-/// An error and its causes. Many errors name only themselves, and others quote their cause.
+/// Joins the messages of an error and its sources. Some errors already quote their source, so a
+/// message that is already present is not repeated.
 fn text_of(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

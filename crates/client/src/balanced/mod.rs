@@ -1,7 +1,8 @@
-//! Requests of this program to a service: picks an instance for each one, and learns from the
-//! outcome. The program sends the requests itself, and `tribune_balancer_core` decides.
-//! Invariant: while the agent cannot be reached, the last known instances stay. They are dropped
-//! when the agent refuses the token, because no deregistration would arrive any more.
+//! Client-side load balancing: picks a service instance for each request, and learns from the
+//! outcome. The program sends the requests itself, and `tribune_balancer_core` makes the choice.
+//!
+//! Invariant: the last known instances stay in use while the agent is unreachable. They are dropped
+//! if the agent rejects the token, because the client would no longer learn of deregistrations.
 
 mod failure;
 #[cfg(test)]
@@ -33,12 +34,12 @@ use crate::error::Error;
 use crate::health::Health;
 use crate::watch::{Watch, random};
 
-/// A service whose healthy instances share the requests of this program; see
+/// Spreads a program's requests over the healthy instances of a service. Create one with
 /// [`crate::Client::balanced`].
 ///
-/// Keep it for all requests: it follows the instances from the first request on, and avoids those
-/// that fail. Clones are cheap and share what they know. An option makes a service that has learned
-/// nothing yet, so set the options first.
+/// Reuse one value for all requests: it watches the instances from the first request on, and avoids
+/// those that fail. Clones are cheap and share this state. Setting an option discards the state, so
+/// set all options before the first request.
 ///
 /// ```no_run
 /// # async fn run(client: tribune_client::Client) -> Result<(), tribune_client::Error> {
@@ -54,7 +55,7 @@ use crate::watch::{Watch, random};
 #[must_use = "it sends nothing by itself"]
 pub struct BalancedService {
     shared: Arc<Shared>,
-    /// The hash of the key that decides.
+    /// The hash of the key that selects the instance, if `key` has been called.
     key: Option<u64>,
 }
 
@@ -68,21 +69,21 @@ struct Settings {
     is_repeatable: bool,
 }
 
-/// What all clones share.
+/// The state that all clones of a `BalancedService` share.
 struct Shared {
     settings: Settings,
     began: Instant,
-    known: watch::Sender<Known>,
+    known: watch::Sender<KnownInstances>,
     retries: RetryBudget,
-    /// At most one task, which ends with this.
+    /// Holds the single task that watches the instances. Dropping the set cancels the task.
     follower: Mutex<JoinSet<()>>,
 }
 
-/// What the agent has said about the instances.
+/// The latest information from the agent about the service's instances.
 #[derive(Debug, Default)]
-struct Known {
+struct KnownInstances {
     selection: Arc<Selection>,
-    /// Why the last answer is missing.
+    /// The error of the most recent query to the agent, if it failed.
     error: Option<Error>,
 }
 
@@ -110,7 +111,7 @@ impl BalancedService {
         }
     }
 
-    /// Only instances with this tag. Of several tags, they need all.
+    /// Uses only instances with this tag. If you set several tags, an instance must have them all.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -124,7 +125,7 @@ impl BalancedService {
         })
     }
 
-    /// Only instances for which an expression of Consul's filter language is true.
+    /// Uses only instances that match an expression in Consul's filter language.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -138,8 +139,8 @@ impl BalancedService {
         })
     }
 
-    /// Of two random instances, the one with fewer requests under way gets the next. Without this,
-    /// they get requests in turn.
+    /// Sends each request to the less busy of two random instances, measured by their requests in
+    /// flight. The default policy is round robin.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -153,7 +154,8 @@ impl BalancedService {
         })
     }
 
-    /// Instances close to the agent first. Others get requests only if those cannot take them.
+    /// Prefers instances that are close to the agent. More distant instances get requests only if
+    /// the close ones cannot take them.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -164,8 +166,9 @@ impl BalancedService {
         self.with(|settings| Settings { prefer, ..settings })
     }
 
-    /// How long [`BalancedService::request`] waits for one instance: one minute without this. A
-    /// limit around the whole request would not show which instance is slow.
+    /// Sets how long [`BalancedService::request`] waits for each instance. The default is one
+    /// minute. Prefer this to a timeout around the whole call, which cannot tell the balancer which
+    /// instance is slow.
     ///
     /// ```no_run
     /// # use {std::time::Duration, tribune_client::*};
@@ -180,8 +183,8 @@ impl BalancedService {
         })
     }
 
-    /// The requests do no harm if they are carried out twice, as a GET. Whatever fails, another
-    /// instance gets the request, also if there is no answer within
+    /// Declares that all requests are idempotent, like an HTTP `GET`. A request is then retried on
+    /// another instance after any failure, including when it exceeds
     /// [`BalancedService::attempt_timeout`].
     ///
     /// ```no_run
@@ -196,8 +199,9 @@ impl BalancedService {
         })
     }
 
-    /// The same service for requests with a key, such as the name of a user: those with the same
-    /// key go to the same instance. If it fails, only its keys move. Cheap, for each request.
+    /// Returns a handle that routes requests by `key`, such as a user name, so that equal keys go
+    /// to the same instance. If an instance fails, only its own keys move. The handle is cheap
+    /// enough to create for each request.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -211,9 +215,9 @@ impl BalancedService {
         }
     }
 
-    /// Sends a request: calls `send` with the address (host and port) of an instance. If that
-    /// fails and the [`Failure`] allows it, another instance gets the request, up to three in
-    /// total. In the long run, at most one of five requests is repeated.
+    /// Sends a request by calling `send` with the address (host and port) of an instance. If `send`
+    /// fails and its [`Failure`] allows a retry, another instance is tried, up to three in total.
+    /// In the long run, at most one request in five is retried.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -223,7 +227,8 @@ impl BalancedService {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Instance`]: the last instance failed. Otherwise as [`BalancedService::pick`].
+    /// Returns [`Error::Instance`] if the last instance that was tried failed. Otherwise this fails
+    /// for the same reasons as [`BalancedService::pick`].
     pub async fn request<T, F, A>(&self, mut send: F) -> Result<T, Error>
     where
         F: FnMut(String) -> A,
@@ -234,11 +239,11 @@ impl BalancedService {
         } = &*self.shared;
         retries.earn();
         let mut tried = Vec::new();
-        let mut last = None;
+        let mut last_error = None;
         loop {
             let instance = match self.pick_other(&tried).await {
                 Ok(instance) => instance,
-                Err(error) => return Err(last.unwrap_or(error)),
+                Err(error) => return Err(last_error.unwrap_or(error)),
             };
             let time_max = settings.attempt_time_max;
             let failure = match timeout(time_max, send(instance.address().to_owned())).await {
@@ -247,8 +252,9 @@ impl BalancedService {
                     return Ok(answer);
                 }
                 Ok(Err(failure)) => failure,
-                Err(elapsed) => Failure::late(time_max, elapsed),
+                Err(elapsed) => Failure::timed_out(time_max, elapsed),
             };
+
             instance.report(failure.result);
             let error = Error::Instance {
                 service: settings.name.clone(),
@@ -256,16 +262,21 @@ impl BalancedService {
                 cause: failure.cause,
             };
             tried.push(instance.target.instance.id.clone());
+
             let may_repeat = failure.may_repeat || settings.is_repeatable;
-            if !may_repeat || tried.len() >= INSTANCES_MAX || !retries.spend() {
+            if !may_repeat || tried.len() >= INSTANCES_MAX {
                 return Err(error);
             }
-            last = Some(error);
+            let is_within_budget = retries.spend();
+            if !is_within_budget {
+                return Err(error);
+            }
+            last_error = Some(error);
         }
     }
 
-    /// Picks an instance for a request that the caller sends, and reports on, itself. The first
-    /// call waits up to five seconds for the agent.
+    /// Picks an instance for one request. The caller sends the request and reports its result. The
+    /// first call waits up to five seconds for the agent.
     ///
     /// ```no_run
     /// # async fn run(web: tribune_client::BalancedService) -> Result<(), tribune_client::Error> {
@@ -280,13 +291,13 @@ impl BalancedService {
     /// ```
     ///
     /// # Errors
-    /// [`Error::NoInstance`]: none passes its checks, or all have 1024 requests in flight. Or the
-    /// agent has never answered, or refuses to.
+    /// Returns [`Error::NoInstance`] if no instance passes its checks, or if each one has 1024
+    /// requests in flight. Also fails if the agent has never responded, or refuses the query.
     pub async fn pick(&self) -> Result<PickedInstance, Error> {
         self.pick_other(&[]).await
     }
 
-    /// An instance that is not among those with these ids.
+    /// Picks an instance whose id is not in `tried`.
     async fn pick_other(&self, tried: &[String]) -> Result<PickedInstance, Error> {
         let Shared {
             settings, began, ..
@@ -305,14 +316,11 @@ impl BalancedService {
             tried,
         };
         match selection.select_by(policy, &request) {
-            Some(target) => {
-                let (began, target, open) = (*began, target.clone(), target.begin());
-                Ok(PickedInstance {
-                    began,
-                    target,
-                    _open: open,
-                })
-            }
+            Some(target) => Ok(PickedInstance {
+                began: *began,
+                target: target.clone(),
+                _open: target.begin(),
+            }),
             None if selection.targets().next().is_none() => {
                 Err(settings.no_instance("none passes its checks".to_owned()))
             }
@@ -331,7 +339,8 @@ impl fmt::Debug for BalancedService {
     }
 }
 
-/// An instance for one request, which counts as under way until this is dropped.
+/// The instance that was picked for one request. The request counts as in flight until this value
+/// is dropped.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -347,7 +356,7 @@ pub struct PickedInstance {
 }
 
 impl PickedInstance {
-    /// A host and a port, such as `10.0.0.1:80` or `[::1]:80`.
+    /// Returns the instance's host and port, such as `10.0.0.1:80` or `[::1]:80`.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -358,8 +367,8 @@ impl PickedInstance {
         &self.target.instance.address
     }
 
-    /// Says how the request went. Report successes too: an instance that is unreachable once, or
-    /// fails five times without a success in between, gets no requests for a while.
+    /// Reports the result of the request. Report successes too: an instance gets no requests for a
+    /// while if it is unreachable once, or fails five times without a success in between.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -368,6 +377,19 @@ impl PickedInstance {
     /// ```
     pub fn report(&self, result: RequestResult) {
         self.target.learn(result, self.began.elapsed());
+    }
+}
+
+impl KnownInstances {
+    /// Returns true if a request has no reason to wait for the agent, because the instances are
+    /// known or the query has failed permanently.
+    fn is_settled(&self) -> bool {
+        if self.selection.is_known {
+            return true;
+        }
+        self.error
+            .as_ref()
+            .is_some_and(|error| !error.is_transient())
     }
 }
 
@@ -391,20 +413,24 @@ impl Shared {
         }
     }
 
-    /// The instances. Before the first answer, this waits for it.
+    /// Returns the current instances, after waiting for the agent's first response if necessary.
     async fn selection(&self) -> Result<Arc<Selection>, Error> {
         self.follow();
-        let is_final = |error: &Error| !error.is_transient();
-        let is_decided =
-            |known: &Known| known.selection.is_known || known.error.as_ref().is_some_and(is_final);
-        if !is_decided(&self.known.borrow()) {
+        if !self.known.borrow().is_settled() {
             let mut changes = self.known.subscribe();
-            // Without an answer in time, the last error is the reason.
-            let _ = timeout(FIRST_READ_TIME_MAX, changes.wait_for(is_decided)).await;
+            // A timeout needs no handling here, because the code below reports the last error.
+            let _ = timeout(
+                FIRST_READ_TIME_MAX,
+                changes.wait_for(KnownInstances::is_settled),
+            )
+            .await;
         }
+
         let known = self.known.borrow();
+        if known.selection.is_known {
+            return Ok(known.selection.clone());
+        }
         match &known.error {
-            _ if known.selection.is_known => Ok(known.selection.clone()),
             Some(error) => Err(error.clone()),
             None => {
                 let cause = format!("the agent has not answered within {FIRST_READ_TIME_MAX:?}");
@@ -413,7 +439,8 @@ impl Shared {
         }
     }
 
-    /// Starts the task that follows the instances, also again if it ended with its runtime.
+    /// Starts the task that watches the instances, unless it is running. The task is restarted if
+    /// the tokio runtime that it ran on has shut down.
     fn follow(&self) {
         let mut follower = self.follower.lock().unwrap_or_else(PoisonError::into_inner);
         while follower.try_join_next().is_some() {}
@@ -423,46 +450,47 @@ impl Shared {
     }
 }
 
-/// Reads the instances now and at each change, forever.
-async fn follow(settings: Settings, began: Instant, known: watch::Sender<Known>) {
+/// Watches the service forever, and publishes each change of its instances in `known`.
+async fn follow(settings: Settings, began: Instant, known: watch::Sender<KnownInstances>) {
     let Settings {
         read,
         policy,
         prefer,
         ..
     } = settings;
-    let own_place = match prefer {
+    let agent_location = match prefer {
         Prefer::Any => Instance::default(),
-        _ => place_of_agent(&read.transport, &known).await,
+        _ => locate_agent(&read.transport, &known).await,
     };
-    let open_max = OPEN_MAX;
-    let slow_start = Duration::ZERO;
     let settings = SelectionSettings {
         policy,
         prefer,
-        own: own_place,
-        open_max,
-        slow_start,
+        own: agent_location,
+        open_max: OPEN_MAX,
+        slow_start: Duration::ZERO,
     };
     let empty = Arc::new(Selection::new(settings));
+    // The empty selection only supplies the settings, so waiting requests are not woken up.
     known.send_if_modified(|known| {
         if !known.selection.is_known {
             known.selection = empty.clone();
         }
         false
     });
+
     let transport = read.transport.clone();
     let mut changes = read.clone().watch();
     loop {
         let rows = match changes.next().await {
             Ok(change) => change.value,
             Err(error) if error.status() == Some(403) => {
-                known.send_replace(Known {
+                known.send_replace(KnownInstances {
                     selection: empty.clone(),
                     error: Some(error),
                 });
                 sleep(REFUSAL_PAUSE).await;
-                // The old watch would not repeat the answer that it gave before the refusal.
+                // A watch skips an unchanged result, so the old one might never return the
+                // instances that were just dropped.
                 changes = read.clone().watch();
                 continue;
             }
@@ -475,7 +503,7 @@ async fn follow(settings: Settings, began: Instant, known: watch::Sender<Known>)
         let left = left_nodes(&transport, missing).await;
         known.send_modify(|known| {
             let selection = Arc::new(known.selection.follow(&rows, &left, began.elapsed()));
-            *known = Known {
+            *known = KnownInstances {
                 selection,
                 error: None,
             };
@@ -484,7 +512,8 @@ async fn follow(settings: Settings, began: Instant, known: watch::Sender<Known>)
     }
 }
 
-/// Returns the given nodes that have left the cluster, as far as the agent says.
+/// Returns those of `nodes` that have left the cluster. A node counts as having left if the catalog
+/// does not contain it, or if the lookup fails.
 async fn left_nodes(transport: &Transport, nodes: BTreeSet<String>) -> BTreeSet<String> {
     let mut left = BTreeSet::new();
     for name in nodes {
@@ -496,13 +525,13 @@ async fn left_nodes(transport: &Transport, nodes: BTreeSet<String>) -> BTreeSet<
     left
 }
 
-/// The node, the zone and the region of the agent.
-async fn place_of_agent(transport: &Transport, known: &watch::Sender<Known>) -> Instance {
-    let node = next(&mut Agent(transport).itself().watch(), known)
+/// Looks up the agent's node, zone and region, from which the distance to instances is measured.
+async fn locate_agent(transport: &Transport, known: &watch::Sender<KnownInstances>) -> Instance {
+    let node = next_value(&mut Agent(transport).itself().watch(), known)
         .await
         .config
         .node_name;
-    let row = next(&mut Catalog(transport).node(&node).watch(), known)
+    let row = next_value(&mut Catalog(transport).node(&node).watch(), known)
         .await
         .node;
     let Locality { region, zone } = row.and_then(|row| row.locality).unwrap_or_default();
@@ -514,8 +543,9 @@ async fn place_of_agent(transport: &Transport, known: &watch::Sender<Known>) -> 
     }
 }
 
-/// The next value. Errors are kept for those who wait, and the watch tries again.
-async fn next<T>(changes: &mut Watch<T>, known: &watch::Sender<Known>) -> T {
+/// Retries a watch until it returns a value. Each error is published in `known`, so that waiting
+/// requests can report it.
+async fn next_value<T>(changes: &mut Watch<T>, known: &watch::Sender<KnownInstances>) -> T {
     loop {
         match changes.next().await {
             Ok(change) => return change.value,
@@ -524,15 +554,17 @@ async fn next<T>(changes: &mut Watch<T>, known: &watch::Sender<Known>) -> T {
     }
 }
 
-/// An instance with this many requests under way gets no more.
+/// An instance with this many requests in flight gets no further requests.
 const OPEN_MAX: u32 = 1024;
-/// The instances that get a request at most, one after another.
+/// The maximum number of instances that one request is tried on.
 const INSTANCES_MAX: usize = 3;
-/// Longer than most requests take. An instance that never answers must not hold them forever.
+/// The default timeout of one attempt. It is longer than most requests take, but keeps an instance
+/// that never responds from blocking a request forever.
 const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(60);
-/// The first read of the catalog takes longer only if no server can be reached.
+/// How long a request waits for the first list of instances. Reading that list takes longer only if
+/// no server is reachable.
 const FIRST_READ_TIME_MAX: Duration = Duration::from_secs(5);
-/// A token that was refused is tried again after this time.
+/// The pause before the instances are queried again after the agent has rejected the token.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
-/// Changes that follow each other faster are read together.
+/// The pause after each update of the instances, so that a burst of changes is read in one query.
 const UPDATE_PAUSE: Duration = Duration::from_millis(100);

@@ -84,7 +84,7 @@ impl Catalog {
 async fn follows(web: &BalancedService, count: usize) {
     web.shared.follow();
     let mut known = web.shared.known.subscribe();
-    let has_count = |known: &Known| known.selection.targets().count() == count;
+    let has_count = |known: &KnownInstances| known.selection.targets().count() == count;
     soon(known.wait_for(has_count)).await.unwrap();
 }
 

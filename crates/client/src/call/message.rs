@@ -12,7 +12,7 @@ use tribune_api::json::{Layout, to_json};
 use crate::config::Token;
 use crate::error::Error;
 
-/// Escapes a path. A slash stays, since keys are made of segments.
+/// The characters to escape in a path. Slashes are kept, because they separate a key's segments.
 const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -35,23 +35,21 @@ pub struct Call {
     pub(crate) token: Option<Token>,
     /// How long the agent may wait for a change before it answers.
     pub(crate) wait: Option<Duration>,
-    /// How long to wait for an answer beyond that, if not as long as the client does.
+    /// The time allowed for the response on top of `wait`, or `None` to use the client's timeout.
     pub(crate) time_max: Option<Duration>,
 }
 
 impl Call {
-    /// `name` follows `route`: a key, a service, an id. This escapes it.
+    /// Creates a request for `route` followed by `name`, such as a key, a service name or an id.
+    /// The name is percent-encoded.
     pub fn new(method: &'static str, route: &str, name: impl AsRef<[u8]>) -> Self {
         let path = format!("{route}{}", percent_encode(name.as_ref(), PATH));
-        let query = Vec::new();
-        let body = Bytes::new();
-        let token = None;
         Call {
             method,
             path,
-            query,
-            body,
-            token,
+            query: Vec::new(),
+            body: Bytes::new(),
+            token: None,
             wait: None,
             time_max: None,
         }
@@ -62,6 +60,7 @@ impl Call {
         self
     }
 
+    /// Adds a query parameter without a value, such as `?recurse`.
     pub fn with_bare(mut self, name: &'static str) -> Self {
         self.query.push((name, None));
         self
@@ -79,7 +78,7 @@ impl Call {
     pub fn path_and_query(&self) -> String {
         let mut text = self.path.clone();
         for (name, value) in &self.query {
-            // The path of a caller may have a query already.
+            // A path that the user supplied may already contain a query string.
             text.push(if text.contains('?') { '&' } else { '?' });
             text.push_str(name);
             if let Some(value) = value {
@@ -91,7 +90,7 @@ impl Call {
     }
 }
 
-/// An answer before it is decoded.
+/// A response whose body has not been decoded yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Reply {
     pub(crate) status: u16,
@@ -116,19 +115,19 @@ impl Reply {
     }
 }
 
-/// Decodes an answer.
+/// A function that turns a response into the result of a request.
 pub(crate) type Decode<T> = fn(Reply) -> Result<T, Error>;
 
 pub(crate) fn json<T: DeserializeOwned>(reply: Reply) -> Result<T, Error> {
     reply.success()?.json()
 }
 
-/// A list, for which Consul also writes `null`.
+/// Decodes a JSON list. Consul may send `null` for an empty list.
 pub(crate) fn list<T: DeserializeOwned>(reply: Reply) -> Result<Vec<T>, Error> {
     Ok(json::<Option<Vec<T>>>(reply)?.unwrap_or_default())
 }
 
-/// A list that answers 404 when it is empty.
+/// Decodes a JSON list from a route that responds with 404 when the list is empty.
 pub(crate) fn list_or_missing<T: DeserializeOwned>(reply: Reply) -> Result<Vec<T>, Error> {
     if reply.status == 404 {
         Ok(Vec::new())
@@ -137,12 +136,12 @@ pub(crate) fn list_or_missing<T: DeserializeOwned>(reply: Reply) -> Result<Vec<T
     }
 }
 
-/// The only element of a list; none for an empty one or a 404.
+/// Decodes the first element of a JSON list. Returns `None` for an empty list or a 404.
 pub(crate) fn first<T: DeserializeOwned>(reply: Reply) -> Result<Option<T>, Error> {
     Ok(list_or_missing(reply)?.into_iter().next())
 }
 
-/// A value, or none for a 404 or `null`.
+/// Decodes a JSON value. Returns `None` for a 404 or for `null`.
 pub(crate) fn optional<T: DeserializeOwned>(reply: Reply) -> Result<Option<T>, Error> {
     if reply.status == 404 {
         Ok(None)
@@ -159,7 +158,7 @@ pub(crate) fn bytes(reply: Reply) -> Result<Bytes, Error> {
     Ok(reply.success()?.body)
 }
 
-/// The headers of an answer.
+/// The metadata that an agent reports in the headers of a response.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -169,13 +168,14 @@ pub(crate) fn bytes(reply: Reply) -> Result<Bytes, Error> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Meta {
-    /// For [`Read::after`](super::Read::after). It is 0 only if the route has no index.
+    /// The index of the result, which you can pass to [`Read::after`](super::Read::after) to wait
+    /// for a change. It is 0 only if the route does not report an index.
     pub index: u64,
     pub known_leader: bool,
     /// Milliseconds since the server's last contact with the leader.
     pub last_contact_ms: u64,
-    /// The answer lacks rows that the token may not read.
+    /// True if the response omits results that the token is not allowed to read.
     pub filtered_by_acl: bool,
-    /// For the datacenter `*`: those that are missing from the answer.
+    /// If the request was for all datacenters (`*`), the ones whose results are missing.
     pub unanswered_datacenters: Vec<String>,
 }

@@ -1,5 +1,5 @@
-//! Requests before they are sent. Set the options of a [`Read`] or a [`Write`], then `.await` it. A
-//! read can be repeated, and therefore watched. A write is sent once.
+//! The request builders. Set the options of a [`Read`] or a [`Write`], and then `.await` it. A read
+//! can be repeated, and therefore watched, whereas a write is sent only once.
 
 mod message;
 mod transport;
@@ -18,7 +18,7 @@ use crate::config::Token;
 use crate::error::Error;
 use crate::watch::Watch;
 
-/// A value and the headers of its answer.
+/// The result of a read, together with the metadata from its response headers.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -34,7 +34,8 @@ pub struct Answer<T> {
 
 /// A request that changes nothing.
 ///
-/// `.await` gives the value, [`Read::answer`] its index too, and [`Read::watch`] each later value.
+/// Use `.await` to get the value, [`Read::answer`] to get its index as well, or [`Read::watch`] to
+/// follow its changes.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -58,7 +59,7 @@ impl<T> Read<T> {
         }
     }
 
-    /// Any option of the route that has no method of its own. It may be given more than once.
+    /// Adds a query parameter that has no method of its own. A parameter may be added repeatedly.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -70,14 +71,15 @@ impl<T> Read<T> {
         self
     }
 
-    /// Sets an option that a request has once: a later value replaces an earlier one.
+    /// Sets a query parameter that may appear only once, replacing any earlier value.
     fn set(mut self, name: &'static str, value: Option<String>) -> Self {
         self.call.query.retain(|(known, _)| *known != name);
         self.call.query.push((name, value));
         self
     }
 
-    /// Any server may answer, without asking the leader: faster, perhaps old.
+    /// Lets any server answer without consulting the leader. This is faster, but the result may be
+    /// out of date.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -88,7 +90,7 @@ impl<T> Read<T> {
         self.set("stale", None)
     }
 
-    /// The leader confirms with a majority that it still leads before it answers.
+    /// Makes the leader confirm its leadership with a majority of the servers before it answers.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -99,6 +101,8 @@ impl<T> Read<T> {
         self.set("consistent", None)
     }
 
+    /// Reads from the named datacenter.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
     /// let nodes = client.catalog().nodes().datacenter("dc1").await?;
@@ -108,7 +112,8 @@ impl<T> Read<T> {
         self.set("dc", Some(name.into()))
     }
 
-    /// Sorts by the round-trip time from this node; `_agent` is the agent that answers.
+    /// Sorts the results by their round-trip time from `node`. The name `_agent` means the agent
+    /// that receives the request.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -119,7 +124,7 @@ impl<T> Read<T> {
         self.set("near", Some(node.into()))
     }
 
-    /// Keeps rows for which an expression of Consul's filter language is true.
+    /// Returns only the results that match an expression in Consul's filter language.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -130,7 +135,7 @@ impl<T> Read<T> {
         self.set("filter", Some(expression.into()))
     }
 
-    /// Keeps nodes with this metadata; several must all match.
+    /// Returns only nodes with this metadata. If you set several pairs, a node must match them all.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -141,6 +146,8 @@ impl<T> Read<T> {
         self.option("node-meta", format!("{key}:{value}"))
     }
 
+    /// Sends this read with `token` instead of the client's token.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
     /// let pair = client.kv().get("a").token(Token::new("secret")).await?;
@@ -151,8 +158,8 @@ impl<T> Read<T> {
         self
     }
 
-    /// Waits until the result's index is past this one, at most [`WAIT_DEFAULT`] or
-    /// [`Read::wait`]. Zero does not wait.
+    /// Makes this read a blocking query, which waits until the result's index exceeds `index`. It
+    /// waits for at most [`Read::wait`], or [`WAIT_DEFAULT`] by default. Index 0 does not block.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -165,7 +172,8 @@ impl<T> Read<T> {
         self.set("index", Some(index.to_string()))
     }
 
-    /// How long [`Read::after`] waits. The agent adds up to a sixteenth and caps it at ten minutes.
+    /// Sets how long a blocking query ([`Read::after`]) waits for a change. The agent adds up to a
+    /// sixteenth as jitter, and limits the wait to ten minutes.
     ///
     /// ```no_run
     /// # use {std::time::Duration, tribune_client::*};
@@ -178,8 +186,8 @@ impl<T> Read<T> {
         self.set("wait", Some(format!("{}ms", wait.as_millis().max(1))))
     }
 
-    /// How long to wait for the answer, besides [`Read::wait`]; usually as long as the client does,
-    /// see [`Timeouts`](crate::Timeouts).
+    /// Sets the time allowed for the response, on top of [`Read::wait`]. The default comes from the
+    /// client's [`Timeouts`](crate::Timeouts).
     ///
     /// ```no_run
     /// # use {std::time::Duration, tribune_client::*};
@@ -192,7 +200,7 @@ impl<T> Read<T> {
         self
     }
 
-    /// The value and its index.
+    /// Sends the read, and returns its value together with its index and other metadata.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -211,7 +219,7 @@ impl<T> Read<T> {
         })
     }
 
-    /// The value now and each time it changes.
+    /// Creates a watch, which returns the current value and then each change.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -249,7 +257,7 @@ impl<T> Write<T> {
         Write(Read::new(transport, call, decode))
     }
 
-    /// Any option of the route, such as `dc` for another datacenter.
+    /// Adds a query parameter, such as `dc` to write to another datacenter.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -260,6 +268,8 @@ impl<T> Write<T> {
         Write(self.0.option(name, value))
     }
 
+    /// Sends this write with `token` instead of the client's token.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
     /// client.kv().put("a", "1").token(Token::new("secret")).await?;
@@ -269,8 +279,8 @@ impl<T> Write<T> {
         Write(self.0.token(token))
     }
 
-    /// How long to wait for the answer; see [`Read::timeout`]. After that, the write may still take
-    /// effect.
+    /// Sets the time allowed for the response, like [`Read::timeout`]. A write that times out may
+    /// still take effect.
     ///
     /// ```no_run
     /// # use {std::time::Duration, tribune_client::*};
@@ -292,7 +302,7 @@ impl<T: 'static> IntoFuture for Write<T> {
     }
 }
 
-/// How long a blocking read waits by default, as the agent does.
+/// How long a blocking query waits by default. The agent uses the same default.
 ///
 /// Source: Consul 2.1 documentation, "Blocking queries".
 pub const WAIT_DEFAULT: Duration = Duration::from_secs(300);

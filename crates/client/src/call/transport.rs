@@ -1,5 +1,7 @@
-//! Sends calls with the settings, token and connections of a client. Cheap to clone.
-//! It returns boxed futures, because each calling crate would compile an `async fn` again.
+//! `Transport` sends requests with a client's settings, token and connections. Clones are cheap.
+//!
+//! Its main methods return boxed futures, because an `async fn` would be compiled again in each
+//! calling crate.
 
 use std::fmt;
 use std::sync::Arc;
@@ -41,22 +43,21 @@ impl Transport {
     pub(crate) fn new(config: Config, proxies: &Proxies) -> Result<Self, Error> {
         let endpoint = Endpoint::parse(&config.address, config.tls)?;
         let tls = if endpoint.is_tls() {
-            Some(config_of_api(&config.tls_files, !config.tls_skip_verify))
+            let tls = config_of_api(&config.tls_files, !config.tls_skip_verify)
+                .map_err(|error| Error::Invalid(error.to_string()))?;
+            Some(tls)
         } else {
             None
         };
-        let tls = tls
-            .transpose()
-            .map_err(|error| Error::Invalid(error.to_string()))?;
 
         let proxy = match &endpoint {
             Endpoint::Tcp { host, .. } => proxies.find(endpoint.is_tls(), host, endpoint.port())?,
             Endpoint::Unix(_) => None,
         };
-        Ok(Transport::of(config, endpoint, tls, proxy))
+        Ok(Transport::from_parts(config, endpoint, tls, proxy))
     }
 
-    fn of(
+    fn from_parts(
         config: Config,
         endpoint: Endpoint,
         tls: Option<rustls::ClientConfig>,
@@ -75,14 +76,15 @@ impl Transport {
         }
     }
 
-    /// The same with this TLS, which also applies to a Unix socket.
+    /// Creates a transport that uses `tls` instead of the TLS settings in `config`, even on a Unix
+    /// socket.
     #[cfg(feature = "internals")]
     pub(crate) fn with_tls(
         config: Config,
         tls: Option<rustls::ClientConfig>,
     ) -> Result<Self, Error> {
         let endpoint = Endpoint::parse(&config.address, tls.is_some())?;
-        Ok(Transport::of(config, endpoint, tls, None))
+        Ok(Transport::from_parts(config, endpoint, tls, None))
     }
 
     #[cfg(feature = "internals")]
@@ -90,7 +92,7 @@ impl Transport {
         (&self.shared.config, &self.shared.pool.endpoint)
     }
 
-    /// Sends a call with a body of any length.
+    /// Sends a request with a streamed body, which may be of any length.
     pub(crate) fn upload<'a>(
         &'a self,
         call: &'a Call,
@@ -106,6 +108,8 @@ impl Transport {
         })
     }
 
+    /// Sends a request and reads its whole response. A request for a key that a URL path cannot
+    /// express, such as `a//b`, is sent as a transaction instead.
     pub(crate) fn send<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Reply, Error>> {
         Box::pin(async move {
             let call = &self.with_defaults(call);
@@ -117,7 +121,8 @@ impl Transport {
         })
     }
 
-    /// Sends a call whose answer never ends by itself.
+    /// Sends a request and returns once the response headers arrive, so that the caller can stream
+    /// the body.
     pub(crate) async fn open(
         &self,
         call: &Call,
@@ -128,10 +133,12 @@ impl Transport {
             .pool
             .open(request.map(request_body), self.timeouts.connect);
         let opened = timeout(self.timeouts.answer, opening).await;
-        self.answered(call, &target, opened)
-            .inspect(|(_, answer)| self.note_denial(answer))
+        let (connection, response) = self.to_transport_result(call, &target, opened)?;
+        self.note_denial(&response);
+        Ok((connection, response))
     }
 
+    /// Remembers the reason that the agent gives for a 403 response.
     fn note_denial<T>(&self, answer: &Response<T>) {
         if answer.status() == 403
             && let Ok(mut last) = self.shared.last_denial.lock()
@@ -143,7 +150,9 @@ impl Transport {
         }
     }
 
-    fn answered<T>(
+    /// Converts a timeout or a connection error into `Error::Transport`. A timeout also closes the
+    /// idle connections.
+    fn to_transport_result<T>(
         &self,
         call: &Call,
         target: &str,
@@ -151,7 +160,7 @@ impl Transport {
     ) -> Result<T, Error> {
         let answer = answer.unwrap_or_else(|elapsed| {
             self.shared.pool.close_idle();
-            Err(Cause::late("no answer in time", elapsed))
+            Err(Cause::timed_out("no answer in time", elapsed))
         });
         answer.map_err(|cause| {
             let method = match call.method {
@@ -166,27 +175,26 @@ impl Transport {
         })
     }
 
-    /// The call with the options of the client that it does not set itself.
+    /// Returns a copy of `call` with the client's default parameters, except those that the call
+    /// sets itself.
     fn with_defaults(&self, call: &Call) -> Call {
         let config = &self.shared.config;
         let mut call = call.clone();
-        let is_set = |call: &Call, name| call.query.iter().any(|(known, _)| *known == name);
-        let shared = [
+        let defaults = [
             ("dc", &config.datacenter),
             ("ns", &config.namespace),
             ("partition", &config.partition),
         ];
-        for (name, value) in shared {
-            if value.is_some() && !is_set(&call, name) {
+        for (name, value) in defaults {
+            if value.is_some() && !has_param(&call, name) {
                 call.query.push((name, value.clone()));
             }
         }
-        // The path of a caller may have a query already.
-        let mut in_path = call.path.split_once('?').unwrap_or_default().1.split('&');
-        let is_consistent = is_set(&call, "consistent")
-            || in_path.any(|param| param.split('=').next() == Some("consistent"));
-        let is_read = call.method == "GET" && !is_consistent;
-        if config.stale && is_read && !is_set(&call, "stale") {
+
+        let is_consistent =
+            has_param(&call, "consistent") || path_has_param(&call.path, "consistent");
+        let may_be_stale = call.method == "GET" && !is_consistent;
+        if config.stale && may_be_stale && !has_param(&call, "stale") {
             call = call.with_bare("stale");
         }
         call
@@ -212,11 +220,12 @@ impl Transport {
         target: &str,
         sending: impl Future<Output = Result<Response<bytes::Bytes>, Cause>>,
     ) -> Result<Reply, Error> {
-        // The agent adds up to a sixteenth to the wait; the rest is for a slow network.
+        // The agent adds up to a sixteenth to the wait of a blocking query. The ordinary timeout
+        // comes on top of that, to allow for a slow network.
         let wait = call.wait.unwrap_or_default();
         let limit = call.time_max.unwrap_or(self.timeouts.answer) + wait + wait / 16;
         let sent = timeout(limit, sending).await;
-        let answer = self.answered(call, target, sent)?;
+        let answer = self.to_transport_result(call, target, sent)?;
         self.note_denial(&answer);
         let status = answer.status().as_u16();
         let meta = meta(answer.headers());
@@ -228,6 +237,7 @@ impl Transport {
         })
     }
 
+    /// Builds the HTTP request for `call`. Also returns its path and query, for error messages.
     fn request(&self, call: &Call) -> Result<(String, Request<Full<bytes::Bytes>>), Error> {
         let pool = &self.shared.pool;
         let endpoint = &self.shared.pool.endpoint;
@@ -248,19 +258,17 @@ impl Transport {
         if let Some(authorization) = proxy.and_then(Proxy::authorization) {
             request = request.header(PROXY_AUTHORIZATION, authorization);
         }
-        let of_file = self.token_file.as_ref().and_then(|file| file.token());
-        if let Some(token) = call.token.as_ref().or(of_file.as_ref()).or(self
-            .shared
-            .config
-            .token
-            .as_ref())
-        {
+
+        let file_token = self.token_file.as_ref().and_then(|file| file.token());
+        let config_token = self.shared.config.token.as_ref();
+        if let Some(token) = call.token.as_ref().or(file_token.as_ref()).or(config_token) {
             request = request.header("X-Consul-Token", token.header()?);
         }
         if let Some(auth) = self.shared.config.basic_auth.as_ref().map(Token::secret) {
             request = request.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(auth)));
         }
-        // The error leaves out the cause, which could quote the token.
+
+        // The error from building the request is left out, because it could quote the token.
         match request.body(Full::new(call.body.clone())) {
             Ok(request) => Ok((target, request)),
             Err(_) => Err(Error::Invalid(format!(
@@ -279,6 +287,21 @@ impl fmt::Debug for Transport {
             self.shared.config.address
         )
     }
+}
+
+fn has_param(call: &Call, name: &str) -> bool {
+    call.query.iter().any(|(known, _)| *known == name)
+}
+
+/// Returns true if `path` contains a query string with the parameter `name`. This can happen when
+/// the user supplies the whole path.
+fn path_has_param(path: &str, name: &str) -> bool {
+    let Some((_, query)) = path.split_once('?') else {
+        return false;
+    };
+    query
+        .split('&')
+        .any(|param| param.split('=').next() == Some(name))
 }
 
 fn meta(headers: &HeaderMap) -> Meta {

@@ -1,5 +1,5 @@
-//! Remembers the addresses of names that were slow to resolve. While the first name server is down,
-//! each lookup waits five seconds for it, and one login needs up to five lookups.
+//! Caches the addresses of host names that were slow to resolve. While the first name server is
+//! down, each lookup waits five seconds for it, and a single login needs up to five lookups.
 
 use std::collections::HashMap;
 use std::io;
@@ -9,33 +9,39 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A name server that works answers sooner.
+/// A lookup that takes this long is cached. A working name server responds faster.
 const SLOW_LOOKUP_TIME: Duration = Duration::from_secs(2);
-/// Longer than a login, and shorter than the usual TTL.
-const KEPT_TIME: Duration = Duration::from_secs(30);
+/// How long addresses stay cached. This is longer than a login takes, but shorter than the usual
+/// TTL of a DNS record.
+const CACHE_TTL: Duration = Duration::from_secs(30);
 const SLOW_NAMES_MAX: usize = 256;
 
 /// Maps a host and port to the time at which its addresses expire, and to the addresses.
-type Remembered = HashMap<String, (Instant, Vec<SocketAddr>)>;
+type AddressCache = HashMap<String, (Instant, Vec<SocketAddr>)>;
 
-static SLOW: LazyLock<Mutex<Remembered>> = LazyLock::new(Mutex::default);
+static CACHE: LazyLock<Mutex<AddressCache>> = LazyLock::new(Mutex::default);
 
-pub(super) async fn unless_remembered(
+/// Returns the cached addresses of `authority`, or else runs `lookup`. The result is cached only if
+/// the lookup was slow.
+pub(super) async fn resolve_cached(
     authority: String,
     lookup: impl Future<Output = io::Result<Vec<SocketAddr>>>,
 ) -> io::Result<Vec<SocketAddr>> {
-    let slow = || SLOW.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock_cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
     let began = Instant::now();
-    if let Some((_, addresses)) = slow().get(&authority).filter(|(until, _)| began < *until) {
+    if let Some((expiry, addresses)) = lock_cache().get(&authority)
+        && began < *expiry
+    {
         return Ok(addresses.clone());
     }
+
     let addresses = lookup.await?;
     if began.elapsed() >= SLOW_LOOKUP_TIME {
-        let mut slow = slow();
-        if slow.len() >= SLOW_NAMES_MAX {
-            slow.clear();
+        let mut cache = lock_cache();
+        if cache.len() >= SLOW_NAMES_MAX {
+            cache.clear();
         }
-        slow.insert(authority, (Instant::now() + KEPT_TIME, addresses.clone()));
+        cache.insert(authority, (Instant::now() + CACHE_TTL, addresses.clone()));
     }
     Ok(addresses)
 }
@@ -53,7 +59,7 @@ mod tests {
                 advance(Duration::from_secs(seconds)).await;
                 Ok(vec![([127, 0, 0, 1], port).into()])
             };
-            unless_remembered("slow.test:1".to_owned(), lookup)
+            resolve_cached("slow.test:1".to_owned(), lookup)
                 .await
                 .unwrap()[0]
                 .port()
@@ -62,7 +68,7 @@ mod tests {
             [find(1, 0).await, find(2, 5).await, find(3, 5).await],
             [1, 2, 2]
         );
-        advance(KEPT_TIME).await;
+        advance(CACHE_TTL).await;
         assert_eq!(find(4, 0).await, 4);
     }
 }

@@ -1,6 +1,7 @@
 //! A small pool of HTTP/1.1 connections to one agent.
-//! Invariant: a request that reached a connection is repeated only when it cannot change anything,
-//! so no write is ever sent twice by this file.
+//!
+//! Invariant: once a request has been written to a connection, it is retried only if it is a `GET`.
+//! The pool therefore never sends a write twice.
 
 mod lookup;
 #[cfg(feature = "internals")]
@@ -9,7 +10,6 @@ pub(crate) mod proxy;
 pub mod race;
 pub mod wire;
 
-use std::error::Error;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -33,17 +33,18 @@ use crate::config::Endpoint;
 use crate::error::{Cause, ErrorKind};
 use crate::tls::{TlsFiles, config_of_api, shake};
 
-/// Idle connections that stay open. More requests at once open more connections, which are closed
-/// after use, so that a burst does not hold sockets forever.
+/// The maximum number of idle connections to keep open. A burst of requests may open more, but the
+/// extra ones are closed after use, so that they do not hold sockets forever.
 const IDLE_CONNECTIONS_MAX: usize = 32;
-/// The limit of an answer: more than any list of an agent, less than would exhaust the memory.
+/// Limits the size of a response, so that it cannot exhaust the memory. The limit is larger than
+/// any list that an agent returns.
 const ANSWER_BYTES_MAX: usize = 1 << 30;
 
 pub(crate) struct Pool {
     pub(crate) endpoint: Endpoint,
-    /// None: the agent has no TLS.
+    /// The TLS settings, or `None` if the agent is reached without TLS.
     tls: Option<Arc<ClientConfig>>,
-    /// The name that the agent's certificate must have; that of the host if empty.
+    /// The name that the agent's certificate must contain. If it is empty, the host name is used.
     server_name: String,
     pub(crate) proxy: Option<Proxy>,
     idle: Mutex<Vec<Connection>>,
@@ -52,8 +53,8 @@ pub(crate) struct Pool {
 #[derive(Debug)]
 pub(crate) struct Connection {
     sender: SendRequest<RequestBody>,
-    /// The task that reads and writes the socket. It ends with the connection and closes the
-    /// socket, so an abandoned blocking query costs the agent nothing.
+    /// The task that drives the socket. Dropping the connection cancels the task and closes the
+    /// socket, so that the agent stops working on an abandoned blocking query.
     _driver: JoinSet<()>,
 }
 
@@ -73,20 +74,30 @@ impl Pool {
         }
     }
 
-    /// The proxy that reads the requests itself: each names the agent, and the user of the proxy.
+    /// Returns the proxy if it forwards plain HTTP requests, as opposed to tunnelling bytes. Each
+    /// request must then contain the agent's absolute URL and the credentials for the proxy.
     pub(crate) fn forwarding_proxy(&self) -> Option<&Proxy> {
+        if self.tls.is_some() {
+            return None;
+        }
         self.proxy
             .as_ref()
-            .filter(|proxy| proxy.kind != ProxyKind::Socks5 && self.tls.is_none())
+            .filter(|proxy| proxy.kind != ProxyKind::Socks5)
     }
 
-    /// One request and its whole answer. A new connection may take `connect_time_max`.
+    /// Sends a request and reads its whole response, on an idle connection if there is one. Opening
+    /// a new connection may take up to `connect_time_max`.
     pub(crate) async fn send(
         &self,
         request: Request<Full<Bytes>>,
         connect_time_max: Duration,
     ) -> Result<Response<Bytes>, Cause> {
-        let copy = (request.method() == Method::GET).then(|| request.clone());
+        // Only a `GET` is safe to send again if an idle connection breaks.
+        let copy = if request.method() == Method::GET {
+            Some(request.clone())
+        } else {
+            None
+        };
         let mut request = request.map(request_body);
         while let Some(mut connection) = self.take_idle() {
             if connection.sender.ready().await.is_err() {
@@ -106,7 +117,7 @@ impl Pool {
         self.finish(connection, response).await
     }
 
-    /// One request on a new connection, and the beginning of its answer.
+    /// Sends a request on a new connection, and returns once the response headers have arrived.
     pub(crate) async fn open(
         &self,
         request: Request<RequestBody>,
@@ -117,27 +128,29 @@ impl Pool {
         Ok((connection, response))
     }
 
-    /// The same with the whole answer.
+    /// Sends a request on a new connection, and reads its whole response.
     pub(crate) async fn upload(
         &self,
         request: Request<RequestBody>,
         connect_time_max: Duration,
     ) -> Result<Response<Bytes>, Cause> {
         let (_connection, response) = self.open(request, connect_time_max).await?;
-        whole(response).await
+        read_body(response).await
     }
 
-    /// Closes the idle connections. If one does not answer, the others will not do so either.
+    /// Closes all idle connections. This is done after a timeout, because if one connection to the
+    /// agent hangs, the others probably do too.
     pub(crate) fn close_idle(&self) {
         self.idle().clear();
     }
 
+    /// Reads the response body, and then returns the connection to the pool if there is room.
     async fn finish(
         &self,
         connection: Connection,
         response: Response<Incoming>,
     ) -> Result<Response<Bytes>, Cause> {
-        let response = whole(response).await?;
+        let response = read_body(response).await?;
         let mut idle = self.idle();
         if idle.len() < IDLE_CONNECTIONS_MAX && !connection.sender.is_closed() {
             idle.push(connection);
@@ -150,12 +163,12 @@ impl Pool {
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
-        // A panic leaves the list whole: push and pop do not fail half-way.
+        // A poisoned lock is safe to use, because no operation on the list can fail halfway.
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Connects to the agent at `host` and `port` by a proxy.
-    async fn open_by(
+    /// Connects to the agent at `host` and `port` through a proxy.
+    async fn connect_through_proxy(
         &self,
         proxy: &Proxy,
         (host, port): (&str, u16),
@@ -168,7 +181,8 @@ impl Pool {
         let dialled = dial_tcp(&proxy.host, proxy.port, time_max).await?;
         let mut stream: Box<dyn Stream> = Box::new(dialled);
         if proxy.kind == ProxyKind::Https {
-            let tls = config_of_api(&TlsFiles::default(), true).map_err(|why| why.to_string())?;
+            let tls =
+                config_of_api(&TlsFiles::default(), true).map_err(|error| error.to_string())?;
             stream = Box::new(shake(Arc::new(tls), &[&proxy.host], stream).await?);
         }
         match self.tls {
@@ -183,10 +197,12 @@ impl Pool {
                 let port = self.endpoint.port();
                 let stream: Box<dyn Stream> = match &self.proxy {
                     Some(proxy) => {
-                        let opening = self.open_by(proxy, (host, port), time_max);
-                        let late = |elapsed| Cause::late("i/o timeout", elapsed);
-                        let opened = timeout(time_max, opening).await.map_err(late).flatten();
-                        opened.map_err(|cause| cause.within("proxyconnect tcp"))?
+                        let opening = self.connect_through_proxy(proxy, (host, port), time_max);
+                        timeout(time_max, opening)
+                            .await
+                            .map_err(|elapsed| Cause::timed_out("i/o timeout", elapsed))
+                            .flatten()
+                            .map_err(|cause| cause.with_context("proxyconnect tcp"))?
                     }
                     None => Box::new(dial_tcp(host, port, time_max).await?),
                 };
@@ -194,35 +210,40 @@ impl Pool {
             }
             Endpoint::Unix(path) => {
                 let dialled = dial(UnixStream::connect(path), time_max).await;
-                let place = || format!("dial unix {}", path.display());
-                let stream = dialled.map_err(|cause| cause.within(&place()))?;
+                let stream = dialled.map_err(|cause| {
+                    cause.with_context(&format!("dial unix {}", path.display()))
+                })?;
                 (Box::new(stream), "localhost")
             }
         };
+
         let Some(tls) = &self.tls else {
             return handshake(stream).await;
         };
         let names = [self.server_name.as_str(), host];
-        let shaking = shake(tls.clone(), &names, stream);
-        let late = |elapsed| Cause::late("TLS handshake timeout", elapsed);
-        let shaken = timeout(time_max, shaking).await.map_err(late).flatten();
-        let stream = shaken.map_err(without_tls)?;
+        let stream = timeout(time_max, shake(tls.clone(), &names, stream))
+            .await
+            .map_err(|elapsed| Cause::timed_out("TLS handshake timeout", elapsed))
+            .flatten()
+            .map_err(explain_plain_http)?;
         handshake(Box::new(stream)).await
     }
 }
 
-async fn whole(response: Response<Incoming>) -> Result<Response<Bytes>, Cause> {
+async fn read_body(response: Response<Incoming>) -> Result<Response<Bytes>, Cause> {
     let (head, body) = response.into_parts();
     let body = Limited::new(body, ANSWER_BYTES_MAX);
-    let cut = |error: Box<dyn Error + Send + Sync>| {
-        Cause::new(ErrorKind::Disconnected, error.to_string(), error)
-    };
-    let body = body.collect().await.map_err(cut)?.to_bytes();
+    let body = body
+        .collect()
+        .await
+        .map_err(|error| Cause::new(ErrorKind::Disconnected, error.to_string(), error))?
+        .to_bytes();
     Ok(Response::from_parts(head, body))
 }
 
-/// The text for a server without TLS is that of Go.
-fn without_tls(cause: Cause) -> Cause {
+/// Rewords the handshake error from a server that does not speak TLS, so that it matches the
+/// message of Go's HTTP client. Any other error is returned unchanged.
+fn explain_plain_http(cause: Cause) -> Cause {
     if cause.is_plain_text() {
         Cause::new(
             ErrorKind::Tls,
@@ -235,17 +256,19 @@ fn without_tls(cause: Cause) -> Cause {
 }
 
 async fn dial_tcp(host: &str, port: u16, time_max: Duration) -> Result<TcpStream, Cause> {
-    let place = || format!("dial tcp {}", host_and_port(host, port));
     let connecting = async {
-        let lookup = async { lookup_host((host, port)).await.map(Vec::from_iter) };
-        let addresses = lookup::unless_remembered(host_and_port(host, port), lookup).await?;
-        race::connect(addresses)
-            .await
-            .map_err(|last| last.map_or_else(|| io::Error::other("no such host"), |(_, why)| why))
+        let lookup = async { lookup_host((host, port)).await.map(Iterator::collect) };
+        let addresses = lookup::resolve_cached(host_and_port(host, port), lookup).await?;
+        match race::connect(addresses).await {
+            Ok(stream) => Ok(stream),
+            Err(Some((_, error))) => Err(error),
+            Err(None) => Err(io::Error::other("no such host")),
+        }
     };
     let dialled = dial(connecting, time_max).await;
-    let stream = dialled.map_err(|cause| cause.within(&place()))?;
-    // Small requests must not wait for the acknowledgement of the one before.
+    let stream = dialled
+        .map_err(|cause| cause.with_context(&format!("dial tcp {}", host_and_port(host, port))))?;
+    // Nagle's algorithm would delay a small request until the previous packet is acknowledged.
     stream.set_nodelay(true)?;
     Ok(stream)
 }
@@ -257,17 +280,17 @@ async fn dial<S>(
     match timeout(time_max, connecting).await {
         Ok(Ok(stream)) => Ok(stream),
         Ok(Err(error)) if error.raw_os_error().is_some() => {
-            Err(Cause::from(error).within("connect"))
+            Err(Cause::from(error).with_context("connect"))
         }
         Ok(Err(error)) => Err(error.into()),
-        Err(elapsed) => Err(Cause::late("i/o timeout", elapsed)),
+        Err(elapsed) => Err(Cause::timed_out("i/o timeout", elapsed)),
     }
 }
 
 async fn handshake(stream: Box<dyn Stream>) -> Result<Connection, Cause> {
     let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
     let mut tasks = JoinSet::new();
-    // The caller has the error from the sender.
+    // The driver's error can be dropped, because the caller also gets it through `sender`.
     tasks.spawn(driver.map(drop).boxed());
     Ok(Connection {
         sender,

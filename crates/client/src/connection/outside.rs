@@ -1,5 +1,5 @@
-//! One request to a server outside of the cluster, through the proxy that the environment names.
-//! It is never repeated, and follows no redirect.
+//! Sends a single HTTP request to a server outside the cluster, through the proxy that the
+//! environment configures. The request is never retried, and redirects are not followed.
 
 use std::error::Error;
 use std::sync::{Arc, LazyLock};
@@ -23,14 +23,17 @@ use super::{Connection, Pool};
 use crate::config::Endpoint;
 use crate::tls::Credentials;
 
-/// The resolver waits five seconds for each silent name server, and asks up to three.
+/// The connect timeout, which leaves time to reach a third name server. The resolver tries up to
+/// three, and waits five seconds for each one that does not respond.
+///
 /// Source: the manual page resolv.conf(5).
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(12);
 
 pub static OWN_USER_AGENT: LazyLock<String> =
     LazyLock::new(|| format!("tribune/{TRIBUNE_VERSION}"));
 
-/// The limits of a response. The time starts once the connection is open.
+/// The limits on the duration and size of a response. The time counts from when the connection is
+/// open.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub time: Duration,
@@ -41,26 +44,27 @@ pub struct Limits {
 #[derive(Debug)]
 pub struct Exchange {
     pub response: Response<Incoming>,
-    /// The connection closes when this is dropped.
+    /// The task that drives the connection. Dropping it closes the connection.
     pub driver: JoinSet<()>,
 }
 
-/// An extension of a request that changes how it is sent.
+/// Connection options for one request, which the caller attaches as an HTTP request extension.
 #[derive(Clone, Debug, Default)]
 pub struct Route {
     pub skips_proxy: bool,
-    /// The proxy for any host, instead of the one in the environment. Empty for none.
+    /// A proxy that is used for every host, overriding the environment. If this is empty, the
+    /// environment decides.
     pub proxy_url: String,
-    /// The name in the server's certificate, if it is not the host.
+    /// The name to expect in the server's certificate. If this is empty, the host name is used.
     pub server_name: String,
 }
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Reads the whole response. The request must have an absolute URL.
+/// Sends a request and reads its whole response. The request must have an absolute URL.
 ///
 /// # Errors
-/// If there is no whole response within the limits.
+/// Fails if no complete response arrives within `limits`.
 pub fn send(
     request: Request<Bytes>,
     trusted: &Credentials,
@@ -74,7 +78,11 @@ async fn send_and_read(
     trusted: &Credentials,
     Limits { time, bytes }: Limits,
 ) -> Result<Response<Bytes>, Failure> {
-    let tls = is_https(&request).then(|| Arc::new(trusted.client_config(true).0));
+    let tls = if is_https(&request) {
+        Some(Arc::new(trusted.client_config(true).0))
+    } else {
+        None
+    };
     let mut connection = connect(&mut request, tls).await?;
     let request = request.map(request_body);
     let exchange = async {
@@ -89,10 +97,10 @@ async fn send_and_read(
         .map_err(|_| format!("no answer within {time:?}"))?
 }
 
-/// Like [`send`], for a caller that limits the time and the body itself.
+/// Sends a request like [`send`], but leaves it to the caller to limit the time and read the body.
 ///
 /// # Errors
-/// If no response starts.
+/// Fails if the connection cannot be opened, or breaks before the response headers arrive.
 pub async fn open(
     request: Request<Full<Bytes>>,
     tls: impl FnOnce() -> Arc<ClientConfig>,
@@ -119,7 +127,7 @@ fn is_https(request: &Request<Full<Bytes>>) -> bool {
     request.uri().scheme_str() == Some("https")
 }
 
-/// A segment of a path, or a part of a query.
+/// Percent-encodes `text` for use as a path segment or as a value in a query string.
 pub fn encoded(text: &str) -> String {
     const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
         .remove(b'-')
@@ -129,7 +137,7 @@ pub fn encoded(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
-/// A query or a form, without the fields that are empty.
+/// Encodes `fields` as a query string or form body. Fields with an empty value are left out.
 pub fn query(fields: &[(&str, &str)]) -> String {
     let given = fields.iter().filter(|(_, value)| !value.is_empty());
     given
@@ -138,36 +146,43 @@ pub fn query(fields: &[(&str, &str)]) -> String {
         .join("&")
 }
 
-/// The pause that a server asks for, up to five minutes.
+/// Returns the delay in a `Retry-After` header, up to five minutes, or zero if there is none.
 pub fn retry_after(headers: &hyper::HeaderMap) -> Duration {
     let seconds = headers
         .get("retry-after")
-        .and_then(|it| it.to_str().ok()?.parse().ok());
+        .and_then(|value| value.to_str().ok()?.parse().ok());
     Duration::from_secs(seconds.unwrap_or(0).min(300))
 }
 
-/// An environment variable, unless it is blank.
+/// Returns the trimmed value of an environment variable, or `None` if it is unset or blank.
 pub fn variable(name: &str) -> Option<String> {
     let value = crate::config::env_var_lossy(name)?;
-    Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+    let value = value.trim();
+    if value.is_empty() {
+        return None;
+    }
+    Some(value.to_owned())
 }
 
-/// A file with the credentials for a server, in any usual encoding.
+/// Reads a text file, such as the credentials for a server, in any common text encoding.
 ///
 /// # Errors
 /// If it cannot be read, is not text, or is longer than 16 MiB.
 pub fn read_text(path: &std::path::Path) -> Result<String, Failure> {
-    let read = || -> Result<String, Failure> {
-        let about = path.metadata()?;
-        if about.len() > 16 << 20 || !about.is_file() && path != "/dev/null" {
-            return Err("it is not a regular file of at most 16 MiB".into());
-        }
-        Ok(tribune_api::text::read(&std::fs::read(path)?)?.to_string())
-    };
-    read().map_err(|why| format!("cannot read {path:?}: {why}").into())
+    read_text_file(path).map_err(|error| format!("cannot read {path:?}: {error}").into())
 }
 
-/// Connects to the server of a request or to its proxy, and adapts the request to that.
+fn read_text_file(path: &std::path::Path) -> Result<String, Failure> {
+    let metadata = path.metadata()?;
+    let is_file_or_null = metadata.is_file() || path == "/dev/null";
+    if metadata.len() > 16 << 20 || !is_file_or_null {
+        return Err("it is not a regular file of at most 16 MiB".into());
+    }
+    Ok(tribune_api::text::read(&std::fs::read(path)?)?.to_string())
+}
+
+/// Connects to the request's server, directly or through a proxy, and rewrites the request's
+/// headers and URI to suit that connection.
 async fn connect(
     request: &mut Request<Full<Bytes>>,
     config: Option<Arc<ClientConfig>>,
@@ -185,13 +200,15 @@ async fn connect(
         .extensions_mut()
         .remove::<Route>()
         .unwrap_or_default();
-    let proxy = if route.proxy_url.is_empty() {
-        let proxies = Proxies::from_lookup(|name| variable(name).filter(|_| !route.skips_proxy));
-        proxies.find(tls, host, endpoint.port())?
-    } else {
+    let proxy = if !route.proxy_url.is_empty() {
         Some(Proxy::parse(&route.proxy_url).ok_or("the URL of the proxy is invalid")?)
+    } else if route.skips_proxy {
+        None
+    } else {
+        Proxies::from_lookup(variable).find(tls, host, endpoint.port())?
     };
     let pool = Pool::new(endpoint, config, route.server_name, proxy);
+
     let headers = request.headers_mut();
     headers
         .entry(HOST)
@@ -203,7 +220,11 @@ async fn connect(
         headers.insert(PROXY_AUTHORIZATION, authorization.parse()?);
     }
     if pool.forwarding_proxy().is_none() {
-        let query = url.query().map(|it| format!("?{it}")).unwrap_or_default();
+        // Only a forwarding proxy gets the absolute URL. A server expects the path and the query.
+        let query = url
+            .query()
+            .map(|query| format!("?{query}"))
+            .unwrap_or_default();
         *request.uri_mut() = format!("{}{query}", url.path()).parse()?;
     }
     Ok(pool.connect(CONNECT_TIME_MAX).await.map_err(String::from)?)

@@ -1,4 +1,4 @@
-//! The proxy between this program and an agent, as the environment names it.
+//! Selects the proxy for a host from the environment variables, and connects through that proxy.
 //!
 //! Source: Go 1.25 documentation, net/http `ProxyFromEnvironment` and
 //! golang.org/x/net/http/httpproxy `Config`.
@@ -28,7 +28,8 @@ use super::wire::request_body;
 use crate::config::{Token, split_authority};
 use crate::error::{Cause, Error, ErrorKind, io_text};
 
-/// The proxies that the environment names. An agent on this machine is always reached without one.
+/// The proxy settings from the environment. An agent at `localhost` or at a loopback address is
+/// always reached directly.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -39,12 +40,12 @@ use crate::error::{Cause, Error, ErrorKind, io_text};
 pub struct Proxies {
     http: String,
     https: String,
-    /// The hosts without a proxy.
+    /// The value of `NO_PROXY`: a comma-separated list of hosts that are reached directly.
     excluded: String,
 }
 
 impl Proxies {
-    /// Reads `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`, or the same in lower case.
+    /// Reads `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`, or their lower-case forms, with `lookup`.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -54,7 +55,8 @@ impl Proxies {
     pub fn from_lookup(lookup: impl Fn(&str) -> Option<String>) -> Proxies {
         let read = |name: &str| lookup(name).filter(|text| !text.is_empty());
         let either = |name: &str| read(name).or_else(|| read(&name.to_lowercase()));
-        // In a CGI program the first one is a header of the client.
+        // A CGI program must ignore `HTTP_PROXY`, because a remote client can set that variable by
+        // sending a `Proxy` header.
         let is_cgi = read("REQUEST_METHOD").is_some();
         let http = if is_cgi {
             read("http_proxy")
@@ -68,10 +70,10 @@ impl Proxies {
         }
     }
 
-    /// The proxy for an agent, if it has one.
+    /// Returns the proxy for reaching `host` and `port`, or `None` for a direct connection.
     ///
     /// # Errors
-    /// The variable is not the address of a proxy.
+    /// The proxy variable does not contain a valid address.
     pub(crate) fn find(&self, tls: bool, host: &str, port: u16) -> Result<Option<Proxy>, Error> {
         let (name, url) = if tls {
             ("HTTPS_PROXY", &self.https)
@@ -81,7 +83,7 @@ impl Proxies {
         if url.is_empty() || is_excluded(&self.excluded, host, port) {
             return Ok(None);
         }
-        // The text may have a password.
+        // The error does not quote the URL, because it may contain a password.
         let refused = || Error::Invalid(format!("{name} is not the address of a proxy"));
         Proxy::parse(url).map(Some).ok_or_else(refused)
     }
@@ -102,56 +104,61 @@ fn is_excluded(excluded: &str, host: &str, port: u16) -> bool {
     }
     excluded
         .split(',')
-        .map(|entry| entry.trim().to_lowercase())
-        .any(|entry| {
-            if entry == "*" {
-                return true;
-            }
-            if let (Some(ip), Ok(network)) = (ip, entry.parse::<IpNet>()) {
-                return network.contains(&ip);
-            }
-            // `*.a.com` is another way to write `.a.com`.
-            let entry = entry
-                .strip_prefix('*')
-                .filter(|rest| rest.starts_with('.'))
-                .unwrap_or(&entry);
-            let (name, entry_port) = split_authority(entry);
-            let entry_port = entry_port.and_then(|port| port.parse::<u16>().ok());
-            if entry_port.is_some_and(|entry_port| entry_port != port) {
-                return false;
-            }
-            match (ip, name.strip_prefix('.')) {
-                _ if name.is_empty() => false,
-                (Some(ip), _) => name.parse() == Ok(ip),
-                // Only what is below it.
-                (None, Some(_)) => host.ends_with(name),
-                (None, None) => host
-                    .strip_suffix(name)
-                    .is_some_and(|rest| rest.is_empty() || rest.ends_with('.')),
-            }
-        })
+        .any(|entry| matches_no_proxy_entry(&entry.trim().to_lowercase(), &host, ip, port))
 }
 
-/// One proxy.
+/// Returns true if one entry of `NO_PROXY` covers `host` and `port`. Both `entry` and `host` are in
+/// lower case, and `ip` is the parsed form of `host` if that is an IP address.
+fn matches_no_proxy_entry(entry: &str, host: &str, ip: Option<IpAddr>, port: u16) -> bool {
+    if entry == "*" {
+        return true;
+    }
+    if let (Some(ip), Ok(network)) = (ip, entry.parse::<IpNet>()) {
+        return network.contains(&ip);
+    }
+
+    // `*.a.com` is another way to write `.a.com`.
+    let entry = entry
+        .strip_prefix('*')
+        .filter(|rest| rest.starts_with('.'))
+        .unwrap_or(entry);
+    let (name, entry_port) = split_authority(entry);
+    let entry_port = entry_port.and_then(|port| port.parse::<u16>().ok());
+    if entry_port.is_some_and(|entry_port| entry_port != port) || name.is_empty() {
+        return false;
+    }
+
+    if let Some(ip) = ip {
+        return name.parse() == Ok(ip);
+    }
+    // An entry with a leading dot matches only subdomains, and not the domain itself.
+    if name.starts_with('.') {
+        return host.ends_with(name);
+    }
+    host.strip_suffix(name)
+        .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+}
+
+/// The parsed address of a proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Proxy {
     pub(crate) kind: ProxyKind,
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// `user:password`, without escapes.
+    /// The credentials for the proxy as `user:password`, with percent-encoding removed.
     auth: Option<Token>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProxyKind {
     Http,
-    /// The proxy itself is reached by TLS.
+    /// An HTTP proxy that is itself reached over TLS.
     Https,
     Socks5,
 }
 
 impl Proxy {
-    /// A URL, or `host` or `host:port` for an HTTP proxy.
+    /// Parses the URL of a proxy. A bare `host` or `host:port` means an HTTP proxy.
     pub(super) fn parse(text: &str) -> Option<Proxy> {
         let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
         let (kind, port_default) = match scheme.to_lowercase().as_str() {
@@ -161,45 +168,44 @@ impl Proxy {
             _ => return None,
         };
         let authority = rest.split(['/', '?', '#']).next()?;
-        let (user, place) = match authority.rsplit_once('@') {
-            Some((user, place)) => (Some(user), place),
+        let (user_info, address) = match authority.rsplit_once('@') {
+            Some((user_info, address)) => (Some(user_info), address),
             None => (None, authority),
         };
-        let place: hyper::http::uri::Authority = place.parse().ok()?;
-        let host = place.host().trim_start_matches('[').trim_end_matches(']');
-        let port = match place.port() {
+
+        let address: hyper::http::uri::Authority = address.parse().ok()?;
+        let host = address.host().trim_start_matches('[').trim_end_matches(']');
+        let port = match address.port() {
             Some(port) => port.as_u16(),
-            None if place.as_str().ends_with(place.host()) => port_default,
+            None if address.as_str().ends_with(address.host()) => port_default,
+            // The host is followed by something that is not a valid port.
             None => return None,
         };
-        let decoded = |user: &str| {
-            let (name, password) = user.split_once(':').unwrap_or((user, ""));
-            let text = |part| percent_decode_str(part).decode_utf8_lossy().into_owned();
-            Token::new(format!("{}:{}", text(name), text(password)))
-        };
-        let auth = user.map(decoded);
-        (!host.is_empty()).then(|| Proxy {
+        if host.is_empty() {
+            return None;
+        }
+        Some(Proxy {
             kind,
             host: host.to_owned(),
             port,
-            auth,
+            auth: user_info.map(decode_credentials),
         })
     }
 
-    /// The header for an HTTP proxy with a user.
+    /// Returns the `Proxy-Authorization` header, if this is an HTTP proxy with credentials.
     pub(crate) fn authorization(&self) -> Option<String> {
-        let auth = self
-            .auth
-            .as_ref()
-            .filter(|_| self.kind != ProxyKind::Socks5)?;
+        if self.kind == ProxyKind::Socks5 {
+            return None;
+        }
+        let auth = self.auth.as_ref()?;
         Some(format!("Basic {}", STANDARD.encode(auth.secret())))
     }
 
-    /// Connects to `target`, host and port, by SOCKS.
+    /// Connects to `target`, which has the form `host:port`, through this SOCKS proxy.
     pub(crate) async fn open_by_socks(&self, target: &str) -> Result<TcpStream, Cause> {
-        let place = format!("http://{}", host_and_port(&self.host, self.port));
+        let proxy_url = format!("http://{}", host_and_port(&self.host, self.port));
         let uri = |text: &str| text.parse::<Uri>().map_err(|error| error.to_string());
-        let mut socks = SocksV5::new(uri(&place)?, HttpConnector::new());
+        let mut socks = SocksV5::new(uri(&proxy_url)?, HttpConnector::new());
         let auth = self
             .auth
             .as_ref()
@@ -214,7 +220,8 @@ impl Proxy {
         })
     }
 
-    /// Makes an HTTP proxy pass all further bytes of a connection on to `target`, host and port.
+    /// Sends `CONNECT` to this HTTP proxy, which turns `stream` into a tunnel to `target`. The
+    /// target has the form `host:port`.
     pub(crate) async fn open_tunnel<S>(
         &self,
         stream: S,
@@ -247,15 +254,23 @@ impl Proxy {
             opened = &mut opening => return opened,
             _ = &mut driver => {}
         }
-        // The driver has passed the connection on to the other future.
+        // The driver finishes when it hands over the upgraded connection, which `opening` receives.
         opening.await
     }
 }
 
-/// The first cause of an error, such as a refused connection.
+/// Percent-decodes the `user:password` part of a proxy's URL.
+fn decode_credentials(user_info: &str) -> Token {
+    let (name, password) = user_info.split_once(':').unwrap_or((user_info, ""));
+    let name = percent_decode_str(name).decode_utf8_lossy();
+    let password = percent_decode_str(password).decode_utf8_lossy();
+    Token::new(format!("{name}:{password}"))
+}
+
+/// Returns the message of an error's root cause, such as a refused connection.
 fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     match (error.source(), error.downcast_ref()) {
-        (Some(within), _) => innermost(within),
+        (Some(source), _) => innermost(source),
         (None, Some(error)) => io_text(error),
         (None, None) => error.to_string(),
     }

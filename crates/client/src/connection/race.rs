@@ -1,4 +1,4 @@
-//! Connects to the first address of a host that answers.
+//! Connects to whichever address of a host accepts first, which is known as Happy Eyeballs.
 //!
 //! Source: RFC 8305, sections 4 and 5.
 
@@ -13,35 +13,49 @@ use tokio::time::timeout;
 
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(300);
 
-/// Starts each attempt a little after the one before. The caller limits the time.
+/// Tries the addresses with staggered starts, and returns the first connection that succeeds. The
+/// caller must apply a timeout.
 ///
 /// # Errors
-/// The last failed address and its error, or `None` for an empty list.
+/// Returns the last address that failed with its error, or `None` if there are no addresses.
 pub async fn connect(
     addresses: impl IntoIterator<Item = SocketAddr>,
 ) -> Result<TcpStream, Option<(SocketAddr, io::Error)>> {
-    let attempt =
-        |to: SocketAddr| async move { TcpStream::connect(to).await.map_err(|why| (to, why)) };
     let mut rest = alternating(addresses).into_iter();
     let mut attempts = FuturesUnordered::new();
-    let mut last = None;
+    let mut last_failure = None;
     loop {
-        attempts.extend(rest.next().map(attempt));
+        if let Some(address) = rest.next() {
+            attempts.push(async move {
+                TcpStream::connect(address)
+                    .await
+                    .map_err(|error| (address, error))
+            });
+        }
         match timeout(NEXT_ADDRESS_AFTER, attempts.next()).await {
             Ok(Some(Ok(stream))) => return Ok(stream),
-            Ok(Some(Err(failure))) => last = Some(failure),
-            Ok(None) => return Err(last),
+            Ok(Some(Err(failure))) => last_failure = Some(failure),
+            Ok(None) => return Err(last_failure),
+            // The pending attempts are slow, so the next address is tried alongside them.
             Err(_) => {}
         }
     }
 }
 
-/// IPv4 and IPv6 take turns, so that a broken family costs one wait.
+/// Interleaves IPv4 and IPv6 addresses, so that a broken address family causes only one delay.
 fn alternating(addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<SocketAddr> {
-    let mut v4 = 0_usize..;
-    let mut v6 = 0_usize..;
-    let turn = |it: SocketAddr| (if it.is_ipv4() { v4.next() } else { v6.next() }, it);
-    let mut all: Vec<_> = addresses.into_iter().map(turn).collect();
+    let mut v4_count = 0_usize;
+    let mut v6_count = 0_usize;
+    let mut all = Vec::new();
+    for address in addresses {
+        let count = if address.is_ipv4() {
+            &mut v4_count
+        } else {
+            &mut v6_count
+        };
+        all.push((*count, address));
+        *count += 1;
+    }
     all.sort_by_key(|(turn, _)| *turn);
     all.into_iter().map(|(_, address)| address).collect()
 }

@@ -1,5 +1,5 @@
-//! The one type of stream and the one type of request body that all HTTP clients use.
-//! hyper and rustls are compiled again for each further type (ADR 42).
+//! The stream type and the request body type that all of Tribune's HTTP clients share. Any further
+//! type would make the compiler generate the code of hyper and rustls again (ADR 42).
 
 use std::io;
 
@@ -16,7 +16,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 /// The body of a request, in memory or as a stream.
 pub type RequestBody = UnsyncBoxBody<Bytes, io::Error>;
 
-/// Converts a body that is completely in memory.
+/// Converts an in-memory body into the shared `RequestBody` type.
 pub fn request_body(body: Full<Bytes>) -> RequestBody {
     body.map_err(|never| -> io::Error { match never {} })
         .boxed_unsync()

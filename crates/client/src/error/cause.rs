@@ -1,4 +1,5 @@
-//! Why a request has no usable answer: a string, what a program can match, and the error behind it.
+//! `Cause` explains why a request got no usable response. It combines a message, an `ErrorKind` and
+//! the underlying error.
 
 use std::error::Error;
 use std::ops::Deref;
@@ -9,7 +10,7 @@ use tokio::time::error::Elapsed;
 
 use super::{ErrorKind, io_text};
 
-/// The cause within an [`Error`](super::Error). It can be used as the text that it shows.
+/// The underlying cause of an [`Error`](super::Error). It dereferences to its message.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -38,15 +39,15 @@ impl Cause {
         }
     }
 
-    /// The time for a part of the request is over.
-    pub(crate) fn late(text: &str, elapsed: Elapsed) -> Cause {
+    /// Creates the cause for a step of a request that has timed out.
+    pub(crate) fn timed_out(text: &str, elapsed: Elapsed) -> Cause {
         Cause::new(ErrorKind::Timeout, text, elapsed)
     }
 
-    /// The cause with words before its text.
-    pub(crate) fn within(self, place: &str) -> Cause {
+    /// Prefixes the message with `context`, such as the operation that failed.
+    pub(crate) fn with_context(self, context: &str) -> Cause {
         Cause {
-            text: format!("{place}: {}", self.text),
+            text: format!("{context}: {}", self.text),
             ..self
         }
     }
@@ -67,7 +68,7 @@ impl Cause {
         self.source().and_then(tls_error) == Some(&plain)
     }
 
-    /// Whether another attempt cannot help, although nothing is wrong with the request.
+    /// Returns true if the operating system denied permission, in which case a retry cannot help.
     pub(super) fn is_forbidden(&self) -> bool {
         let source = self
             .source()
@@ -96,7 +97,7 @@ impl Deref for Cause {
     }
 }
 
-/// A cause that is only a string.
+/// Creates a cause of the kind `Unreadable` from a message, without an underlying error.
 impl From<String> for Cause {
     fn from(text: String) -> Cause {
         Cause {
@@ -119,14 +120,14 @@ impl From<Cause> for String {
     }
 }
 
-/// An answer that is not JSON, or has other fields.
+/// Creates the cause for a response that is not JSON, or does not have the expected fields.
 impl From<serde_json::Error> for Cause {
     fn from(error: serde_json::Error) -> Cause {
         Cause::new(ErrorKind::Unreadable, error.to_string(), error)
     }
 }
 
-/// An error while connecting, or that of a connection in use.
+/// Creates a cause of the kind `NoConnection` from an error of a socket.
 impl From<io::Error> for Cause {
     fn from(error: io::Error) -> Cause {
         Cause::new(ErrorKind::NoConnection, io_text(&error), error)
@@ -135,34 +136,46 @@ impl From<io::Error> for Cause {
 
 impl From<hyper::Error> for Cause {
     fn from(error: hyper::Error) -> Cause {
-        let text = match error.source() {
-            _ if error.is_incomplete_message() => "EOF".to_owned(),
-            Some(source) => format!("{error}: {source}"),
-            None => error.to_string(),
+        let text = if error.is_incomplete_message() {
+            "EOF".to_owned()
+        } else if let Some(source) = error.source() {
+            format!("{error}: {source}")
+        } else {
+            error.to_string()
         };
-        let kind = match error.is_parse() {
-            _ if is_tls(&error) => ErrorKind::Tls,
-            true => ErrorKind::Unreadable,
-            false => ErrorKind::Disconnected,
+        let kind = if is_tls(&error) {
+            ErrorKind::Tls
+        } else if error.is_parse() {
+            ErrorKind::Unreadable
+        } else {
+            ErrorKind::Disconnected
         };
         Cause::new(kind, text, error)
     }
 }
 
-/// Whether one of the two sides does not accept the other's TLS. A connection that breaks during
-/// the handshake is no such error.
+/// Returns true if `error` was caused by the TLS protocol, such as a rejected certificate. A
+/// connection that merely breaks during the handshake does not count.
 pub(crate) fn is_tls(error: &(dyn Error + 'static)) -> bool {
     tls_error(error).is_some()
 }
 
 fn tls_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
-    std::iter::successors(Some(error), |error| (*error).source()).find_map(|error| {
-        // An IO error does not count its content as a source.
-        let inner = error
-            .downcast_ref::<io::Error>()
-            .and_then(io::Error::get_ref);
-        error.downcast_ref().or_else(|| inner?.downcast_ref())
-    })
+    let mut next = Some(error);
+    while let Some(error) = next {
+        if let Some(tls_error) = error.downcast_ref() {
+            return Some(tls_error);
+        }
+        // `io::Error::source` skips the error that it wraps, so that one is checked separately.
+        if let Some(io_error) = error.downcast_ref::<io::Error>()
+            && let Some(inner) = io_error.get_ref()
+            && let Some(tls_error) = inner.downcast_ref()
+        {
+            return Some(tls_error);
+        }
+        next = error.source();
+    }
+    None
 }
 
 impl PartialEq<str> for Cause {

@@ -1,5 +1,5 @@
-//! Errors between a program and an agent. Texts that Consul's command line shows are the same here,
-//! since scripts match them.
+//! The errors of the client. Messages that Consul's command line also prints have the same wording
+//! here, because scripts match them.
 
 mod cause;
 
@@ -8,8 +8,8 @@ use std::fmt;
 pub use self::cause::Cause;
 pub(crate) use self::cause::is_tls;
 
-/// See [`Error::kind`] for what a program can do, and [`Error::is_transient`] for whether to try
-/// again. The source of an error is that of the system or library behind it.
+/// An error of the client. Use [`Error::kind`] to classify it, and [`Error::is_transient`] to
+/// decide whether to retry. Its `source` is the underlying error of the system or of a library.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -21,12 +21,12 @@ pub(crate) use self::cause::is_tls;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Error {
-    /// The agent answered, but not with success.
+    /// The agent responded with an HTTP error status.
     ///
     /// Source: transcripts/cli/kv.txt.
     Status { status: u16, body: String },
-    /// No answer: the agent could not be reached or the connection broke. A write may have taken
-    /// effect, unless the kind is [`ErrorKind::NoConnection`].
+    /// No response arrived, because the agent was unreachable or the connection broke. A write may
+    /// have taken effect, unless the kind is [`ErrorKind::NoConnection`].
     ///
     /// Source: transcripts/cli/leave.txt.
     Transport {
@@ -34,11 +34,11 @@ pub enum Error {
         url: String,
         cause: Cause,
     },
-    /// The answer does not have the form of this route.
+    /// The response does not have the format that is expected from this route.
     Decode { path: String, cause: Cause },
-    /// The request was not sent: an argument or a setting is not usable.
+    /// The request was not sent, because an argument or a setting is invalid.
     Invalid(String),
-    /// The key of a lock is in use for something else.
+    /// The key of a lock already exists, and is not marked as a lock.
     LockConflict(String),
     /// The session ended, or could not be confirmed in time.
     SessionLost(String),
@@ -52,7 +52,7 @@ pub enum Error {
     },
 }
 
-/// What went wrong, for programs that handle it.
+/// The category of an error, for programs that handle errors differently by their cause.
 ///
 /// ```
 /// use tribune_client::{Error, ErrorKind};
@@ -60,7 +60,7 @@ pub enum Error {
 /// fn advice(error: &Error) -> &'static str {
 ///     match error.kind() {
 ///         ErrorKind::NoConnection => "is the agent running?",
-///         ErrorKind::Tls => "does the certificate fit?",
+///         ErrorKind::Tls => "is the certificate valid?",
 ///         _ if error.is_transient() => "try again",
 ///         _ => "look at the request",
 ///     }
@@ -69,23 +69,24 @@ pub enum Error {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// Nobody accepts connections at the address. Nothing was sent.
+    /// No connection could be opened to the address, so nothing was sent.
     NoConnection,
-    /// There was no connection or no answer in time. A write may have taken effect.
+    /// Connecting or waiting for the response timed out. A write may have taken effect.
     Timeout,
-    /// One side does not accept the other's certificate, or has no TLS.
+    /// The TLS handshake failed: one side rejected the other's certificate, or does not use TLS.
     Tls,
-    /// The connection broke before the answer was complete. A write may have taken effect.
+    /// The connection broke before the response was complete. A write may have taken effect.
     Disconnected,
-    /// The agent cannot answer now: it has no leader, or too many requests.
+    /// The agent cannot serve the request right now, because there is no leader or it is
+    /// overloaded.
     Unavailable,
-    /// The agent refuses the request. It is wrong, or the token does not allow it.
+    /// The agent refused the request, because it is invalid or the token does not allow it.
     Refused,
-    /// The answer is not that of an agent.
+    /// The response could not be decoded. The server may not be an agent.
     Unreadable,
-    /// An argument or a setting is not usable. Nothing was sent.
+    /// An argument or a setting is invalid, so nothing was sent.
     Invalid,
-    /// The key of a lock is in use for something else.
+    /// The key of a lock already exists, and is not marked as a lock.
     LockConflict,
     /// The session ended, or could not be confirmed in time.
     SessionLost,
@@ -96,16 +97,19 @@ pub enum ErrorKind {
 }
 
 impl Error {
-    /// An answer with a status other than 200.
+    /// Creates the error for a response whose status is not 200.
     #[doc(hidden)]
     pub fn refusal(status: u16, body: &[u8]) -> Self {
         let body = String::from_utf8_lossy(body).trim().to_owned();
         Error::Status { status, body }
     }
 
+    /// Returns the category of this error.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-    /// let is_slow = client.kv().get("a").await.is_err_and(|why| why.kind() == ErrorKind::Timeout);
+    /// let result = client.kv().get("a").await;
+    /// let is_slow = result.is_err_and(|error| error.kind() == ErrorKind::Timeout);
     /// # Ok(()) }
     /// ```
     pub fn kind(&self) -> ErrorKind {
@@ -124,13 +128,13 @@ impl Error {
         }
     }
 
-    /// Whether the same request may succeed later: the agent or an instance was not reachable, had
-    /// no leader or was overloaded, or a session was lost. If a caller repeats a write, the first
-    /// one may have taken effect too.
+    /// Returns true if the same request may succeed later. That is the case if the agent or an
+    /// instance was unreachable or overloaded, there was no leader, or a session was lost. Before
+    /// you retry a write, consider that the first attempt may have taken effect.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-    /// let try_again = client.kv().get("a").await.is_err_and(|why| why.is_transient());
+    /// let try_again = client.kv().get("a").await.is_err_and(|error| error.is_transient());
     /// # Ok(()) }
     /// ```
     pub fn is_transient(&self) -> bool {
@@ -149,11 +153,11 @@ impl Error {
         }
     }
 
-    /// The HTTP status, where there was an answer.
+    /// Returns the HTTP status, if the agent responded with an error status.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-    /// let is_denied = client.kv().get("a").await.is_err_and(|why| why.status() == Some(403));
+    /// let is_denied = client.kv().get("a").await.is_err_and(|error| error.status() == Some(403));
     /// # Ok(()) }
     /// ```
     pub fn status(&self) -> Option<u16> {
@@ -202,19 +206,25 @@ impl std::error::Error for Error {
     }
 }
 
-/// Consul answers 500 to most wrong requests and to its own troubles alike, so the text decides.
+/// Returns true if a response reports a temporary problem. Consul uses status 500 both for its own
+/// problems and for most invalid requests, so only the body can tell them apart.
 fn is_unavailable(status: u16, body: &str) -> bool {
     match status {
         429 => true,
-        500 => body.is_empty() || TROUBLES.iter().any(|trouble| body.contains(trouble)),
+        500 => {
+            body.is_empty()
+                || UNAVAILABLE_MESSAGES
+                    .iter()
+                    .any(|message| body.contains(message))
+        }
         501 => false,
         _ => status > 500,
     }
 }
 
-/// Parts of the texts that servers and agents answer while they cannot reach each other, elect a
-/// leader or restart. None of them is in a recorded answer to a wrong request.
-const TROUBLES: &[&str] = &[
+/// Fragments of the errors that servers and agents return while they cannot reach each other, are
+/// electing a leader or are restarting. None appears in a recorded response to an invalid request.
+const UNAVAILABLE_MESSAGES: &[&str] = &[
     "No cluster leader",
     "leadership lost",
     "not the leader",
@@ -236,7 +246,7 @@ const TROUBLES: &[&str] = &[
     "try again later",
 ];
 
-/// The system's text of an IO error without Rust's `(os error N)`, in lower case, as Go shows it.
+/// Formats an I/O error as Go does: with a lower-case first letter, and without `(os error N)`.
 #[doc(hidden)]
 pub fn io_text(error: &std::io::Error) -> String {
     let full = error.to_string();
@@ -303,7 +313,7 @@ mod tests {
     #[test]
     fn a_cause_is_its_text_and_has_a_source() {
         let of = |errno: Errno| {
-            let cause = Cause::from(std::io::Error::from(errno)).within("connect");
+            let cause = Cause::from(std::io::Error::from(errno)).with_context("connect");
             Error::Transport {
                 method: "Get",
                 url: "u".to_owned(),

@@ -1,5 +1,6 @@
-//! Reads the events of the feed across connections of any kind. It does not decode rows.
-//! Invariant: after an error, the next stream starts after the last event that had an id.
+//! Reads the feed's events from any kind of stream, and reconnects. It does not decode their rows.
+//!
+//! Invariant: after an error, the next stream resumes after the last event that had an id.
 
 use std::time::Duration;
 
@@ -12,19 +13,21 @@ use super::{PATH, decode};
 use crate::error::Cause;
 use crate::{Download, Error};
 
-/// An agent sends something every five seconds.
+/// A stream that is silent for this long counts as broken. A healthy agent sends something every
+/// five seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
-/// Far more than two rows need.
+/// Limits the size of one event. An event contains at most two rows, which need far less.
 const EVENT_BYTES_MAX: usize = 256 << 20;
 
 /// The body of one response of the feed.
 pub trait EventStream {
-    /// The next part; none at the end. Dropping the future must lose nothing.
+    /// Returns the next chunk of the body, or `None` at its end. This must be cancel safe: dropping
+    /// the future must not lose data.
     fn next_part(&mut self) -> impl Future<Output = Result<Option<Bytes>, Error>> + Send;
 }
 
-/// A position in the feed, with its current stream.
+/// Reads events from a stream, and remembers its position so that it can resume on a new stream.
 #[derive(Debug)]
 pub struct EventReader<S> {
     pub(super) last_id: String,
@@ -45,10 +48,11 @@ impl<S> Default for EventReader<S> {
 }
 
 impl<S: EventStream> EventReader<S> {
-    /// The next event. Dropping the future loses nothing.
+    /// Waits for the next event. This is cancel safe: dropping the future does not lose an event.
     ///
-    /// `open` starts a stream after an id, which is empty for a snapshot. `pause` gets the number
-    /// of earlier failures in a row, and returns the time to wait before the next stream.
+    /// `open` starts a stream after the given id, or with a snapshot if the id is empty. `pause`
+    /// receives the number of earlier consecutive failures, and returns the delay before the next
+    /// stream is opened.
     ///
     /// # Errors
     /// If the stream cannot be opened, breaks, stays silent, or reports an error.
@@ -57,29 +61,33 @@ impl<S: EventStream> EventReader<S> {
         open: impl FnOnce(String) -> F,
         pause: impl FnOnce(u32) -> Duration,
     ) -> Result<RawEvent, Error> {
-        let event = self.read(open).await.inspect_err(|_| {
-            (self.stream, self.not_before) = (None, Some(Instant::now() + pause(self.failures)));
-            self.failures = self.failures.saturating_add(1);
-        })?;
+        let event = match self.read(open).await {
+            Ok(event) => event,
+            Err(error) => {
+                self.not_before = Some(Instant::now() + pause(self.failures));
+                self.stream = None;
+                self.failures = self.failures.saturating_add(1);
+                return Err(error);
+            }
+        };
         if let Some(id) = &event.id {
-            // A snapshot that fails each time must not reset the pause.
-            self.failures = if event.name == "reset" {
-                self.failures
-            } else {
-                0
-            };
+            // A `reset` event does not count as a success. Otherwise a snapshot that always fails
+            // after its first event would be retried without a growing backoff.
+            if event.name != "reset" {
+                self.failures = 0;
+            }
             self.last_id.clone_from(id);
         }
         Ok(event)
     }
 
-    /// Closes the stream. The next one resumes after the last event.
+    /// Closes the stream. The next stream resumes after the last event.
     #[cfg(feature = "internals")]
     pub fn close(&mut self) {
         self.stream = None;
     }
 
-    /// Closes the stream. The next one starts with a snapshot.
+    /// Closes the stream and forgets the position, so that the next stream starts with a snapshot.
     #[cfg(feature = "internals")]
     pub fn rewind(&mut self) {
         self.close();
@@ -90,16 +98,12 @@ impl<S: EventStream> EventReader<S> {
         &mut self,
         open: impl FnOnce(String) -> F,
     ) -> Result<RawEvent, Error> {
-        let broken = |cause: Cause| Error::Transport {
-            method: "Get",
-            url: PATH.to_owned(),
-            cause,
-        };
         let (stream, parser) = match &mut self.stream {
             Some(stream) => stream,
-            none => {
+            slot @ None => {
                 sleep_until(self.not_before.unwrap_or_else(Instant::now)).await;
-                none.insert((open(self.last_id.clone()).await?, Parser::default()))
+                let stream = open(self.last_id.clone()).await?;
+                slot.insert((stream, Parser::default()))
             }
         };
         loop {
@@ -117,12 +121,30 @@ impl<S: EventStream> EventReader<S> {
                 }
                 None => {}
             }
-            let part = timeout(SILENCE_MAX, stream.next_part()).await;
-            let part =
-                part.map_err(|elapsed| broken(Cause::late("the agent is silent", elapsed)))??;
-            let ended = || broken(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
-            parser.push(&part.ok_or_else(ended)?);
+
+            let part = match timeout(SILENCE_MAX, stream.next_part()).await {
+                Ok(part) => part?,
+                Err(elapsed) => {
+                    return Err(broken_stream(Cause::timed_out(
+                        "the agent is silent",
+                        elapsed,
+                    )));
+                }
+            };
+            let Some(part) = part else {
+                let eof = std::io::Error::from(std::io::ErrorKind::UnexpectedEof);
+                return Err(broken_stream(eof.into()));
+            };
+            parser.push(&part);
         }
+    }
+}
+
+fn broken_stream(cause: Cause) -> Error {
+    Error::Transport {
+        method: "Get",
+        url: PATH.to_owned(),
+        cause,
     }
 }
 

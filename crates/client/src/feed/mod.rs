@@ -1,6 +1,7 @@
-//! The feed of Tribune: all rows of some topics once, and then each change. Consul has none.
+//! The change feed, which sends a snapshot of the selected topics and then each change to them.
+//! Consul does not have this API.
 //!
-//! Invariant: after an error the feed goes on behind its last event, or with a reset.
+//! Invariant: after an error, the feed either resumes after its last event or starts with a reset.
 
 pub(crate) mod events;
 pub(crate) mod parse;
@@ -17,7 +18,7 @@ use crate::{Client, Download, Error, watch};
 
 const PATH: &str = "/v1/feed";
 
-/// Reads the feed, and connects again when it must.
+/// Reads the change feed, and reconnects when the connection is lost.
 ///
 /// ```no_run
 /// # use tribune_client::{*, feed::*}; async fn run(client: Client) -> anyhow::Result<()> {
@@ -42,17 +43,19 @@ pub struct Feed {
 ///
 /// ```
 /// # use tribune_client::feed::FeedEvent;
-/// fn is_whole(event: &FeedEvent) -> bool {
+/// fn is_snapshot_complete(event: &FeedEvent) -> bool {
 ///     matches!(event, FeedEvent::Ready(_))
 /// }
 /// ```
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum FeedEvent {
-    /// Forget all rows. The present ones follow, and then [`FeedEvent::Ready`].
+    /// The reader must discard all rows that it has received. A new snapshot follows, and then
+    /// [`FeedEvent::Ready`].
     Reset(Reset),
+    /// The snapshot is complete. Later events are changes.
     Ready(Bookmark),
-    /// Nothing has changed.
+    /// Nothing has changed, and the reader has received everything up to the bookmark's index.
     Bookmark(Bookmark),
     Key(Box<Change<KvPair>>),
     Instance(Box<Change<CheckServiceNode>>),
@@ -61,8 +64,8 @@ pub enum FeedEvent {
 }
 
 impl Feed {
-    /// Topics are `service:NAME`, `services`, `nodes`, `kv:PREFIX`, `key:NAME`, `checks`,
-    /// `checks:node:NAME` and `checks:service:NAME`.
+    /// Creates a feed for some topics. The topics are `service:NAME`, `services`, `nodes`,
+    /// `kv:PREFIX`, `key:NAME`, `checks`, `checks:node:NAME` and `checks:service:NAME`.
     ///
     /// ```no_run
     /// # use tribune_client::{*, feed::*}; async fn run(client: Client) -> anyhow::Result<()> {
@@ -70,8 +73,10 @@ impl Feed {
     /// # Ok(()) }
     /// ```
     pub fn new(client: &Client, topics: impl IntoIterator<Item = impl AsRef<str>>) -> Feed {
-        let with = |call: Call, topic: _| call.with("topic", AsRef::<str>::as_ref(&topic));
-        let call = topics.into_iter().fold(Call::new("GET", PATH, ""), with);
+        let mut call = Call::new("GET", PATH, "");
+        for topic in topics {
+            call = call.with("topic", topic.as_ref());
+        }
         Feed {
             client: client.clone(),
             call,
@@ -79,7 +84,7 @@ impl Feed {
         }
     }
 
-    /// Sets `values` or `filter`.
+    /// Adds a query parameter to the feed's request, such as `values` or `filter`.
     ///
     /// ```no_run
     /// # use tribune_client::{*, feed::*}; async fn run(client: Client) -> anyhow::Result<()> {
@@ -94,7 +99,8 @@ impl Feed {
         }
     }
 
-    /// Begins after an earlier [`Feed::last_id`], after an index, or `now`: without a snapshot.
+    /// Starts the feed at a position instead of with a snapshot. `id` is an earlier
+    /// [`Feed::last_id`], an index, or `now`.
     ///
     /// ```no_run
     /// # use tribune_client::{*, feed::*}; async fn run(client: Client) -> anyhow::Result<()> {
@@ -107,7 +113,7 @@ impl Feed {
         self
     }
 
-    /// Where it has got to.
+    /// Returns the feed's current position, which `Feed::after` can resume from.
     ///
     /// ```no_run
     /// # use tribune_client::{*, feed::*}; async fn run(client: Client) -> anyhow::Result<()> {
@@ -118,7 +124,7 @@ impl Feed {
         &self.events.last_id
     }
 
-    /// The next event. Dropping the future loses nothing.
+    /// Waits for the next event. This is cancel safe: dropping the future does not lose an event.
     ///
     /// ```no_run
     /// # use tribune_client::{*, feed::*}; async fn run(client: Client) -> anyhow::Result<()> {
@@ -127,8 +133,8 @@ impl Feed {
     /// ```
     ///
     /// # Errors
-    /// See [`Error`]. The next call waits for a growing pause and tries again. A caller may stop at
-    /// a final error: see [`Error::is_transient`].
+    /// See [`Error`]. The feed remains usable after an error: the next call backs off and then
+    /// reconnects. Use [`Error::is_transient`] to decide whether retrying is worthwhile.
     pub async fn next(&mut self) -> Result<FeedEvent, Error> {
         loop {
             let (name, data) = self.next_json().await?;
@@ -140,13 +146,13 @@ impl Feed {
                 "instance" => decode(&data).map(FeedEvent::Instance),
                 "node" => decode(&data).map(FeedEvent::Node),
                 "check" => decode(&data).map(FeedEvent::Check),
-                // A later agent may have more.
+                // Unknown events are skipped, because a newer agent may send more kinds.
                 _ => continue,
             };
         }
     }
 
-    /// The same as the name of the event and its JSON.
+    /// Waits for the next event like [`Feed::next`], but returns its name and its undecoded JSON.
     ///
     /// ```no_run
     /// # use tribune_client::{*, feed::*}; async fn run(client: Client) -> anyhow::Result<()> {
@@ -155,7 +161,7 @@ impl Feed {
     /// ```
     ///
     /// # Errors
-    /// As [`Feed::next`].
+    /// Fails for the same reasons as [`Feed::next`].
     pub async fn next_json(&mut self) -> Result<(String, String), Error> {
         let transport = &self.client.0;
         let call = &self.call;

@@ -2,7 +2,7 @@
 //!
 //! Source: HTML Living Standard, 9.2.6 "Interpreting an event stream".
 
-/// One event.
+/// A server-sent event whose data has not been decoded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RawEvent {
     pub name: String,
@@ -13,8 +13,9 @@ pub struct RawEvent {
 #[derive(Debug, Default)]
 pub struct Parser {
     bytes: Vec<u8>,
-    /// The bytes before the first are read, and those before the second have no line end.
+    /// The number of bytes at the start of `bytes` that have already been parsed.
     read: usize,
+    /// The offset in `bytes` up to which the unparsed part is known to contain no line break.
     searched: usize,
     event: RawEvent,
 }
@@ -27,7 +28,7 @@ impl Parser {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// The bytes that belong to no complete event.
+    /// Returns the number of buffered bytes that do not belong to a returned event yet.
     pub fn pending_bytes(&self) -> usize {
         self.bytes.len() - self.read + self.event.data.len()
     }

@@ -1,7 +1,8 @@
-//! Keys that no path can name, such as `a//b` and `a/../b`: agents clean the path of a request,
-//! however it is escaped, and would read or write another key. A transaction has the key in its
-//! body, where agents do not change it.
-//! Invariant: a request reaches the key that it names, or is refused.
+//! Reaches keys that a URL path cannot express, such as `a//b` and `a/../b`. Agents normalise the
+//! path of a request however it is escaped, and would read or write a different key. Such a request
+//! is therefore sent as a transaction, which carries the key unchanged in its body.
+//!
+//! Invariant: a request either reaches exactly the key that it asks for, or is refused.
 
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
@@ -15,23 +16,29 @@ use crate::txn::{TxnOutcome, outcome};
 
 pub(crate) const ROUTE: &str = "/v1/kv/";
 
-/// Whether agents leave the path, which may have a query, as it is.
+/// Returns true if an agent's path normalisation leaves `path` unchanged. A query string in `path`
+/// is ignored.
 pub fn is_clean(path: &str) -> bool {
     let path = path.split('?').next().unwrap_or_default();
     let mut segments = path.split('/').skip(1).peekable();
     while let Some(segment) = segments.next() {
-        let is_inner = segments.peek().is_some();
-        if matches!(segment, "." | "..") || (segment.is_empty() && is_inner) {
+        if matches!(segment, "." | "..") {
+            return false;
+        }
+        // An empty last segment is only a trailing slash, which agents keep.
+        let is_last = segments.peek().is_none();
+        if segment.is_empty() && !is_last {
             return false;
         }
     }
     true
 }
 
-/// A request for a key, as a transaction.
+/// Converts a request for a key into an equivalent transaction.
 ///
 /// # Errors
-/// [`Error::Invalid`] if there is no such transaction: only keys have one, and none can wait.
+/// Returns [`Error::Invalid`] if the request has no equivalent. Only requests for keys can be
+/// converted, and a transaction cannot be a blocking query.
 pub(crate) fn transaction(call: &Call) -> Result<Call, Error> {
     let refused = || Error::Invalid(format!("{:?} cannot be asked for: {SHORTENED}", call.path));
     let name = call
@@ -45,46 +52,59 @@ pub(crate) fn transaction(call: &Call) -> Result<Call, Error> {
         key: key.into_owned(),
         ..KvOp::default()
     };
-    let mut sent = Call::new("PUT", "/v1/txn", "");
-    sent.token.clone_from(&call.token);
-    let mut cas = false;
-    let mut lock = None;
-    let mut tree = false;
+    let mut txn_call = Call::new("PUT", "/v1/txn", "");
+    txn_call.token.clone_from(&call.token);
+
+    let mut is_cas = false;
+    let mut lock_verb = None;
+    let mut is_recursive = false;
     for (name, value) in &call.query {
-        let text = || value.clone().unwrap_or_default();
+        let text = value.as_deref().unwrap_or_default();
         match *name {
-            "recurse" => tree = true,
-            "cas" => (cas, op.index) = (true, text().parse().map_err(|_| refused())?),
-            "flags" => op.flags = text().parse().map_err(|_| refused())?,
-            "acquire" => (lock, op.session) = (Some("lock"), text()),
-            "release" => (lock, op.session) = (Some("unlock"), text()),
+            "recurse" => is_recursive = true,
+            "cas" => {
+                is_cas = true;
+                op.index = text.parse().map_err(|_| refused())?;
+            }
+            "flags" => op.flags = text.parse().map_err(|_| refused())?,
+            "acquire" => {
+                lock_verb = Some("lock");
+                op.session = text.to_owned();
+            }
+            "release" => {
+                lock_verb = Some("unlock");
+                op.session = text.to_owned();
+            }
             "dc" | "ns" | "partition" | "stale" | "consistent" => {
-                sent.query.push((name, value.clone()));
+                txn_call.query.push((name, value.clone()));
             }
             _ => return Err(refused()),
         }
     }
-    op.verb = match (call.method, cas, tree) {
-        ("GET", _, false) => "get",
-        ("GET", _, true) => "get-tree",
-        ("DELETE", true, _) => "delete-cas",
-        ("DELETE", _, true) => "delete-tree",
-        ("DELETE", ..) => "delete",
-        (_, true, _) => "cas",
-        _ => lock.unwrap_or("set"),
-    }
-    .to_owned();
+
+    let verb = match call.method {
+        "GET" if is_recursive => "get-tree",
+        "GET" => "get",
+        "DELETE" if is_cas => "delete-cas",
+        "DELETE" if is_recursive => "delete-tree",
+        "DELETE" => "delete",
+        _ if is_cas => "cas",
+        _ => lock_verb.unwrap_or("set"),
+    };
+    op.verb = verb.to_owned();
     op.value = Base64(call.body.clone());
-    Ok(sent.with_json(&[TxnOp {
+    Ok(txn_call.with_json(&[TxnOp {
         kv: Some(op),
         ..TxnOp::default()
     }]))
 }
 
-/// The transaction's answer in the form that the request for the key would have had.
+/// Converts the response to a transaction into the response that `call`, the original request for
+/// the key, would have received. A write whose condition was not met yields `false`, and a write
+/// that was refused for another reason keeps the status of the transaction.
 ///
 /// # Errors
-/// As the request; a reason other than an unmet condition has the status of the transaction.
+/// The response to the transaction cannot be decoded.
 pub(crate) fn answer(call: &Call, reply: Reply) -> Result<Reply, Error> {
     let status = reply.status;
     if !matches!(status, 200 | CONFLICT) {
@@ -96,21 +116,20 @@ pub(crate) fn answer(call: &Call, reply: Reply) -> Result<Reply, Error> {
     };
     let (status, body) = match (call.method, outcome(reply.clone())?) {
         ("GET", TxnOutcome::Applied(found)) if !found.is_empty() => {
-            let pair = |result| {
+            let mut pairs: Vec<KvPair> = Vec::new();
+            for result in found {
                 if let TxnResult::Kv(pair) = result {
-                    Some(pair)
-                } else {
-                    None
+                    pairs.push(pair);
                 }
-            };
-            let pairs: Vec<KvPair> = found.into_iter().filter_map(pair).collect();
+            }
             (200, Bytes::from(to_json(&pairs, Layout::Compact)))
         }
         ("GET", _) => (404, Bytes::new()),
         (_, TxnOutcome::Applied(_)) => (200, Bytes::from_static(b"true")),
         (_, TxnOutcome::Refused(errors)) => {
             let what = errors.into_iter().next().unwrap_or_default().what;
-            // The index or the lock is another's. Source: transcripts/txn.
+            // This prefix means that the key has a different index or lock holder than the write
+            // required. Source: transcripts/txn.
             if what.starts_with("failed to ") {
                 (200, Bytes::from_static(b"false"))
             } else {
@@ -123,7 +142,7 @@ pub(crate) fn answer(call: &Call, reply: Reply) -> Result<Reply, Error> {
     Ok(reply)
 }
 
-/// Why a path is refused.
+/// The explanation in the error for a path that agents would normalise.
 pub const SHORTENED: &str =
     "agents shorten \"//\", \"/./\" and \"/../\" in a path, which then names a different key";
 

@@ -1,4 +1,4 @@
-//! Earlier versions of keys, and undo. Consul has neither.
+//! The API for reading earlier versions of keys and for undoing changes. Consul supports neither.
 
 use serde::de::DeserializeOwned;
 use tribune_api::history::{KeyDiff, KeyVersion};
@@ -9,7 +9,8 @@ use super::exact::ROUTE;
 use crate::call::{Call, Read, Reply, Transport, Write, json, list};
 use crate::error::Error;
 
-/// See [`crate::Client::history`]. A key that ends with a slash is a prefix.
+/// The API for the history of keys, which [`crate::Client::history`] returns. In all its methods, a
+/// `key` that ends with a slash means a prefix.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -22,7 +23,8 @@ use crate::error::Error;
 pub struct History<'a>(pub(crate) &'a Transport);
 
 impl History<'_> {
-    /// The versions, newest first. Options: `limit` (100), and the indexes `before` and `after`.
+    /// Lists the versions of a key, newest first. The option `limit` sets their maximum number (100
+    /// by default), and the options `before` and `after` restrict their indexes.
     #[inline]
     pub fn versions(&self, key: &str) -> Read<Vec<KeyVersion>> {
         Read::new(
@@ -32,7 +34,8 @@ impl History<'_> {
         )
     }
 
-    /// The keys that differ from what they were at an index. The option `to` ends the range.
+    /// Lists the keys that have changed since `since_index`. Set the option `to` to compare with
+    /// that index instead of the current state.
     #[inline]
     pub fn diff(&self, key: &str, since_index: u64) -> Read<Vec<KeyDiff>> {
         Read::new(
@@ -42,7 +45,7 @@ impl History<'_> {
         )
     }
 
-    /// What [`History::undo`] would change with the same options. It writes nothing.
+    /// Lists what [`History::undo`] would change with the same options, without changing anything.
     #[inline]
     pub fn preview_undo(&self, key: &str) -> Write<Vec<KeyDiff>> {
         Write::new(self.0, Call::new("PUT", "/v1/dry-run/kv-undo/", key), json)
@@ -55,7 +58,8 @@ impl History<'_> {
     }
 }
 
-/// An agent without history ignores the parameter, and returns the current keys instead.
+/// Decodes a list of history rows, and fails unless each one passes `is_history`. An agent that
+/// keeps no history ignores the query parameter, and returns the current keys instead.
 fn rows<T: DeserializeOwned>(reply: Reply, is_history: fn(&T) -> bool) -> Result<Vec<T>, Error> {
     let path = reply.path.clone();
     let rows = list(reply)?;

@@ -1,4 +1,4 @@
-//! Keys and values. Locks and sessions have modules of their own.
+//! The API of the key/value store. Locks and sessions have their own modules.
 
 pub(crate) mod exact;
 mod history;
@@ -14,12 +14,13 @@ pub use self::push::Pushes;
 pub use self::value::Value;
 use crate::call::{Call, Read, Transport, Write, first, json, list_or_missing, nothing};
 
-/// See [`crate::Client::kv`]. A key is bytes; text is the usual case.
+/// The API of the key/value store, which [`crate::Client::kv`] returns. A key can be any bytes,
+/// although it is usually a string.
 #[derive(Debug)]
 pub struct Kv<'a>(pub(crate) &'a Transport);
 
 impl Kv<'_> {
-    /// One key, or none.
+    /// Reads one key, or returns `None` if it does not exist.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -30,7 +31,7 @@ impl Kv<'_> {
         Read::new(self.0, Call::new("GET", ROUTE, key), first)
     }
 
-    /// Every key that begins with `prefix`, in byte order.
+    /// Reads all keys that start with `prefix`, with their values, in byte order.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -47,12 +48,12 @@ impl Kv<'_> {
         )
     }
 
-    /// The names of those keys. A `separator` that is not empty ends each name behind its first
-    /// occurrence after the prefix, so that `"/"` lists one level.
+    /// Lists the names of the keys that start with `prefix`. If `separator` is not empty, each name
+    /// is cut off after the first separator that follows the prefix, so `"/"` lists one level.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
-    /// let folders = client.kv().keys("", "/").await?;
+    /// let top_level = client.kv().keys("", "/").await?;
     /// # Ok(()) }
     /// ```
     pub fn keys(&self, prefix: impl AsRef<[u8]>, separator: &str) -> Read<Vec<String>> {
@@ -74,8 +75,8 @@ impl Kv<'_> {
         Write::new(self.0, set(key, value.into()), nothing)
     }
 
-    /// Sets a key only if its `modify_index` is still this one; 0 means only if it is absent.
-    /// The answer is whether it was set.
+    /// Sets a key only if it still has the given `modify_index`, and returns whether it was set. An
+    /// index of 0 sets the key only if it does not exist.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -95,8 +96,8 @@ impl Kv<'_> {
         )
     }
 
-    /// Sets a key and takes its lock for a session. False: another session holds it, or its
-    /// lock-delay has not passed.
+    /// Sets a key and acquires its lock for a session. Returns false if another session holds the
+    /// lock, or if the key's lock-delay has not passed yet.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client, id: String) -> anyhow::Result<()> {
@@ -116,7 +117,7 @@ impl Kv<'_> {
         )
     }
 
-    /// Sets a key and gives up its lock. False: this session does not hold it.
+    /// Sets a key and releases its lock. Returns false if `session` does not hold the lock.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client, id: String) -> anyhow::Result<()> {
@@ -147,7 +148,8 @@ impl Kv<'_> {
         Write::new(self.0, Call::new("DELETE", ROUTE, key), nothing)
     }
 
-    /// Deletes a key only if its `modify_index` is still this one. An absent key counts as deleted.
+    /// Deletes a key only if it still has the given `modify_index`, and returns whether it was
+    /// deleted. A key that does not exist counts as deleted.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -164,7 +166,7 @@ impl Kv<'_> {
         )
     }
 
-    /// Deletes every key that begins with `prefix`; the empty prefix is all of them.
+    /// Deletes every key that starts with `prefix`. An empty prefix deletes all keys.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -179,8 +181,9 @@ impl Kv<'_> {
         )
     }
 
-    /// Writes and deletes keys of a prefix at one index. With the option `cas`, the index of an
-    /// earlier [`Kv::list`], it fails if the prefix has changed since. Tribune's own route.
+    /// Writes and deletes several keys under `prefix` atomically. If you set the option `cas` to
+    /// the index of an earlier [`Kv::list`], the push fails if the prefix has changed since then.
+    /// Only Tribune serves this route.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -197,8 +200,8 @@ impl Kv<'_> {
         )
     }
 
-    /// Undoes the last change of a key, or of a prefix that ends with a slash. With the option
-    /// `index`, it goes back to that index. Tribune's own route.
+    /// Undoes the last change of a key, or of a prefix if `key` ends with a slash. Set the option
+    /// `index` to go back to that index instead. Only Tribune serves this route.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -209,7 +212,7 @@ impl Kv<'_> {
         Write::new(self.0, Call::new("PUT", "/v1/kv-undo/", key), json)
     }
 
-    /// Which nodes have the values of a push or an undo. Tribune's own route.
+    /// Reports which nodes have applied a push or an undo. Only Tribune serves this route.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {

@@ -1,11 +1,13 @@
-//! Changes of a whole prefix, at once or as a staged rollout. Consul has neither.
+//! The API for pushes, which change the keys under a prefix either at once or as a staged rollout.
+//! Consul supports neither.
 
 use tribune_api::push::{KeyEdit, Rollout, Written};
 
 use super::Kv;
 use crate::call::{Call, Read, Transport, Write, json, list, nothing};
 
-/// See [`crate::Client::pushes`]. [`Kv::applied`] tells which nodes have applied a push.
+/// The API for pushes, which [`crate::Client::pushes`] returns. Use [`Kv::applied`] to see which
+/// nodes have applied a push.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -19,7 +21,8 @@ use crate::call::{Call, Read, Transport, Write, json, list, nothing};
 pub struct Pushes<'a>(pub(crate) &'a Transport);
 
 impl Pushes<'_> {
-    /// The keys that [`Pushes::apply`] would change with the same options. It writes nothing.
+    /// Lists the keys that [`Pushes::apply`] would change with the same options, without changing
+    /// anything.
     pub fn preview(&self, prefix: &str, edits: &[KeyEdit]) -> Write<Vec<String>> {
         Write::new(
             self.0,
@@ -28,7 +31,7 @@ impl Pushes<'_> {
         )
     }
 
-    /// Makes all edits or none. It fails with status 409 if the prefix has changed after
+    /// Applies all edits atomically. This fails with status 409 if the prefix has changed after
     /// `seen_index`, the index of an earlier [`Kv::list`].
     ///
     /// The options match `tribune kv push`: `reason`, and for a staged rollout `percent`,
@@ -37,7 +40,7 @@ impl Pushes<'_> {
         Kv(self.0).push(prefix, edits).option("cas", seen_index)
     }
 
-    /// The staged rollouts, newest first. Use [`Read::watch`] to follow them.
+    /// Lists the staged rollouts of a prefix, newest first. Use [`Read::watch`] to follow them.
     #[inline]
     pub fn rollouts(&self, prefix: &str) -> Read<Vec<Rollout>> {
         Read::new(self.0, Call::new("GET", "/v1/kv-push/", prefix), list)

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-/// The new value of a key: bytes, and a number for the application.
+/// The value to write to a key: its bytes, and optional flags for the application's own use.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -16,7 +16,8 @@ pub struct Value {
 }
 
 impl Value {
-    /// Stored with the value; the servers do not use it. A write without flags sets 0.
+    /// Sets the flags, a number that is stored with the value and that the servers do not
+    /// interpret. A write without flags resets them to 0.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {

@@ -1,5 +1,5 @@
-//! What a program that wants a lock does next: when it looks at the key again, and how long it goes
-//! on after errors. It sends nothing, and the time is an argument.
+//! Decides the next step of a program that waits for a lock: when to read the key again, and how
+//! long to keep retrying after errors. This module does no I/O, and takes the time as an argument.
 
 use std::time::Duration;
 
@@ -8,22 +8,24 @@ use tribune_api::kv::KvPair;
 use crate::error::Error;
 use crate::watch::next_index;
 
-/// What is known of the key.
+/// What a program that waits for a lock has learned about the lock's key.
 #[derive(Debug, Default)]
 pub(super) struct Contest {
-    /// The index of the last answer; zero reads the present state.
+    /// The index that the next query blocks on. Zero reads the current state without blocking.
     index: u64,
-    /// The key was free, and could not be taken.
+    /// True if the key was free at the last read, but the attempt to acquire it was refused.
     was_refused: bool,
 }
 
-/// A read of the key. With an index it waits for a change.
+/// The parameters of a read of the lock's key. If `index` is not zero, the read blocks for up to
+/// `wait` until the key changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Look {
+pub(super) struct KeyQuery {
     pub(super) index: u64,
     pub(super) wait: Duration,
 }
 
+/// Which session holds the lock's key, from the point of view of the waiting program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Holder {
     This,
@@ -32,27 +34,31 @@ pub(super) enum Holder {
 }
 
 impl Contest {
-    /// The next read; none if no time is left. The first one is always made.
-    pub(super) fn next_look(&self, left: Duration) -> Option<Look> {
+    /// Returns the next read, or `None` if no time is `left`. A non-blocking read, such as the
+    /// first one, is made even then.
+    pub(super) fn next_query(&self, left: Duration) -> Option<KeyQuery> {
         if self.index == 0 {
-            return Some(Look {
+            return Some(KeyQuery {
                 index: 0,
                 wait: Duration::ZERO,
             });
         }
-        // The end of a lock-delay changes nothing that a read could wait for.
+        if left.is_zero() {
+            return None;
+        }
+        // The end of a lock-delay does not wake a blocking query, so the key must be polled.
         let wait = if self.was_refused {
             DELAY_WAIT
         } else {
             CHANGE_WAIT
         };
-        (!left.is_zero()).then_some(Look {
+        Some(KeyQuery {
             index: self.index,
             wait: wait.min(left),
         })
     }
 
-    /// Learns from an answer who holds the key.
+    /// Records the result of a read, and returns who holds the key.
     pub(super) fn see(&mut self, pair: Option<&KvPair>, index: u64, session: &str) -> Holder {
         self.index = next_index(self.index, index);
         self.was_refused = false;
@@ -63,43 +69,52 @@ impl Contest {
         }
     }
 
-    /// The free key could not be taken: another was faster, or its lock-delay has not passed.
+    /// Records that the free key could not be acquired, because another program was faster or the
+    /// lock-delay has not passed.
     pub(super) fn refused(&mut self) {
         self.was_refused = true;
     }
 
-    /// After an error the agent may be another one, with other indexes.
+    /// Resets the index after an error, because the next request may reach a different agent.
     pub(super) fn failed(&mut self) {
         self.index = 0;
     }
 }
 
-/// The errors since the last success.
+/// Tracks since when requests have been failing without a success in between.
 #[derive(Debug, Default)]
 pub(super) struct Failures {
     since: Option<Duration>,
 }
 
 impl Failures {
-    pub(super) fn end(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.since = None;
     }
 
-    /// Whether to try again after an error.
+    /// Records an error, and returns true if the request should be retried.
     pub(super) fn allow_retry(&mut self, now: Duration, deadline: Duration, error: &Error) -> bool {
         let since = *self.since.get_or_insert(now);
-        // While an agent restarts, the catalog lacks its node.
-        let is_restart = NO_NODE.iter().any(|text| error.to_string().contains(text));
-        (error.is_transient() || is_restart) && now < deadline && now < since + FAILING_TIME_MAX
+        // While an agent restarts, its node may be missing from the catalog. A session cannot be
+        // created until the node is back.
+        let message = error.to_string();
+        let is_restart = MISSING_NODE_MESSAGES
+            .iter()
+            .any(|text| message.contains(text));
+        let may_pass = error.is_transient() || is_restart;
+        may_pass && now < deadline && now < since + FAILING_TIME_MAX
     }
 }
 
-const NO_NODE: [&str; 2] = ["Missing node registration", "Missing check 'serfHealth'"];
+/// The errors with which servers refuse a session whose node is not fully registered.
+const MISSING_NODE_MESSAGES: [&str; 2] =
+    ["Missing node registration", "Missing check 'serfHealth'"];
 /// How long one read waits for the holder to release the key.
 const CHANGE_WAIT: Duration = Duration::from_secs(15);
-/// The time between two attempts during a lock-delay, and so the most that the lock is free.
+/// The polling interval during a lock-delay. It bounds how long the lock stays unused afterwards.
 const DELAY_WAIT: Duration = Duration::from_millis(250);
-/// Far longer than an election or the restart of an agent.
+/// How long failing requests are retried. This is far longer than an election or an agent's
+/// restart takes.
 const FAILING_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
@@ -118,26 +133,26 @@ mod tests {
     #[test]
     fn a_held_key_is_watched_and_a_free_one_tried_again_soon() {
         let mut contest = Contest::default();
-        let look = |index, wait| Some(Look { index, wait });
-        assert_eq!(contest.next_look(Duration::ZERO), look(0, Duration::ZERO));
+        let query = |index, wait| Some(KeyQuery { index, wait });
+        assert_eq!(contest.next_query(Duration::ZERO), query(0, Duration::ZERO));
         assert_eq!(
             contest.see(Some(&held_by("other")), 7, "own"),
             Holder::Other
         );
-        assert_eq!(contest.next_look(60 * SECOND), look(7, CHANGE_WAIT));
-        assert_eq!(contest.next_look(SECOND), look(7, SECOND));
-        assert_eq!(contest.next_look(Duration::ZERO), None);
+        assert_eq!(contest.next_query(60 * SECOND), query(7, CHANGE_WAIT));
+        assert_eq!(contest.next_query(SECOND), query(7, SECOND));
+        assert_eq!(contest.next_query(Duration::ZERO), None);
         // The holder's session ended: the lock-delay begins.
         for _ in 0..3 {
             assert_eq!(contest.see(Some(&held_by("")), 8, "own"), Holder::Nobody);
             contest.refused();
-            assert_eq!(contest.next_look(60 * SECOND), look(8, DELAY_WAIT));
+            assert_eq!(contest.next_query(60 * SECOND), query(8, DELAY_WAIT));
         }
         // The answer to the request that took the lock was lost.
         assert_eq!(contest.see(Some(&held_by("own")), 9, "own"), Holder::This);
         assert_eq!(contest.see(None, 10, "own"), Holder::Nobody);
         contest.failed();
-        assert_eq!(contest.next_look(SECOND), look(0, Duration::ZERO));
+        assert_eq!(contest.next_query(SECOND), query(0, Duration::ZERO));
     }
 
     #[test]
@@ -151,7 +166,7 @@ mod tests {
         assert!(!allow(35, 99, 500), "too long");
         assert!(!allow(6, 99, 403), "it will not pass");
         assert!(!allow(6, 6, 500), "no time is left");
-        failures.end();
+        failures.reset();
         let lost = Error::SessionLost("s".to_owned());
         assert!(failures.allow_retry(60 * SECOND, 99 * SECOND, &lost));
         let no_node = Error::refusal(500, b"apply failed: Missing node registration");

@@ -1,7 +1,9 @@
-//! A lock on a key, by the convention of Consul's clients, so that ours and theirs exclude one
-//! another: a flag value marks the key, a session with a TTL holds it. Not a semaphore.
-//! Invariant: a [`LockGuard`] is `lost` before another program can hold the lock, and as soon as an
-//! answer shows that another session holds the key, or none.
+//! A distributed lock on a key. It follows the convention of Consul's clients, so that they and
+//! this client exclude each other: a flag value marks the key as a lock, and a session with a TTL
+//! holds it. Semaphores are not supported.
+//!
+//! Invariant: a [`LockGuard`] reports the lock as lost before another program can acquire it, and
+//! as soon as a response shows that its session no longer holds the key.
 //!
 //! Source: Consul 2.1 documentation, "Sessions and distributed locks"; Consul 2.1 documentation,
 //! "Sessions".
@@ -16,21 +18,21 @@ use tokio::time::sleep;
 use tribune_api::duration::GoDuration;
 use tribune_api::session::SessionCreate;
 
-use self::contest::{Contest, Failures, Holder, Look};
+use self::contest::{Contest, Failures, Holder, KeyQuery};
 use self::session::{LockSession, REQUEST_TIME_MAX, RETRY_PAUSE};
 use crate::call::Transport;
 use crate::error::Error;
 use crate::kv::{Kv, Value, exact};
 use crate::session::clock;
 
-/// Marks a key as a lock, for all clients of Consul.
+/// The value of a key's flags that marks it as a lock. All Consul clients use this value.
 pub const LOCK_FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
-/// The session's default TTL: a dead holder holds the lock about that long.
+/// The default TTL of a lock's session. It determines how long a crashed holder keeps the lock.
 pub const LOCK_SESSION_TTL: Duration = Duration::from_secs(15);
-/// The session's default name.
+/// The default name of a lock's session.
 pub const LOCK_SESSION_NAME: &str = "Consul API Lock";
 
-/// Longer than any wait, and short enough for every clock.
+/// Stands for an unlimited wait, but is small enough not to overflow any clock.
 const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
 
 /// A lock that is not held yet; see [`crate::Client::lock`].
@@ -71,7 +73,7 @@ impl Lock {
         }
     }
 
-    /// The value of the key while the lock is held, such as the name of the holder.
+    /// Sets the value that the key has while the lock is held, such as the name of the holder.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -83,7 +85,8 @@ impl Lock {
         self
     }
 
-    /// The session that holds the lock: name, behaviour, lock-delay. [`Lock::ttl`] sets its TTL.
+    /// Sets the options of the session that holds the lock, such as its name, behaviour and
+    /// lock-delay. The session's TTL is always taken from [`Lock::ttl`].
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -96,8 +99,8 @@ impl Lock {
         self
     }
 
-    /// The time to live of the session: the servers wait twice as long before they end that of a
-    /// program that was killed.
+    /// Sets the TTL of the lock's session. If the program is killed, the servers wait twice the TTL
+    /// before they invalidate the session.
     ///
     /// ```no_run
     /// # use {std::time::Duration, tribune_client::*};
@@ -110,10 +113,12 @@ impl Lock {
         self
     }
 
-    /// How long nobody can take the lock after the session of its holder has ended: 15 seconds by
-    /// default, and at most one minute. A holder that is cut off has this time to notice it, so
-    /// [`LockGuard::lost`] returns a little earlier. It must be longer than the outages that a
-    /// holder should survive. Zero protects from nothing.
+    /// Sets how long nobody can acquire the lock after its holder's session has been invalidated.
+    /// The default is 15 seconds, and the maximum is one minute.
+    ///
+    /// A holder that is cut off from the cluster has this long to notice, so [`LockGuard::lost`]
+    /// returns slightly earlier. Choose a delay longer than the outages that a holder should
+    /// survive. A delay of zero gives no protection.
     ///
     /// ```no_run
     /// # use {std::time::Duration, tribune_client::*};
@@ -126,7 +131,7 @@ impl Lock {
         self
     }
 
-    /// Waits until the lock is held. If this is dropped before, nothing stays behind.
+    /// Waits until the lock is acquired. Dropping the future leaves no session or lock behind.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -135,14 +140,14 @@ impl Lock {
     /// ```
     ///
     /// # Errors
-    /// [`Error::LockConflict`]: the key holds something else. Any other error of the requests
-    /// that is not transient, or that stays for half a minute.
+    /// Returns [`Error::LockConflict`] if the key exists but is not a lock. Any other error is
+    /// returned if it is not transient, or if requests keep failing for 30 seconds.
     pub async fn acquire(self) -> Result<LockGuard, Error> {
         let held = self.try_acquire(FOREVER).await?;
         held.ok_or_else(|| Error::Invalid("the wait for the lock ended".to_string()))
     }
 
-    /// Waits at most this long; `None`: another still holds the lock.
+    /// Waits up to `patience` for the lock. Returns `None` if it could not be acquired in time.
     ///
     /// ```no_run
     /// # use {std::time::Duration, tribune_client::*};
@@ -152,19 +157,21 @@ impl Lock {
     /// ```
     ///
     /// # Errors
-    /// As [`Lock::acquire`].
+    /// Fails for the same reasons as [`Lock::acquire`].
     pub async fn try_acquire(mut self, patience: Duration) -> Result<Option<LockGuard>, Error> {
-        // No request can wait for a change of such a key, so the holder would not notice a loss.
-        let waiting = Kv(&self.transport).get(&self.key).after(1).call;
-        if !exact::is_clean(&waiting.path) {
-            exact::transaction(&waiting)?;
+        // A key such as `a//b` cannot be watched, so the holder would not notice losing the lock.
+        // Converting a blocking query for such a key always fails, which refuses the key here.
+        let blocking_query = Kv(&self.transport).get(&self.key).after(1).call;
+        if !exact::is_clean(&blocking_query.path) {
+            exact::transaction(&blocking_query)?;
         }
+
         let deadline = clock::now() + patience.min(FOREVER);
         self.session.ttl = GoDuration::from(self.ttl).to_string();
         let mut failures = Failures::default();
         loop {
             match self.compete(deadline, &mut failures).await {
-                // The session was lost, or could not begin.
+                // The session was lost or could not be created, so a new one is tried.
                 Err(error) if failures.allow_retry(clock::now(), deadline, &error) => {
                     sleep(RETRY_PAUSE).await;
                 }
@@ -173,28 +180,28 @@ impl Lock {
         }
     }
 
-    /// Waits for the lock with one session.
+    /// Creates a session, and competes for the lock with it until the deadline.
     async fn compete(
         &self,
         deadline: Duration,
         failures: &mut Failures,
     ) -> Result<Option<LockGuard>, Error> {
         let mut session = LockSession::begin(self, deadline).await?;
-        let won = tokio::select! {
-            won = self.wait_until_held(session.id(), deadline, failures) => won?,
+        let confirmed_at = tokio::select! {
+            result = self.wait_until_held(session.id(), deadline, failures) => result?,
             () = session.alive.lost() => return Err(Error::SessionLost(session.id().to_owned())),
         };
-        if let Some(sent) = won {
+        if let Some(sent) = confirmed_at {
             session.hold(sent);
             return Ok(Some(LockGuard { session }));
         }
-        // If this fails, it goes on in the background.
+        // If the session cannot be destroyed now, a background task keeps trying.
         let _ = session.end(REQUEST_TIME_MAX).await;
         Ok(None)
     }
 
-    /// Returns once the session holds the key, with the time before the request that showed it.
-    /// None at the deadline.
+    /// Waits until the session holds the key, and returns the time at which the request that proved
+    /// this was sent. Returns `None` if the deadline passes first.
     async fn wait_until_held(
         &self,
         session: &str,
@@ -202,10 +209,10 @@ impl Lock {
         failures: &mut Failures,
     ) -> Result<Option<Duration>, Error> {
         let mut contest = Contest::default();
-        while let Some(look) = contest.next_look(deadline.saturating_sub(clock::now())) {
-            match self.attempt(session, &mut contest, look).await {
-                Ok(None) => failures.end(),
-                Ok(won) => return Ok(won),
+        while let Some(query) = contest.next_query(deadline.saturating_sub(clock::now())) {
+            match self.attempt(session, &mut contest, query).await {
+                Ok(None) => failures.reset(),
+                Ok(Some(sent)) => return Ok(Some(sent)),
                 Err(error @ Error::SessionLost(_)) => return Err(error),
                 Err(error) if failures.allow_retry(clock::now(), deadline, &error) => {
                     contest.failed();
@@ -217,18 +224,19 @@ impl Lock {
         Ok(None)
     }
 
-    /// Looks at the key, and takes it if it is free.
+    /// Reads the key, and tries to acquire it if it is free. If the session then holds the key,
+    /// returns the time at which the request that proved this was sent.
     async fn attempt(
         &self,
         session: &str,
         contest: &mut Contest,
-        look: Look,
+        query: KeyQuery,
     ) -> Result<Option<Duration>, Error> {
         let kv = Kv(&self.transport);
         let mut sent = clock::now();
         let mut read = kv.get(&self.key).consistent().timeout(REQUEST_TIME_MAX);
-        if look.index > 0 {
-            read = read.after(look.index).wait(look.wait);
+        if query.index > 0 {
+            read = read.after(query.index).wait(query.wait);
         }
         let answer = read.answer().await?;
         if answer
@@ -243,25 +251,30 @@ impl Lock {
             Holder::Other => return Ok(None),
             Holder::Nobody => {}
         }
+
         sent = clock::now();
         let value = self.value.clone().flags(LOCK_FLAGS);
-        let taking = kv
+        let is_held = kv
             .acquire(&self.key, value, session)
-            .timeout(REQUEST_TIME_MAX);
-        let is_held = taking.await.map_err(|error| of_session(error, session))?;
-        if !is_held {
-            contest.refused();
-            // The index of an absent key may rise with each write of others.
-            sleep(REFUSED_PAUSE).await;
+            .timeout(REQUEST_TIME_MAX)
+            .await
+            .map_err(|error| detect_lost_session(error, session))?;
+        if is_held {
+            return Ok(Some(sent));
         }
-        Ok(is_held.then_some(sent))
+        contest.refused();
+        // The pause prevents a busy loop. If the key does not exist, its index may rise with every
+        // unrelated write, so the next blocking query could return at once.
+        sleep(REFUSED_PAUSE).await;
+        Ok(None)
     }
 }
 
-/// The error of a session that has ended. Another one may get the lock.
+/// Converts the agent's error about an invalid session into `Error::SessionLost`, so that the
+/// caller can retry with a new session. Any other error is returned unchanged.
 ///
 /// Source: transcripts/cli/kv.txt.
-fn of_session(error: Error, session: &str) -> Error {
+fn detect_lost_session(error: Error, session: &str) -> Error {
     match error {
         Error::Status { body, .. } if body.contains("invalid session") => {
             Error::SessionLost(session.to_owned())
@@ -272,9 +285,9 @@ fn of_session(error: Error, session: &str) -> Error {
 
 const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 
-/// A held lock. Dropping it frees the lock, as long as the runtime of the program runs. At the end
-/// of a program use [`LockGuard::release`]: otherwise the lock is free once the session's TTL has
-/// passed twice, and its lock-delay.
+/// A held lock. Dropping the guard releases the lock in the background, which works only while the
+/// tokio runtime is running. Call [`LockGuard::release`] before the program exits. Otherwise the
+/// lock stays unavailable for twice the session's TTL plus its lock-delay.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -288,6 +301,8 @@ pub struct LockGuard {
 }
 
 impl LockGuard {
+    /// Returns the id of the session that holds the lock.
+    ///
     /// ```no_run
     /// # use tribune_client::*;
     /// # async fn run(client: Client, held: LockGuard) -> anyhow::Result<()> {
@@ -298,9 +313,9 @@ impl LockGuard {
         self.session.id()
     }
 
-    /// Whether another may hold the lock. This is right also just after a pause of the program or
-    /// its machine, when [`LockGuard::lost`] is a moment late: ask before a change that only the
-    /// holder may make.
+    /// Returns true if another program may hold the lock by now. Check this before a change that
+    /// only the holder may make. The result is accurate even right after the program or its machine
+    /// was suspended, when [`LockGuard::lost`] returns a moment late.
     ///
     /// ```no_run
     /// # use tribune_client::*;
@@ -318,9 +333,9 @@ impl LockGuard {
         self.session.alive.lease_end()
     }
 
-    /// Returns when another may soon hold the lock: its session has ended, or the agent could not
-    /// confirm it for almost the lock-delay. The holder must stop its work then, and drop this, so
-    /// that the next one can begin.
+    /// Waits until another program may soon hold the lock, because the session has ended or could
+    /// not be confirmed for almost the lock-delay. The holder must then stop its work and drop the
+    /// guard, so that the next holder can start.
     ///
     /// ```no_run
     /// # use tribune_client::*;
@@ -332,8 +347,8 @@ impl LockGuard {
         self.session.alive.lost().await;
     }
 
-    /// Releases the lock and ends its session. The key stays, so that others need not create it.
-    /// If the agent cannot be reached, this goes on in the background.
+    /// Releases the lock and destroys its session. The key is kept, so that others need not create
+    /// it again. If the agent is unreachable, a background task keeps trying.
     ///
     /// ```no_run
     /// # use tribune_client::*;
@@ -343,7 +358,8 @@ impl LockGuard {
     /// ```
     ///
     /// # Errors
-    /// [`Error::SessionLost`]: the lock was not held any more. Or the agent could not be reached.
+    /// Returns [`Error::SessionLost`] if the lock was no longer held. Also fails if the agent is
+    /// unreachable.
     pub async fn release(self) -> Result<(), Error> {
         let LockGuard { session } = self;
         let id = session.id().to_owned();

@@ -1,6 +1,7 @@
-//! The session of a program that wants or holds a lock.
-//! Invariant: once it exists, it ends as soon as the agent answers, and its key is free: also if
-//! the program gives up in the middle of a request, or drops the lock.
+//! The session of a program that waits for a lock or holds one.
+//!
+//! Invariant: a session that is no longer needed is destroyed, and its key released, as soon as the
+//! agent responds. This holds even if the program cancels a request or drops the lock.
 
 use std::time::Duration;
 
@@ -24,17 +25,18 @@ pub(super) struct LockSession {
 }
 
 impl LockSession {
-    /// Begins a session. An agent that hangs has until the deadline, and the time for one request.
+    /// Creates a session. The request may take until `deadline`, but is always given at least
+    /// `REQUEST_TIME_MAX`, and never more than the client's timeout.
     ///
     /// # Errors
-    /// As the request.
+    /// The request fails, or the runtime shuts down.
     pub(super) async fn begin(lock: &Lock, deadline: Duration) -> Result<LockSession, Error> {
         let lock = lock.clone();
         let left = deadline.saturating_sub(clock::now()).max(REQUEST_TIME_MAX);
         let time_max = left.min(lock.transport.timeouts.answer);
-        let (sender, begun) = oneshot::channel();
-        // The task stays if the caller is dropped. Otherwise the id of the new session would be
-        // lost, and nobody could end it. Then nobody receives the session, which ends it.
+        let (sender, receiver) = oneshot::channel();
+        // The request runs in its own task, so that the new session's id is not lost if the caller
+        // is cancelled. In that case the `LockSession` is dropped, which destroys the session.
         let task = async move {
             let created = Sessions(&lock.transport)
                 .create(&lock.session)
@@ -43,12 +45,12 @@ impl LockSession {
             let _ = sender.send(created.map(|id| LockSession::new(lock, id)));
         };
         tokio::spawn(task.boxed());
-        let has_stopped = |_| {
-            Err(Error::Invalid(
+        match receiver.await {
+            Ok(result) => result,
+            Err(_) => Err(Error::Invalid(
                 "the program's async runtime has shut down".into(),
-            ))
-        };
-        begun.await.unwrap_or_else(has_stopped)
+            )),
+        }
     }
 
     fn new(lock: Lock, id: String) -> LockSession {
@@ -70,10 +72,11 @@ impl LockSession {
         self.alive.id()
     }
 
-    /// The session holds the key: an answer to a request that was sent at this time shows it. From
-    /// now on, it also counts as lost if it does not hold the key any more. After a loss it
-    /// ends even if the program keeps the lock. The program may not have stopped its work then, so
-    /// nobody can take the key before the lock-delay has passed.
+    /// Records that the session holds the key, as proved by a request that was sent at `sent`.
+    ///
+    /// From now on, losing the key also counts as losing the session. A lost session is destroyed
+    /// even if the program keeps its guard. Such a program may still be working, so the key is not
+    /// released first, and nobody can acquire it until the lock-delay has passed.
     pub(super) fn hold(&mut self, sent: Duration) {
         self.alive.confirm(sent);
         let lock = self.lock.clone();
@@ -83,11 +86,12 @@ impl LockSession {
         let id = self.id().to_owned();
         self.alive.after_loss(async move {
             sleep(STOP_TIME).await;
-            end_surely(lock, id, false).await;
+            destroy_with_retries(lock, id, false).await;
         });
     }
 
-    /// Frees the key and ends the session. Returns false if the session did not hold the key.
+    /// Releases the key and destroys the session. Returns false if the session did not hold the
+    /// key.
     ///
     /// # Errors
     /// If the key may still be held.
@@ -104,15 +108,15 @@ impl LockSession {
         } else {
             free_patiently(&self.lock, self.id(), time_max).await?
         };
-        // The key is free, so a session that lasts a little longer holds nobody up.
+        // An error is ignored, because the key is already free and the session blocks nobody.
         let _ = self.end(time_max).await;
         Ok(was_held)
     }
 
-    /// Ends the session. After an error, this goes on in the background.
+    /// Destroys the session.
     ///
     /// # Errors
-    /// As the request.
+    /// The request fails. A background task then keeps trying.
     pub(super) async fn end(mut self, time_max: Duration) -> Result<(), Error> {
         destroy(&self.lock, self.alive.id(), time_max).await?;
         self.has_ended = true;
@@ -126,7 +130,7 @@ impl Drop for LockSession {
             return;
         }
         self.runtime
-            .spawn(end_surely(self.lock.clone(), self.id().to_owned(), true).boxed());
+            .spawn(destroy_with_retries(self.lock.clone(), self.id().to_owned(), true).boxed());
     }
 }
 
@@ -138,7 +142,7 @@ fn release_time_max(lock: &Lock) -> Duration {
         .max(REQUEST_TIME_MAX)
 }
 
-/// Gives up the key. Returns false if the session does not hold it.
+/// Releases the lock's key. Returns false if the session does not hold it.
 async fn free(lock: &Lock, session: &str, time_max: Duration) -> Result<bool, Error> {
     let value = lock.value.clone().flags(LOCK_FLAGS);
     Kv(&lock.transport)
@@ -147,9 +151,10 @@ async fn free(lock: &Lock, session: &str, time_max: Duration) -> Result<bool, Er
         .await
 }
 
-/// Gives up a key that the session still holds. A server stops waiting for a slow write that may
-/// yet succeed, so after such an error the key itself shows the outcome. The write may also have
-/// been dropped, as in an election, so it is repeated meanwhile.
+/// Releases a key that the session still holds, and recovers from a transient error.
+///
+/// A server may time out a slow write that later succeeds, so the key is watched to learn the
+/// outcome. The write may also have been dropped, as in an election, so it is retried meanwhile.
 async fn free_patiently(lock: &Lock, session: &str, time_max: Duration) -> Result<bool, Error> {
     match free(lock, session, time_max).await {
         Err(error @ Error::Status { .. }) if error.is_transient() => {
@@ -165,7 +170,7 @@ async fn free_patiently(lock: &Lock, session: &str, time_max: Duration) -> Resul
     }
 }
 
-/// Repeats the write that gives up the key until it succeeds. The caller limits the time.
+/// Retries releasing the key until a request succeeds. The caller must apply a timeout.
 async fn repeat_free(lock: &Lock, session: &str, time_max: Duration) {
     loop {
         sleep(RETRY_PAUSE).await;
@@ -182,9 +187,11 @@ async fn destroy(lock: &Lock, session: &str, time_max: Duration) -> Result<(), E
         .await
 }
 
-/// Ends a session as soon as the agent answers. If the program does not use the lock any more, the
-/// next one need not wait for the lock-delay.
-async fn end_surely(lock: Lock, session: String, is_unused: bool) {
+/// Destroys a session, and retries after transient errors for up to `RETRY_TIME_MAX`.
+///
+/// If `is_unused` is true, the program has stopped using the lock. The key is then released first,
+/// so that the next holder does not have to wait for the lock-delay.
+async fn destroy_with_retries(lock: Lock, session: String, is_unused: bool) {
     let until = clock::now() + RETRY_TIME_MAX;
     let time_max = release_time_max(&lock);
     while clock::now() < until {
@@ -204,8 +211,8 @@ async fn end_surely(lock: Lock, session: String, is_unused: bool) {
     }
 }
 
-/// Returns when another session holds the key, or none. Errors that may pass do not count: the
-/// lease has an end.
+/// Waits until `session` no longer holds the key, or until reading the key fails permanently.
+/// Transient errors are retried, which is safe because the session's lease expires on its own.
 async fn watch_until_lost(lock: Lock, session: String) {
     let mut index = 0;
     loop {
@@ -217,33 +224,38 @@ async fn watch_until_lost(lock: Lock, session: String) {
             read = read.after(index).wait(CHANGE_WAIT);
         }
         match read.answer().await {
-            Ok(found)
-                if found
+            Ok(found) => {
+                let is_held = found
                     .value
                     .as_ref()
-                    .is_some_and(|pair| pair.session == session) =>
-            {
+                    .is_some_and(|pair| pair.session == session);
+                if !is_held {
+                    return;
+                }
                 index = next_index(index, found.meta.index);
             }
             Err(error) if error.is_transient() => {
                 index = 0;
                 sleep(RETRY_PAUSE).await;
             }
-            _ => return,
+            Err(_) => return,
         }
     }
 }
 
-/// Longer than an election. A request that hangs is sent again.
+/// The timeout of one request for a lock, after which the request is retried. It is longer than an
+/// election takes.
 pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
-/// The time between the return of an agent and the next request.
+/// The pause between retries. It bounds how long it takes to notice that an agent is back.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// By then the servers have ended the session, unless they are away as well.
+/// How long destroying a session is retried. After this time, the servers have expired the session
+/// themselves, unless they are down too.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(60 * 60);
-/// Most programs drop a lost lock within this time, and the next one can have it at once.
+/// How long a lost session is kept before it is destroyed. Most programs drop their guard within
+/// this time, which releases the key, so that the next holder can acquire it at once.
 ///
 /// It must exceed the second after which `tribune lock` kills its program: if the key was deleted,
 /// the next holder starts as soon as this session has ended.
 const STOP_TIME: Duration = Duration::from_secs(2);
-/// Short, so that a lost connection is noticed soon.
+/// The wait of the holder's blocking query. It is short, so that a dead connection is noticed soon.
 const CHANGE_WAIT: Duration = Duration::from_secs(5);

@@ -1,21 +1,24 @@
-//! How long a program may rely on a session. If the session ends, nobody else can take its locks
-//! during the lock-delay, so the program is safe that long after the last sign of life. The time is
-//! an argument here.
-//! Invariant: a lease ends before another program can hold a lock of the session, and a lease that
-//! is over never begins again.
+//! Computes how long a program may rely on a session. When a session is invalidated, nobody can
+//! acquire its locks during the lock-delay, so the program is safe for that long after the session
+//! was last confirmed. This module does no I/O, and takes the time as an argument.
+//!
+//! Invariant: a lease expires before another program can acquire one of the session's locks, and an
+//! expired lease never becomes valid again.
 //!
 //! Source: Consul 2.1 documentation, "Sessions".
 
 use std::time::Duration;
 
+/// The period during which a program may assume that its session is alive.
 #[derive(Debug)]
 pub(crate) struct Lease {
     ttl: Duration,
-    /// How long it lasts after a sign of life.
+    /// How long the lease stays valid after the session was confirmed to be alive.
     span: Duration,
-    /// The span if the session has no lock-delay to rely on.
+    /// The value of `span` for a session that has no lock-delay to rely on.
     span_without_delay: Duration,
-    /// When the last request was sent that showed the session alive. Servers saw it later.
+    /// When the last request that proved the session alive was sent. Using the send time is safe,
+    /// because the servers handled the request later than that.
     confirmed: Duration,
     /// When to send the next renewal.
     next: Duration,
@@ -23,7 +26,8 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    /// The lease of a session without a lock. [`Lease::confirmed`] follows with its first one.
+    /// Creates the lease of a session that does not hold a lock yet. The caller calls
+    /// [`Lease::confirmed`] when the session acquires one.
     pub(crate) fn new(now: Duration, ttl: Duration, lock_delay: Duration) -> Lease {
         let span_without_delay = SPAN_WITHOUT_DELAY;
         let span = span(ttl, lock_delay, span_without_delay);
@@ -38,8 +42,8 @@ impl Lease {
         }
     }
 
-    /// The lease of a session whose lock-delay is not known. The first renewal tells it. If it has
-    /// none, the lease lasts for the TTL.
+    /// Creates the lease of a session whose lock-delay is unknown until the first renewal reports
+    /// it. If the session turns out to have no lock-delay, the lease lasts for the TTL.
     pub(crate) fn of_unknown(now: Duration, ttl: Duration) -> Lease {
         let span_without_delay = ttl.max(SPAN_WITHOUT_DELAY);
         Lease {
@@ -61,48 +65,55 @@ impl Lease {
         self.next
     }
 
-    /// A renewal is on its way. The next one does not wait for its answer: it may hang.
+    /// Schedules the next renewal after one has been sent. The schedule does not depend on the
+    /// response, because the request may hang.
     pub(crate) fn sent(&mut self, now: Duration) {
         self.next = now + self.span / RENEWALS;
     }
 
-    /// A renewal worked.
+    /// Extends the lease after a successful renewal, which reported the session's `lock_delay`.
     pub(crate) fn renewed(&mut self, now: Duration, sent: Duration, lock_delay: Duration) {
         self.confirmed(now, sent);
         self.span = span(self.ttl, lock_delay, self.span_without_delay);
         self.next = self.next.min(sent + self.span / RENEWALS);
     }
 
-    /// An answer shows that the session was alive after this request was sent.
+    /// Records that a request, which was sent at `sent`, has proved the session to be alive. A
+    /// lease that has already expired stays expired.
     pub(crate) fn confirmed(&mut self, now: Duration, sent: Duration) {
         self.was_over = self.is_over(now);
         self.confirmed = self.confirmed.max(sent);
     }
 
-    /// A renewal failed. The agent may be back in a moment.
+    /// Schedules an early retry after a failed renewal, because the agent may be back soon.
     pub(crate) fn failed(&mut self, now: Duration) {
         self.next = self.next.min(now + RETRY_PAUSE);
     }
 }
 
+/// Returns how long a lease stays valid after a confirmation. `without_delay` applies if the
+/// lock-delay is too short to rely on.
 fn span(ttl: Duration, lock_delay: Duration, without_delay: Duration) -> Duration {
-    let safe = match lock_delay.min(LOCK_DELAY_MAX) {
-        lock_delay if lock_delay < LOCK_DELAY_MIN => without_delay,
-        // The rest is for the program to stop.
-        lock_delay => lock_delay - lock_delay / 10,
+    let lock_delay = lock_delay.min(LOCK_DELAY_MAX);
+    let safe = if lock_delay < LOCK_DELAY_MIN {
+        without_delay
+    } else {
+        // The last tenth of the lock-delay is left for the program to stop its work.
+        lock_delay - lock_delay / 10
     };
     if ttl.is_zero() { safe } else { safe.min(ttl) }
 }
 
-/// The renewals within a span, so that two can be lost.
+/// The number of renewals that are sent during one lease, so that two of them may be lost.
 pub(crate) const RENEWALS: u32 = 3;
 pub(crate) const LOCK_DELAY_DEFAULT: Duration = Duration::from_secs(15);
-/// Programs set a shorter one to have none. Renewals could not keep up with it.
+/// A shorter lock-delay is treated as none. Programs set such a value to disable the delay, and
+/// renewals could not keep up with it.
 const LOCK_DELAY_MIN: Duration = Duration::from_millis(250);
-/// Servers apply no longer one.
+/// The servers limit every lock-delay to this value.
 const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
-/// Without a lock-delay nothing is certain. Other agents need two seconds to notice that one has
-/// failed, which ends its sessions.
+/// The length of a lease without a lock-delay, where no length is guaranteed to be safe. It is
+/// below the two seconds that agents need to detect a failed node, which invalidates its sessions.
 const SPAN_WITHOUT_DELAY: Duration = Duration::from_millis(1500);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 

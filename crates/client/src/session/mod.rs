@@ -1,6 +1,8 @@
-//! Sessions, and the tasks that keep one alive. `lease.rs` decides until when it counts as alive.
-//! Invariant: a [`KeepAlive`] reports its session lost no later than the lock-delay, and no later
-//! than the TTL, after the last renewal that worked, whatever the agent does.
+//! The API for sessions, and the tasks that renew a session. `lease.rs` decides how long a session
+//! counts as alive.
+//!
+//! Invariant: whatever the agent does, a [`KeepAlive`] reports its session as lost no later than
+//! the lock-delay, and no later than the TTL, after the last successful renewal.
 
 pub(crate) mod clock;
 pub(crate) mod lease;
@@ -19,12 +21,12 @@ use self::lease::{Lease, RENEWALS};
 use crate::call::{Call, Read, Transport, Write, first, json, list, nothing};
 use crate::error::Error;
 
-/// See [`crate::Client::session`].
+/// The API for sessions, which [`crate::Client::session`] returns.
 #[derive(Debug)]
 pub struct Sessions<'a>(pub(crate) &'a Transport);
 
 impl Sessions<'_> {
-    /// Makes a session and returns its id. By default a session has no TTL and depends on the
+    /// Creates a session and returns its id. By default, a session has no TTL and depends on the
     /// health of its node.
     ///
     /// ```no_run
@@ -38,7 +40,7 @@ impl Sessions<'_> {
         Write::new(self.0, call, |reply| Ok(json::<SessionCreated>(reply)?.id))
     }
 
-    /// Starts the TTL of a session again. None: the session does not exist.
+    /// Restarts the TTL of a session. Returns `None` if the session does not exist.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client, id: String) -> anyhow::Result<()> {
@@ -49,7 +51,7 @@ impl Sessions<'_> {
         Write::new(self.0, Call::new("PUT", "/v1/session/renew/", id), first)
     }
 
-    /// Ends a session. An unknown id is not an error.
+    /// Destroys a session. An unknown id is not an error.
     ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client, id: String) -> anyhow::Result<()> {
@@ -64,6 +66,8 @@ impl Sessions<'_> {
         )
     }
 
+    /// Reads a session, or returns `None` if it does not exist.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client, id: String) -> anyhow::Result<()> {
     /// let session = client.session().info(&id).await?;
@@ -73,6 +77,8 @@ impl Sessions<'_> {
         Read::new(self.0, Call::new("GET", "/v1/session/info/", id), first)
     }
 
+    /// Lists all sessions.
+    ///
     /// ```no_run
     /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
     /// let count = client.session().list().await?.len();
@@ -93,7 +99,8 @@ impl Sessions<'_> {
         Read::new(self.0, Call::new("GET", "/v1/session/node/", node), list)
     }
 
-    /// Renews a session until the result is dropped. `ttl` is that of the session.
+    /// Renews a session in the background until the returned value is dropped. `ttl` must be the
+    /// TTL that the session was created with.
     ///
     /// ```no_run
     /// # use {std::time::Duration, tribune_client::*};
@@ -107,8 +114,8 @@ impl Sessions<'_> {
     }
 }
 
-/// The tasks that renew a session. Dropping it stops the renewals, so the session then ends by its
-/// TTL; [`KeepAlive::destroy`] ends it at once.
+/// Keeps a session alive by renewing it in the background. Dropping this value stops the renewals,
+/// and the session then expires by its TTL. [`KeepAlive::destroy`] ends the session at once.
 ///
 /// ```no_run
 /// # use {std::time::Duration, tribune_client::*};
@@ -121,7 +128,7 @@ pub struct KeepAlive {
     id: String,
     lease: SharedLease,
     lost: watch::Sender<bool>,
-    /// They stop with the set.
+    /// The background tasks. Dropping the set cancels them.
     tasks: JoinSet<()>,
 }
 
@@ -147,22 +154,23 @@ impl KeepAlive {
         session
     }
 
-    /// Counts the session as lost when the future ends.
+    /// Runs `watched` in the background, and marks the session as lost when it completes.
     pub(crate) fn lose_after(&mut self, watched: impl Future<Output = ()> + Send + 'static) {
-        let lost = Loss(self.lost.clone());
+        let guard = LossGuard(self.lost.clone());
         let task = async move {
-            let _lost = lost;
+            let _guard = guard;
             watched.await;
         };
         self.tasks.spawn(task.boxed());
     }
 
-    /// Notes an answer that only a living session gets.
+    /// Records that a request, which was sent at `sent`, has proved the session to be alive.
     pub(crate) fn confirm(&self, sent: Duration) {
         self.lease.get().confirmed(clock::now(), sent);
     }
 
-    /// Carries out what follows a loss, unless this is dropped before.
+    /// Runs `next` in the background once the session is lost, unless this `KeepAlive` is dropped
+    /// first.
     pub(crate) fn after_loss(&mut self, next: impl Future<Output = ()> + Send + 'static) {
         let mut lost = self.lost.subscribe();
         let task = async move {
@@ -173,6 +181,8 @@ impl KeepAlive {
         self.tasks.spawn(task.boxed());
     }
 
+    /// Returns the id of the session.
+    ///
     /// ```no_run
     /// # use tribune_client::*;
     /// # async fn run(client: Client, alive: KeepAlive) -> anyhow::Result<()> {
@@ -183,8 +193,8 @@ impl KeepAlive {
         &self.id
     }
 
-    /// Whether the session counts as lost. After a pause of the whole program, this is right at
-    /// once, and [`KeepAlive::lost`] a moment later.
+    /// Returns true if the session counts as lost. The result is accurate even right after the
+    /// program was suspended, when [`KeepAlive::lost`] returns a moment late.
     ///
     /// ```no_run
     /// # use tribune_client::*;
@@ -202,9 +212,9 @@ impl KeepAlive {
         self.lease.get().end()
     }
 
-    /// Returns when the session counts as lost: it has ended, or could not be confirmed for almost
-    /// its lock-delay or its TTL. Until this is dropped, the renewals go on: if the session still
-    /// exists when the agent is back, it stays.
+    /// Waits until the session counts as lost, because it has ended or could not be confirmed for
+    /// almost its lock-delay or its TTL. Renewals continue until this value is dropped, so a
+    /// session that still exists when the agent comes back stays alive.
     ///
     /// ```no_run
     /// # use tribune_client::*;
@@ -213,11 +223,11 @@ impl KeepAlive {
     /// # Ok(()) }
     /// ```
     pub async fn lost(&self) {
-        // The sender is here, so the channel stays open.
+        // `wait_for` cannot fail, because `self` owns the sender and keeps the channel open.
         let _ = self.lost.subscribe().wait_for(|lost| *lost).await;
     }
 
-    /// Stops renewing and ends the session.
+    /// Stops the renewals and destroys the session.
     ///
     /// ```no_run
     /// # use tribune_client::*;
@@ -227,7 +237,7 @@ impl KeepAlive {
     /// ```
     ///
     /// # Errors
-    /// The agent could not be reached; the session then ends by its TTL.
+    /// The agent could not be reached. The session then expires by its TTL.
     pub async fn destroy(self) -> Result<(), Error> {
         let KeepAlive {
             transport,
@@ -251,10 +261,10 @@ impl fmt::Debug for KeepAlive {
     }
 }
 
-/// Reports the loss when it is dropped, so also when its task panics.
-struct Loss(watch::Sender<bool>);
+/// Marks the session as lost when dropped, so that a task reports the loss even if it panics.
+struct LossGuard(watch::Sender<bool>);
 
-impl Drop for Loss {
+impl Drop for LossGuard {
     fn drop(&mut self) {
         self.0.send_replace(true);
     }
@@ -265,7 +275,7 @@ struct SharedLease(Arc<Mutex<Lease>>);
 
 impl SharedLease {
     fn get(&self) -> MutexGuard<'_, Lease> {
-        // A panic leaves it whole: no method fails half-way.
+        // A poisoned lock is safe to use, because no method of `Lease` can fail halfway.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -277,35 +287,36 @@ impl SharedLease {
     }
 }
 
-/// Renews a session until an answer shows that it has ended, or that this is not allowed. An agent
-/// that hangs does not stop further attempts, each on another connection.
+/// Renews a session until a response shows that it has ended, or that renewing is not allowed. A
+/// renewal that hangs does not delay the next one, which uses another connection.
 async fn renew(transport: Transport, id: String, lease: SharedLease) {
-    let mut under_way = FuturesUnordered::new();
+    let mut in_flight = FuturesUnordered::new();
     loop {
         let next = lease.get().next_renewal();
         tokio::select! {
-            () = clock::sleep_until(next), if under_way.len() < RENEWALS as usize => {
+            () = clock::sleep_until(next), if in_flight.len() < RENEWALS as usize => {
                 let sent = clock::now();
                 lease.get().sent(sent);
                 let renewal = Sessions(&transport).renew(&id).timeout(RENEWAL_TIME_MAX);
-                under_way.push(async move { (sent, renewal.await) });
+                in_flight.push(async move { (sent, renewal.await) });
             }
-            Some((sent, renewed)) = under_way.next() => match renewed {
+            Some((sent, renewed)) = in_flight.next() => match renewed {
                 Ok(Some(session)) => {
                     lease.get().renewed(clock::now(), sent, session.lock_delay.to_std());
                 }
-                Err(error) if is_open(&error) => lease.get().failed(clock::now()),
+                Err(error) if may_still_be_alive(&error) => lease.get().failed(clock::now()),
                 _ => return,
             }
         }
     }
 }
 
-/// Whether the session may live on after this error. The lease has an end, so the doubt does no
-/// harm.
-fn is_open(error: &Error) -> bool {
+/// Returns true if a session may still exist although its renewal failed with `error`. Assuming so
+/// is safe, because the lease expires unless a later renewal succeeds.
+fn may_still_be_alive(error: &Error) -> bool {
     error.is_transient() || error.status().is_some_and(|status| status >= 500)
 }
 
-/// Longer than an election. Several renewals are under way at a time.
+/// The timeout of one renewal, which is longer than an election takes. The next renewal does not
+/// wait for it, because several can be in flight at once.
 const RENEWAL_TIME_MAX: Duration = Duration::from_secs(5);

@@ -1,8 +1,8 @@
-//! Accepts the certificate of any server without reading it. Many devices and old programs have one
-//! that rustls refuses, such as one of version 1, or with a key of 1024 bits.
+//! A verifier that accepts any server certificate without parsing it. Many devices and old programs
+//! have certificates that rustls rejects, such as X.509 version 1 or a 1024-bit key.
 //!
-//! The signature of the handshake is not checked either: anybody can make one for a certificate of
-//! their own.
+//! The handshake signature is not verified either. That would prove nothing, because anyone can
+//! produce a valid signature for a certificate of their own.
 
 use std::sync::{Arc, OnceLock};
 
@@ -18,16 +18,17 @@ pub struct AnyServer {
 }
 
 impl AnyServer {
-    /// Returns the certificates that the first server has shown, beginning with its own. They are
-    /// known even if the handshake failed afterwards.
+    /// Returns the certificate chain that the first server presented, starting with its leaf. The
+    /// chain is available even if the handshake failed afterwards.
     #[must_use]
     pub fn first_chain(&self) -> Option<&[CertificateDer<'static>]> {
         self.first_chain.get().map(Vec::as_slice)
     }
 }
 
-/// The provider, for servers that have any key. With TLS 1.2, OpenSSL uses a key only if its client
-/// names the key's curve, whatever curve they exchange keys with.
+/// Returns a copy of `provider` that also advertises P-521. With TLS 1.2, an OpenSSL server uses
+/// its certificate only if the client advertises that key's curve, even if the key exchange itself
+/// uses another curve.
 pub(super) fn with_all_curves(provider: &CryptoProvider) -> Arc<CryptoProvider> {
     let mut provider = provider.clone();
     if provider
@@ -40,13 +41,14 @@ pub(super) fn with_all_curves(provider: &CryptoProvider) -> Arc<CryptoProvider> 
     Arc::new(provider)
 }
 
-/// A curve that is only named. It is the last one, so servers choose another.
+/// A curve that is advertised but not implemented. It comes last in the list, so that servers
+/// choose another curve for the key exchange.
 #[derive(Debug)]
-struct NamedOnly(NamedGroup);
+struct AdvertisedCurve(NamedGroup);
 
-const P521: NamedOnly = NamedOnly(NamedGroup::secp521r1);
+const P521: AdvertisedCurve = AdvertisedCurve(NamedGroup::secp521r1);
 
-impl SupportedKxGroup for NamedOnly {
+impl SupportedKxGroup for AdvertisedCurve {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
         Err(Error::General(format!(
             "the server exchanges keys only with {:?}",
@@ -59,7 +61,7 @@ impl SupportedKxGroup for NamedOnly {
     }
 }
 
-/// A server signs with the first of these that suits its key.
+/// The signature schemes that the client offers. A server uses the first one that suits its key.
 const SCHEMES: [SignatureScheme; 16] = [
     SignatureScheme::ECDSA_NISTP256_SHA256,
     SignatureScheme::ECDSA_NISTP384_SHA384,
@@ -72,7 +74,8 @@ const SCHEMES: [SignatureScheme; 16] = [
     SignatureScheme::RSA_PKCS1_SHA256,
     SignatureScheme::RSA_PKCS1_SHA384,
     SignatureScheme::RSA_PKCS1_SHA512,
-    // RSA keys that may only be used for PSS, with SHA-256, SHA-384 and SHA-512.
+    // These three codes are the `rsa_pss_pss` schemes with SHA-256, SHA-384 and SHA-512. They are
+    // for RSA keys that may only be used with PSS.
     SignatureScheme::Unknown(0x0809),
     SignatureScheme::Unknown(0x080a),
     SignatureScheme::Unknown(0x080b),

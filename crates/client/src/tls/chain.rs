@@ -1,9 +1,10 @@
-//! Verifies chains from private CAs. webpki has the rules of the public web, and refuses forms that
-//! Go and OpenSSL accept: version 1, a leaf that is marked as a CA, `anyExtendedKeyUsage`, and some
-//! name constraints. This module checks those fields, and gives webpki copies without them.
+//! Verifies certificate chains from private CAs. webpki enforces the rules of the public web, and
+//! rejects things that Go and OpenSSL accept: X.509 version 1, a leaf that is marked as a CA,
+//! `anyExtendedKeyUsage`, and some name constraints. This module checks those fields itself, and
+//! gives webpki copies of the certificates without them.
 //!
-//! Invariants: each signature is verified over the original bytes. A CA whose removed fields forbid
-//! the leaf never reaches webpki.
+//! Invariants: each signature is verified over the original bytes. A CA certificate is never passed
+//! to webpki if one of its removed fields forbids the leaf.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,18 +25,19 @@ const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
 const NAME_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 30];
 const USAGES: &[u8] = &[0x55, 0x1d, 37];
 const ANY_USAGE: &[u8] = &[0x55, 0x1d, 37, 0];
-/// Further ones are ignored.
+/// Limits the intermediate certificates that are considered. Any further ones are ignored.
 const INTERMEDIATES_MAX: usize = 32;
 const RSA_BYTES_MIN: usize = 2048 / 8;
 
-/// The number is the last part of its extended key usage.
+/// The purpose that a certificate is verified for. Each discriminant is the last component of the
+/// OID of the matching extended key usage.
 #[derive(Clone, Copy, Debug)]
 pub enum Role {
     Server = 1,
     Client = 2,
 }
 
-/// The causes for which rustls has no variant.
+/// The reasons for rejecting a chain for which rustls has no error variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChainError {
     #[error("the constraints of a CA forbid the certificate")]
@@ -62,15 +64,16 @@ impl ChainError {
 }
 
 impl From<ChainError> for Error {
-    fn from(why: ChainError) -> Error {
-        CertificateError::Other(OtherError(Arc::new(why))).into()
+    fn from(error: ChainError) -> Error {
+        CertificateError::Other(OtherError(Arc::new(error))).into()
     }
 }
 
-/// Checks all but the host name.
+/// Verifies that `leaf` chains to one of `roots` through the intermediates in `others`. The caller
+/// must verify the host name.
 ///
 /// # Errors
-/// Why the chain does not lead to one of the roots.
+/// Returns the reason why the chain is not valid.
 pub fn verify(
     leaf: &CertificateDer<'_>,
     others: &[CertificateDer<'_>],
@@ -79,126 +82,168 @@ pub fn verify(
     now: UnixTime,
 ) -> Result<(), Error> {
     let mut leaf = for_role(leaf, role)?;
-    leaf.extensions.retain(|it| it.id != BASIC_CONSTRAINTS);
+    leaf.extensions
+        .retain(|extension| extension.id != BASIC_CONSTRAINTS);
     let others = others.get(..INTERMEDIATES_MAX).unwrap_or(others);
-    // Only a CA that has issued one of these can be the cause of a refusal.
-    let is_issuer = |name: &[u8]| {
-        leaf.issuer().content == name
-            || others
-                .iter()
-                .filter_map(|it| Fields::of(it))
-                .any(|it| it.issuer().content == name)
-    };
+
     let mut copies = Copies::default();
-    let mut left_out = None;
-    let first = copies.add(&leaf)?;
-    let others: Vec<_> = others
-        .iter()
-        .filter_map(|other| {
-            let copy = for_role(other, role).and_then(|it| {
-                copies.add(&intermediate(it, &leaf).ok_or(ChainError::Constraints)?)
-            });
-            if let Err(why) = &copy
-                && Fields::of(other).is_some_and(|it| is_issuer(it.subject().content))
-            {
-                left_out = Some(why.clone());
+    let leaf_copy = copies.add(&leaf)?;
+
+    // When a CA is withheld from webpki, webpki only reports an unknown issuer. This variable keeps
+    // the real reason. A CA that has issued none of the certificates cannot be that reason.
+    let mut exclusion_reason = None;
+    let mut intermediates = Vec::new();
+    for other in others {
+        match copy_intermediate(other, &leaf, role, &mut copies) {
+            Ok(copy) => intermediates.push(copy),
+            Err(error) => {
+                if let Some(fields) = Fields::of(other)
+                    && is_issuer(fields.subject().content, &leaf, others)
+                {
+                    exclusion_reason = Some(error);
+                }
             }
-            copy.ok()
-        })
-        .collect();
-    let issuers: Vec<_> = roots
-        .roots
+        }
+    }
+
+    let mut usable_roots = RootCertStore::empty();
+    for root in &roots.roots {
+        if !is_issuer(&root.subject, &leaf, others) {
+            continue;
+        }
+        if let Some(root) = anchor(root, &leaf) {
+            usable_roots.roots.push(root);
+        } else if exclusion_reason.is_none() {
+            exclusion_reason = Some(ChainError::Constraints.into());
+        }
+    }
+
+    let supported = provider().signature_verification_algorithms.all;
+    let wrappers: Vec<_> = supported
         .iter()
-        .filter(|root| is_issuer(&root.subject))
+        .map(|algorithm| OriginalBytesVerifier(*algorithm, &copies))
         .collect();
-    let usable = RootCertStore::from_iter(issuers.iter().filter_map(|root| anchor(root, &leaf)));
-    let left_out =
-        left_out.or((usable.len() < issuers.len()).then(|| ChainError::Constraints.into()));
-    let all = provider().signature_verification_algorithms.all;
-    let all: Vec<_> = all.iter().map(|it| OverOriginal(*it, &copies)).collect();
-    let all: Vec<_> = all
-        .iter()
-        .map(|it| it as &dyn SignatureVerificationAlgorithm)
-        .collect();
-    let parsed = ParsedCertificate::try_from(&first)?;
-    verify_server_cert_signed_by_trust_anchor(&parsed, &usable, &others, now, &all).map_err(
-        |error| match error {
-            Error::InvalidCertificate(CertificateError::UnknownIssuer) => left_out.unwrap_or(error),
-            _ if copies.has_weak_key.load(Ordering::Relaxed) => ChainError::WeakKey.into(),
-            _ => error,
-        },
-    )
+    let mut algorithms: Vec<&dyn SignatureVerificationAlgorithm> =
+        Vec::with_capacity(wrappers.len());
+    for wrapper in &wrappers {
+        algorithms.push(wrapper);
+    }
+
+    let parsed = ParsedCertificate::try_from(&leaf_copy)?;
+    let verified = verify_server_cert_signed_by_trust_anchor(
+        &parsed,
+        &usable_roots,
+        &intermediates,
+        now,
+        &algorithms,
+    );
+    verified.map_err(|error| match error {
+        Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
+            exclusion_reason.unwrap_or(error)
+        }
+        _ if copies.has_weak_key.load(Ordering::Relaxed) => ChainError::WeakKey.into(),
+        _ => error,
+    })
 }
 
-/// Checks and removes the extended key usages.
+/// Returns true if `name` is the issuer of `leaf` or of one of the intermediates in `others`.
+fn is_issuer(name: &[u8], leaf: &Fields<'_>, others: &[CertificateDer<'_>]) -> bool {
+    leaf.issuer().content == name
+        || others
+            .iter()
+            .filter_map(|other| Fields::of(other))
+            .any(|fields| fields.issuer().content == name)
+}
+
+/// Checks that an intermediate certificate allows `role` and `leaf`, and returns the copy of it
+/// that webpki should see.
+fn copy_intermediate<'a>(
+    certificate: &'a [u8],
+    leaf: &Fields<'_>,
+    role: Role,
+    copies: &mut Copies<'a>,
+) -> Result<CertificateDer<'static>, Error> {
+    let fields = for_role(certificate, role)?;
+    let fields = intermediate(fields, leaf).ok_or(ChainError::Constraints)?;
+    copies.add(&fields)
+}
+
+/// Parses a certificate, and checks that its extended key usages allow `role`. The result omits
+/// those usages and the certificate policies.
 fn for_role(certificate: &[u8], role: Role) -> Result<Fields<'_>, Error> {
     let mut fields = Fields::of(certificate)
         .ok_or(CertificateError::BadEncoding)?
         .without_policies();
     let wanted = [ANY_USAGE, &[0x2b, 6, 1, 5, 5, 7, 3, role as u8]];
-    let allows = |list: &[u8]| {
-        sequence(list).is_some_and(|all| all.iter().any(|it| wanted.contains(&it.content)))
-    };
-    let is_allowed = fields
-        .extensions
-        .extract_if(.., |it| it.id == USAGES)
-        .all(|it| allows(&it.value));
-    if is_allowed {
-        Ok(fields)
-    } else {
-        Err(CertificateError::InvalidPurpose.into())
+    for extension in &fields.extensions {
+        if extension.id != USAGES {
+            continue;
+        }
+        let is_allowed = sequence(&extension.value)
+            .is_some_and(|usages| usages.iter().any(|usage| wanted.contains(&usage.content)));
+        if !is_allowed {
+            return Err(CertificateError::InvalidPurpose.into());
+        }
     }
+    fields.extensions.retain(|extension| extension.id != USAGES);
+    Ok(fields)
 }
 
+/// Checks `leaf` against the name constraints of an intermediate CA that webpki does not support,
+/// and removes those constraints. Returns `None` if the leaf violates one.
 fn intermediate<'a>(mut ca: Fields<'a>, leaf: &Fields<'_>) -> Option<Fields<'a>> {
     for extension in ca
         .extensions
         .iter_mut()
-        .filter(|it| it.id == NAME_CONSTRAINTS)
+        .filter(|extension| extension.id == NAME_CONSTRAINTS)
     {
-        let left = constraints::apply(elements(&extension.value)?.first()?.content, leaf)?;
-        extension.value = element(SEQUENCE, &[&left])?;
+        let remaining = constraints::apply(elements(&extension.value)?.first()?.content, leaf)?;
+        extension.value = element(SEQUENCE, &[&remaining])?;
     }
     Some(ca)
 }
 
+/// Checks `leaf` against the name constraints of a root that webpki does not support, and returns
+/// the root without those constraints. Returns `None` if the leaf violates one.
 fn anchor(root: &TrustAnchor<'static>, leaf: &Fields<'_>) -> Option<TrustAnchor<'static>> {
     let mut root = root.clone();
-    if let Some(all) = &mut root.name_constraints {
-        *all = constraints::apply(all, leaf)?.into();
+    if let Some(name_constraints) = &mut root.name_constraints {
+        *name_constraints = constraints::apply(name_constraints, leaf)?.into();
     }
     Some(root)
 }
 
+/// Links the modified certificates that webpki sees to their originals.
 #[derive(Debug, Default)]
 struct Copies<'a> {
-    /// The body of each copy, and of its original.
+    /// Pairs the to-be-signed part of each copy with that of its original.
     bodies: Vec<(Vec<u8>, &'a [u8])>,
+    /// Set when a signature is checked against an RSA key that is too short, to explain the error.
     has_weak_key: AtomicBool,
 }
 
 impl<'a> Copies<'a> {
     fn add(&mut self, fields: &Fields<'a>) -> Result<CertificateDer<'static>, Error> {
-        let (body, copy) = fields
-            .body()
-            .zip(fields.certificate())
-            .ok_or(CertificateError::BadEncoding)?;
+        let body = fields.body().ok_or(CertificateError::BadEncoding)?;
+        let copy = fields.certificate().ok_or(CertificateError::BadEncoding)?;
         self.bodies.push((body, fields.signed));
         Ok(copy)
     }
 }
 
+/// Wraps a signature algorithm. When webpki verifies the signature of a modified copy, the wrapper
+/// substitutes the original bytes, which are what the issuer signed.
 #[derive(Debug)]
-struct OverOriginal<'a>(&'a dyn SignatureVerificationAlgorithm, &'a Copies<'a>);
+struct OriginalBytesVerifier<'a>(&'a dyn SignatureVerificationAlgorithm, &'a Copies<'a>);
 
-impl SignatureVerificationAlgorithm for OverOriginal<'_> {
+impl SignatureVerificationAlgorithm for OriginalBytesVerifier<'_> {
     fn verify_signature(
         &self,
         key: &[u8],
         body: &[u8],
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
-        let OverOriginal(algorithm, copies) = self;
+        let OriginalBytesVerifier(algorithm, copies) = self;
         let is_weak =
             algorithm.public_key_alg_id() == alg_id::RSA_ENCRYPTION && key.len() < RSA_BYTES_MIN;
         copies.has_weak_key.fetch_or(is_weak, Ordering::Relaxed);

@@ -1,4 +1,5 @@
-//! The name constraints that webpki lacks: for URIs, email addresses and directory names.
+//! Checks the name constraints that webpki does not support: those for URIs, email addresses and
+//! directory names.
 //!
 //! Source: RFC 5280, section 4.2.1.10.
 
@@ -13,53 +14,67 @@ const DIRECTORY: u8 = 0xa4;
 const EMAIL: u8 = 0x81;
 const URI: u8 = 0x86;
 
-/// Returns the constraints that are left for webpki. None if the leaf violates another one.
+/// Checks `leaf` against a CA's constraints on URIs, email addresses and directory names. Returns
+/// the encoding of the remaining constraints, which webpki must check, or `None` if the leaf
+/// violates a constraint or either input is malformed.
 pub(super) fn apply(constraints: &[u8], leaf: &Fields<'_>) -> Option<Vec<u8>> {
-    let mut names = Vec::new();
-    for extension in leaf
-        .extensions
-        .iter()
-        .filter(|it| it.id == ALTERNATIVE_NAMES)
-    {
-        names.extend(sequence(&extension.value)?);
-    }
-    let subject = Some(leaf.subject()).filter(|it| !it.content.is_empty());
-    names.extend(subject.map(|it| Element {
-        tag: DIRECTORY,
-        content: it.whole,
-        ..it
-    }));
-    let mut left = Vec::new();
+    let names = names_of(leaf)?;
+    let mut remaining = Vec::new();
+    // A CA has up to two lists of subtrees: the permitted ones and the excluded ones.
     for list in elements(constraints)? {
         let mut bases = Vec::new();
         let mut others = Vec::new();
         for subtree in elements(list.content)? {
-            match *sequence(subtree.whole)?.first()? {
-                base @ Element {
-                    tag: DIRECTORY | EMAIL | URI,
-                    ..
-                } => bases.push(base),
-                _ => others.push(subtree.whole),
+            let base = *sequence(subtree.whole)?.first()?;
+            if matches!(base.tag, DIRECTORY | EMAIL | URI) {
+                bases.push(base);
+            } else {
+                others.push(subtree.whole);
             }
         }
+
+        let must_match = list.tag == PERMITTED;
         for name in &names {
-            let within = bases
-                .iter()
-                .filter(|it| it.tag == name.tag)
-                .map(|base| is_within(name, base.content));
-            let within = within.collect::<Option<Vec<bool>>>()?;
-            if !within.is_empty() && within.contains(&true) != (list.tag == PERMITTED) {
+            // A list constrains only the types of names for which it has an entry.
+            let mut is_constrained = false;
+            let mut is_match = false;
+            for base in bases.iter().filter(|base| base.tag == name.tag) {
+                is_constrained = true;
+                is_match |= is_within(name, base.content)?;
+            }
+            if is_constrained && is_match != must_match {
                 return None;
             }
         }
+
         if !others.is_empty() {
-            left.extend(element(list.tag, &others)?);
+            remaining.extend(element(list.tag, &others)?);
         }
     }
-    Some(left)
+    Some(remaining)
 }
 
-/// None if they cannot be compared.
+/// Returns the names that constraints apply to: the certificate's alternative names, and its
+/// subject as a directory name unless it is empty.
+fn names_of<'a>(leaf: &'a Fields<'_>) -> Option<Vec<Element<'a>>> {
+    let mut names = Vec::new();
+    for extension in &leaf.extensions {
+        if extension.id == ALTERNATIVE_NAMES {
+            names.extend(sequence(&extension.value)?);
+        }
+    }
+    let subject = leaf.subject();
+    if !subject.content.is_empty() {
+        names.push(Element {
+            tag: DIRECTORY,
+            content: subject.whole,
+            ..subject
+        });
+    }
+    Some(names)
+}
+
+/// Returns whether `name` lies in the subtree `base`, or `None` if either cannot be parsed.
 fn is_within(name: &Element<'_>, base: &[u8]) -> Option<bool> {
     if name.tag == DIRECTORY {
         return Some(directory(name.content)?.starts_with(&directory(base)?));
@@ -75,7 +90,7 @@ fn is_within(name: &Element<'_>, base: &[u8]) -> Option<bool> {
             .trim_end_matches('.')
             .to_lowercase(),
     };
-    // As in Go, a host includes its subdomains.
+    // As in Go, a constraint on a host also covers its subdomains.
     Some(
         base.is_empty()
             || host == base
@@ -83,7 +98,8 @@ fn is_within(name: &Element<'_>, base: &[u8]) -> Option<bool> {
     )
 }
 
-/// The types and values of a name. Case, spacing and the type of a string do not count.
+/// Parses a directory name into its attribute types and values. The values are normalised, so that
+/// case, spacing and the ASN.1 string type do not affect a comparison.
 fn directory(name: &[u8]) -> Option<Vec<(&[u8], String)>> {
     let mut all = Vec::new();
     for part in sequence(name)? {
@@ -91,10 +107,11 @@ fn directory(name: &[u8]) -> Option<Vec<(&[u8], String)>> {
             let [id, value] = *sequence(attribute.whole)? else {
                 return None;
             };
-            let text = str::from_utf8(value.content)
-                .ok()
-                .filter(|it| !it.contains('\0'))?
-                .to_lowercase();
+            let text = str::from_utf8(value.content).ok()?;
+            if text.contains('\0') {
+                return None;
+            }
+            let text = text.to_lowercase();
             all.push((
                 id.content,
                 text.split_whitespace().collect::<Vec<_>>().join(" "),

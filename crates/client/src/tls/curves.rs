@@ -1,5 +1,5 @@
-//! Adds what ring lacks, from the RustCrypto crates: P-521, ECDSA with SHA-512, and private keys
-//! without their public part, as Java writes them.
+//! Extends the ring provider with what ring lacks, using the RustCrypto crates: P-521, ECDSA with
+//! SHA-512, and private keys that omit their public key, as Java writes them.
 
 use std::sync::{Arc, LazyLock};
 
@@ -23,7 +23,8 @@ use rustls::{Error, SignatureAlgorithm, SignatureScheme};
 const P521_SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP521_SHA512;
 const P521_BYTES: usize = 66;
 
-/// TLS 1.3 uses only the first one for the scheme.
+/// The ECDSA algorithms with SHA-512. P-521 must come first, because TLS 1.3 uses only the first
+/// algorithm that is listed for a signature scheme.
 static WITH_SHA512: [&dyn SignatureVerificationAlgorithm; 3] = [
     &Ecdsa(ECDSA_P521, ECDSA_SHA512, &SHA512),
     &Ecdsa(ECDSA_P384, ECDSA_SHA512, &SHA512),
@@ -50,7 +51,8 @@ pub(super) fn provider() -> CryptoProvider {
     }
 }
 
-/// The curve, the kind of signature, and its hash.
+/// An ECDSA verification algorithm. The fields are the id of the curve, the id of the signature
+/// algorithm, and the hash function.
 #[derive(Debug)]
 struct Ecdsa(
     AlgorithmIdentifier,
@@ -77,7 +79,7 @@ impl SignatureVerificationAlgorithm for Ecdsa {
         let verified = match self.0 {
             curve if curve == ECDSA_P256 => verify!(p256, hash),
             curve if curve == ECDSA_P384 => verify!(p384, hash),
-            // The same number, at the width that the crate expects.
+            // The `p521` crate expects a wider hash. Leading zeros do not change its numeric value.
             _ => verify!(p521, &[&vec![0; P521_BYTES - hash.len()], hash].concat()),
         };
         verified.map_err(|_| InvalidSignature)
@@ -92,6 +94,7 @@ impl SignatureVerificationAlgorithm for Ecdsa {
     }
 }
 
+/// Loads private keys with ring, and falls back to RustCrypto for the keys that ring rejects.
 #[derive(Debug)]
 struct Keys;
 
@@ -103,15 +106,21 @@ impl KeyProvider for Keys {
                 $curve::SecretKey::from_pkcs8_der(der).or($curve::SecretKey::from_sec1_der(der))
             };
         }
-        any_supported_type(&key).or_else(|refusal| {
-            match read!(p256)
-                .map(|it| it.to_pkcs8_der())
-                .or_else(|_| read!(p384).map(|it| it.to_pkcs8_der()))
-            {
-                Ok(Ok(whole)) => any_supported_type(&PrivateKeyDer::Pkcs8(whole.as_bytes().into())),
-                _ => Ok(Arc::new(P521Key(read!(p521).map_err(|_| refusal)?))),
-            }
-        })
+        let ring_error = match any_supported_type(&key) {
+            Ok(key) => return Ok(key),
+            Err(error) => error,
+        };
+
+        // Encoding a P-256 or P-384 key again adds the public key, which ring requires.
+        let encoded = read!(p256)
+            .map(|secret| secret.to_pkcs8_der())
+            .or_else(|_| read!(p384).map(|secret| secret.to_pkcs8_der()));
+        if let Ok(Ok(complete)) = encoded {
+            return any_supported_type(&PrivateKeyDer::Pkcs8(complete.as_bytes().into()));
+        }
+
+        let secret = read!(p521).map_err(|_| ring_error)?;
+        Ok(Arc::new(P521Key(secret)))
     }
 }
 
@@ -120,20 +129,15 @@ struct P521Key(p521::SecretKey);
 
 impl SigningKey for P521Key {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
-        offered
-            .contains(&P521_SCHEME)
-            .then(|| Box::new(self.clone()) as _)
+        if !offered.contains(&P521_SCHEME) {
+            return None;
+        }
+        Some(Box::new(self.clone()))
     }
 
     fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
-        Some(
-            self.0
-                .public_key()
-                .to_public_key_der()
-                .ok()?
-                .into_vec()
-                .into(),
-        )
+        let der = self.0.public_key().to_public_key_der().ok()?;
+        Some(der.into_vec().into())
     }
 
     fn algorithm(&self) -> SignatureAlgorithm {
@@ -146,8 +150,8 @@ impl Signer for P521Key {
         let signed = p521::ecdsa::SigningKey::from_bytes(&self.0.to_bytes())
             .and_then(|key| key.try_sign(message));
         signed
-            .map(|it| it.to_der().as_bytes().to_vec())
-            .map_err(|why| Error::General(why.to_string()))
+            .map(|signature| signature.to_der().as_bytes().to_vec())
+            .map_err(|error| Error::General(error.to_string()))
     }
 
     fn scheme(&self) -> SignatureScheme {

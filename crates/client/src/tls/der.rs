@@ -1,19 +1,21 @@
-//! The elements of DER that `tls` takes apart or writes itself. webpki validates certificates.
+//! A minimal DER parser and encoder, for the parts of certificates and keys that the `tls` module
+//! rewrites. Validating certificates is left to webpki.
 //!
 //! Source: ITU-T X.690, sections 8.1 and 10.1.
 
-/// The tag of a list of elements.
+/// The DER tag of a `SEQUENCE`, which is a list of elements.
 pub(super) const SEQUENCE: u8 = 0x30;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Element<'a> {
     pub tag: u8,
     pub content: &'a [u8],
-    /// With its tag and length.
+    /// The complete encoding of the element, including its tag and length.
     pub whole: &'a [u8],
 }
 
-/// None unless the bytes are whole elements of at most 64 KiB each.
+/// Splits `bytes` into consecutive DER elements. Returns `None` if an element is truncated or
+/// larger than 64 KiB.
 pub(super) fn elements(mut bytes: &[u8]) -> Option<Vec<Element<'_>>> {
     let mut all = Vec::new();
     while let [tag, rest @ ..] = bytes {
@@ -34,7 +36,7 @@ pub(super) fn elements(mut bytes: &[u8]) -> Option<Vec<Element<'_>>> {
     Some(all)
 }
 
-/// The elements of a sequence that fills the bytes.
+/// Parses `bytes` as exactly one `SEQUENCE`, and returns the elements in it.
 pub(super) fn sequence(bytes: &[u8]) -> Option<Vec<Element<'_>>> {
     match *elements(bytes)? {
         [
@@ -48,7 +50,8 @@ pub(super) fn sequence(bytes: &[u8]) -> Option<Vec<Element<'_>>> {
     }
 }
 
-/// An element with these parts as its content. None above 64 KiB.
+/// Encodes a DER element whose content is the concatenation of `parts`. Returns `None` if the
+/// content is larger than 64 KiB.
 pub(super) fn element(tag: u8, parts: &[&[u8]]) -> Option<Vec<u8>> {
     let content = parts.concat();
     let length = u16::try_from(content.len()).ok()?;

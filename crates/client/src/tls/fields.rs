@@ -1,4 +1,4 @@
-//! A certificate taken apart, so that it can be put together with other fields.
+//! Splits an X.509 certificate into its fields, so that it can be encoded again with changes.
 //!
 //! Source: RFC 5280, section 4.1.
 
@@ -6,28 +6,47 @@ use rustls::pki_types::CertificateDer;
 
 use super::der::{Element, SEQUENCE, element, sequence};
 
-/// The first field of a certificate. It counts from 0, and version 1 lacks it.
+/// The encoded version field of an X.509 version 3 certificate. Versions are numbered from 0, and a
+/// version 1 certificate omits the field.
 const VERSION_3: &[u8] = &[0xa0, 3, 0x02, 1, 2];
 const POLICIES: &[u8] = &[0x55, 0x1d, 32];
 const EXTENSIONS: u8 = 0xa3;
 const OCTET_STRING: u8 = 0x04;
 const BIT_STRING: u8 = 0x03;
 
+/// The fields of an X.509 certificate, mostly still in their DER encoding.
 pub(super) struct Fields<'a> {
-    /// The part that the issuer has signed.
+    /// The original bytes of the part that the issuer has signed (`TBSCertificate`).
     pub signed: &'a [u8],
-    /// Serial number, algorithm, issuer, validity, subject and key.
+    /// The serial number, signature algorithm, issuer, validity, subject and public key, in order.
     main: [Element<'a>; 6],
     pub extensions: Vec<Extension<'a>>,
-    /// Its algorithm, and its bits.
+    /// The encoded signature algorithm, followed by the encoded signature value.
     signature: [&'a [u8]; 2],
 }
 
 pub(super) struct Extension<'a> {
     pub id: &'a [u8],
     pub value: Vec<u8>,
-    /// The elements before the value.
+    /// The encoded elements that precede the value: the id, and the `critical` flag if present.
     head: Vec<u8>,
+}
+
+impl<'a> Extension<'a> {
+    fn parse(encoded: &'a [u8]) -> Option<Extension<'a>> {
+        let parts = sequence(encoded)?;
+        let (value, head) = parts.split_last()?;
+        Some(Extension {
+            id: head.first()?.content,
+            value: value.content.to_vec(),
+            head: head.iter().flat_map(|part| part.whole).copied().collect(),
+        })
+    }
+
+    fn encode(&self) -> Option<Vec<u8>> {
+        let value = element(OCTET_STRING, &[&self.value])?;
+        element(SEQUENCE, &[&self.head, &value])
+    }
 }
 
 impl<'a> Fields<'a> {
@@ -36,33 +55,27 @@ impl<'a> Fields<'a> {
             return None;
         };
         let all = sequence(signed.whole)?;
-        let (main, rest) = all
-            .get(usize::from(all.first()?.whole == VERSION_3)..)?
-            .split_first_chunk()?;
-        let list = rest
-            .iter()
-            .find(|it| it.tag == EXTENSIONS)
-            .map_or(Some(Vec::new()), |it| sequence(it.content))?;
-        let extensions = list.iter().map(|it| {
-            let parts = sequence(it.whole)?;
-            let (value, head) = parts.split_last()?;
-            Some(Extension {
-                id: head.first()?.content,
-                value: value.content.to_vec(),
-                head: head.iter().flat_map(|it| it.whole).copied().collect(),
-            })
-        });
+        let has_version = all.first()?.whole == VERSION_3;
+        let (main, rest) = all.get(usize::from(has_version)..)?.split_first_chunk()?;
+
+        let mut extensions = Vec::new();
+        if let Some(list) = rest.iter().find(|field| field.tag == EXTENSIONS) {
+            for extension in sequence(list.content)? {
+                extensions.push(Extension::parse(extension.whole)?);
+            }
+        }
         Some(Fields {
             signed: signed.whole,
             main: *main,
-            extensions: extensions.collect::<Option<_>>()?,
+            extensions,
             signature: [algorithm.whole, bits.whole],
         })
     }
 
-    /// Any policy is acceptable, as in Go. webpki would refuse a critical list of them.
+    /// Removes the certificate policies. As in Go, any policy is acceptable, but webpki would
+    /// reject the extension if it is marked as critical.
     pub fn without_policies(mut self) -> Fields<'a> {
-        self.extensions.retain(|it| it.id != POLICIES);
+        self.extensions.retain(|extension| extension.id != POLICIES);
         self
     }
 
@@ -74,13 +87,12 @@ impl<'a> Fields<'a> {
         self.main[4]
     }
 
-    /// The part to sign, in version 3 and with the fields as they are now.
+    /// Encodes the to-be-signed part of the certificate from the current fields, as version 3.
     pub fn body(&self) -> Option<Vec<u8>> {
-        let all = self
-            .extensions
-            .iter()
-            .map(|it| element(SEQUENCE, &[&it.head, &element(OCTET_STRING, &[&it.value])?]));
-        let all = all.collect::<Option<Vec<_>>>()?.concat();
+        let mut all = Vec::new();
+        for extension in &self.extensions {
+            all.extend(extension.encode()?);
+        }
         let extensions = if all.is_empty() {
             all
         } else {
@@ -90,7 +102,7 @@ impl<'a> Fields<'a> {
             SEQUENCE,
             &[
                 VERSION_3,
-                &self.main.map(|it| it.whole).concat(),
+                &self.main.map(|field| field.whole).concat(),
                 &extensions,
             ],
         )
@@ -101,15 +113,16 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// A certificate in version 3, the only one whose key and names webpki reads. Its signature may
-/// not fit any more.
+/// Returns a copy of a certificate that webpki can read the key and names from. The copy is version
+/// 3 and has no policies, so its signature may no longer be valid.
 pub fn readable<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
     Fields::of(certificate)
-        .and_then(|it| it.without_policies().certificate())
+        .and_then(|fields| fields.without_policies().certificate())
         .unwrap_or_else(|| certificate.clone())
 }
 
-/// Signs a certificate again, with the exact bytes of the CA's name as its issuer.
+/// Signs the certificate `draft` again, after replacing its issuer with the exact bytes of the
+/// subject of `ca`.
 pub fn reissue(
     draft: &[u8],
     ca: &[u8],
@@ -118,7 +131,9 @@ pub fn reissue(
 ) -> Option<CertificateDer<'static>> {
     let algorithm = element(SEQUENCE, &[algorithm])?;
     let mut fields = Fields::of(draft)?;
-    (fields.main[1].whole, fields.main[2]) = (&algorithm, Fields::of(ca)?.subject());
+    // `main[1]` is the signature algorithm, and `main[2]` is the issuer.
+    fields.main[1].whole = &algorithm;
+    fields.main[2] = Fields::of(ca)?.subject();
     let bits = element(BIT_STRING, &[&[0], &sign(&fields.body()?)?])?;
     Fields {
         signature: [&algorithm, &bits],

@@ -1,5 +1,5 @@
-//! TLS of clients: which roots they trust and which certificate they present. The agent's checks
-//! and the commands use it alike.
+//! Client-side TLS: the root certificates that a client trusts, and the certificate that it
+//! presents. The agent's health checks and the commands use this module too.
 
 mod any_server;
 #[cfg(any(test, not(feature = "ring")))]
@@ -32,7 +32,8 @@ pub use self::fields::{readable, reissue};
 pub use self::provider::provider;
 use crate::error::{Cause, ErrorKind, is_tls};
 
-/// Files for TLS. By default the system's roots are trusted and no certificate is presented.
+/// The files that configure TLS. By default, the client trusts the system's root certificates and
+/// presents no certificate of its own.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -42,19 +43,19 @@ use crate::error::{Cause, ErrorKind, is_tls};
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// A bundle of roots.
+    /// A PEM file with the root certificates to trust.
     pub ca_file: Option<PathBuf>,
-    /// A folder of such bundles.
+    /// A directory of PEM files with root certificates to trust.
     pub ca_path: Option<PathBuf>,
-    /// The certificate to present.
+    /// A PEM file with the certificate that the client presents to the server.
     pub cert_file: Option<PathBuf>,
-    /// Its key.
+    /// A PEM file with the private key for `cert_file`.
     pub key_file: Option<PathBuf>,
-    /// The name that the server's certificate must have, if it is not that of the host.
+    /// The name to expect in the server's certificate, if it differs from the host name.
     pub server_name: Option<String>,
 }
 
-/// Why files cannot be used.
+/// The reason why a certificate or key file cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("{path:?}, for TLS: {why}")]
 pub struct TlsError {
@@ -63,15 +64,15 @@ pub struct TlsError {
 }
 
 impl TlsError {
-    fn new(path: &Path, why: impl ToString) -> TlsError {
+    fn new(path: &Path, reason: impl ToString) -> TlsError {
         TlsError {
             path: path.to_owned(),
-            why: why.to_string(),
+            why: reason.to_string(),
         }
     }
 }
 
-/// The content of [`TlsFiles`].
+/// The root certificates and the client certificate, as loaded from [`TlsFiles`].
 #[derive(Debug, Default)]
 pub struct Credentials {
     roots: Option<RootCertStore>,
@@ -79,24 +80,29 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Trusts the certificates in a string, or the system's if it is empty. None if it is
-    /// neither.
+    /// Creates credentials that trust the certificates in `pem`, or the system's roots if `pem` is
+    /// empty. Returns `None` if `pem` contains an invalid certificate, or only other text.
     pub fn trusting(pem: &str) -> Option<Credentials> {
+        if pem.is_empty() {
+            return Some(Credentials::default());
+        }
         let mut roots = RootCertStore::empty();
         for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
             roots.add(certificate.ok()?).ok()?;
         }
-        let roots = Some(roots).filter(|roots| !roots.is_empty());
-        (roots.is_some() || pem.is_empty()).then_some(Credentials {
-            roots,
+        if roots.is_empty() {
+            return None;
+        }
+        Some(Credentials {
+            roots: Some(roots),
             identity: None,
         })
     }
 
-    /// The same with the certificate to present from these files.
+    /// Sets the client certificate and its key from `files`, and keeps the trusted roots.
     ///
     /// # Errors
-    /// As [`Credentials::load`].
+    /// Fails for the same reasons as [`Credentials::load`].
     #[cfg(feature = "internals")]
     pub fn with_identity(self, files: &TlsFiles) -> Result<Credentials, TlsError> {
         Ok(Credentials {
@@ -105,27 +111,27 @@ impl Credentials {
         })
     }
 
-    /// The same with the certificate and the key in a string, unless it is blank. None if they are
-    /// invalid.
+    /// Sets the client certificate and its key from a PEM string that contains both. A blank string
+    /// changes nothing. Returns `None` if the certificate or the key is invalid.
     #[cfg(feature = "internals")]
     pub fn with_pem_identity(mut self, pem: &str) -> Option<Credentials> {
-        if !pem.trim().is_empty() {
-            let chain = CertificateDer::pem_slice_iter(pem.as_bytes())
-                .flatten()
-                .collect();
-            certified(
-                self.identity
-                    .insert((chain, PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()?)),
-            )
-            .ok()?;
+        if pem.trim().is_empty() {
+            return Some(self);
         }
+        let chain = CertificateDer::pem_slice_iter(pem.as_bytes())
+            .flatten()
+            .collect();
+        let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()?;
+        let identity = (chain, key);
+        certified(&identity).ok()?;
+        self.identity = Some(identity);
         Some(self)
     }
 
-    /// Reads the files.
+    /// Loads the root certificates and the client certificate from `files`.
     ///
     /// # Errors
-    /// A file cannot be read or holds something else, or the key does not fit the certificate.
+    /// A file cannot be read or has invalid contents, or the key does not match the certificate.
     pub fn load(files: &TlsFiles) -> Result<Credentials, TlsError> {
         Ok(Credentials {
             roots: roots(files)?,
@@ -133,19 +139,10 @@ impl Credentials {
         })
     }
 
-    /// The settings of a connection; with `verify` false any certificate is accepted. If the
-    /// system's roots are needed and cannot be read, no server is trusted, and the error says why.
+    /// Builds the rustls configuration for a connection. If `verify` is false, any server
+    /// certificate is accepted. If the system's roots are needed but cannot be read, the
+    /// configuration trusts no server, and the second value is the error.
     pub fn client_config(&self, verify: bool) -> (ClientConfig, Option<TlsError>) {
-        let mut unread = None;
-        let mut roots = || {
-            let configured = self.roots.clone().map(Ok);
-            configured
-                .unwrap_or_else(system_roots::load)
-                .unwrap_or_else(|error| {
-                    unread = Some(error);
-                    RootCertStore::empty()
-                })
-        };
         let provider = provider();
         let provider = if verify {
             provider
@@ -160,37 +157,55 @@ impl Credentials {
         let builder = builder
             .with_safe_default_protocol_versions()
             .expect("the default versions");
+
+        let mut roots_error = None;
         let builder = if verify {
             let provider = builder.crypto_provider().clone();
-            match self
+            let verifier = self
                 .roots
                 .as_ref()
-                .and_then(|roots| named_server::verifier(roots, provider))
-            {
+                .and_then(|roots| named_server::verifier(roots, provider));
+            match verifier {
                 Some(verifier) => builder
                     .dangerous()
                     .with_custom_certificate_verifier(verifier),
-                None => builder.with_root_certificates(roots()),
+                None => match self.trusted_roots() {
+                    Ok(roots) => builder.with_root_certificates(roots),
+                    Err(error) => {
+                        roots_error = Some(error);
+                        builder.with_root_certificates(RootCertStore::empty())
+                    }
+                },
             }
         } else {
             builder
                 .dangerous()
                 .with_custom_certificate_verifier(Arc::new(AnyServer::default()))
         };
-        // `identity` has checked that the key fits.
-        let own = self
+
+        // `certified` cannot fail here, because the identity was checked when it was loaded.
+        let client_key = self
             .identity
             .as_ref()
             .and_then(|identity| certified(identity).ok());
-        let config = match own {
-            Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
+        let config = match client_key {
+            Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
             None => builder.with_no_client_auth(),
         };
-        (config, unread)
+        (config, roots_error)
+    }
+
+    /// Returns the configured root certificates, or the system's if none are configured.
+    fn trusted_roots(&self) -> Result<RootCertStore, TlsError> {
+        match &self.roots {
+            Some(roots) => Ok(roots.clone()),
+            None => system_roots::load(),
+        }
     }
 }
 
-/// Starts TLS on a connection. The server must have the first of `names` that is not empty.
+/// Performs the TLS handshake on `stream`. The server's certificate must be valid for the first of
+/// `names` that is not empty.
 ///
 /// # Errors
 /// The name is not valid, or the handshake fails.
@@ -207,44 +222,48 @@ where
         .find(|name| !name.is_empty())
         .copied()
         .unwrap_or_default();
-    let invalid = |error| {
-        Cause::new(
-            ErrorKind::Tls,
-            format!("tls: invalid server name {name:?}"),
-            error,
-        )
-    };
-    let name = ServerName::try_from(name.to_owned()).map_err(invalid)?;
+    let server_name = ServerName::try_from(name.to_owned()).map_err(|error| {
+        let message = format!("tls: invalid server name {name:?}");
+        Cause::new(ErrorKind::Tls, message, error)
+    })?;
     let connector = TlsConnector::from(config);
-    let failed = |error: std::io::Error| {
-        let kind = if is_tls(&error) {
-            ErrorKind::Tls
-        } else {
-            ErrorKind::Disconnected
-        };
-        Cause::new(kind, format!("tls: {error}"), error)
+    connector
+        .connect(server_name, stream)
+        .await
+        .map_err(handshake_failure)
+}
+
+fn handshake_failure(error: std::io::Error) -> Cause {
+    let kind = if is_tls(&error) {
+        ErrorKind::Tls
+    } else {
+        ErrorKind::Disconnected
     };
-    connector.connect(name, stream).await.map_err(failed)
+    Cause::new(kind, format!("tls: {error}"), error)
 }
 
-/// The settings of a client of the agent's API.
+/// Builds the rustls configuration for a client of the agent's API.
 ///
 /// # Errors
-/// As [`Credentials::load`], and if the system's roots are needed and cannot be read.
+/// Fails like [`Credentials::load`], and also if the system's roots are needed but cannot be read.
 pub(crate) fn config_of_api(files: &TlsFiles, verify: bool) -> Result<ClientConfig, TlsError> {
-    let (config, unread) = Credentials::load(files)?.client_config(verify);
-    unread.map_or(Ok(config), Err)
+    let (config, roots_error) = Credentials::load(files)?.client_config(verify);
+    match roots_error {
+        Some(error) => Err(error),
+        None => Ok(config),
+    }
 }
 
-/// The roots of the files; none if the files name none.
+/// Loads the root certificates from `ca_file` and `ca_path`. Returns `None` if these settings do
+/// not refer to any file.
 ///
 /// # Errors
-/// One cannot be read, or holds something else.
+/// A file cannot be read, or contains an invalid certificate.
 pub fn roots(files: &TlsFiles) -> Result<Option<RootCertStore>, TlsError> {
     let mut bundles: Vec<PathBuf> = files.ca_file.iter().cloned().collect();
-    if let Some(folder) = &files.ca_path {
-        let failed = |error| TlsError::new(folder, error);
-        for entry in fs::read_dir(folder).map_err(failed)? {
+    if let Some(directory) = &files.ca_path {
+        let failed = |error| TlsError::new(directory, error);
+        for entry in fs::read_dir(directory).map_err(failed)? {
             bundles.push(entry.map_err(failed)?.path());
         }
     }
@@ -267,43 +286,53 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     all.map_err(|error| not_pem(path, &error))
 }
 
-/// The content of a file for TLS, or of a pipe that the shell has opened for this process.
+/// Reads a certificate or key file, and removes indentation and byte-order marks. `path` may also
+/// refer to a pipe that the shell has opened for this process.
 ///
 /// # Errors
-/// It cannot be read, is too long, or is a named pipe or a device, which may never end.
+/// The file cannot be read or is too long. Named pipes and devices are refused too, because reading
+/// them may never finish.
 pub fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let failed = |error| TlsError::new(path, error);
-    let is_open = tribune_os::files::is_descriptor_path(path) || path == Path::new("/dev/null");
-    if !fs::metadata(path).map_err(failed)?.is_file() && !is_open {
+    let is_allowed_special_file =
+        tribune_os::files::is_descriptor_path(path) || path == Path::new("/dev/null");
+    let metadata = fs::metadata(path).map_err(failed)?;
+    if !metadata.is_file() && !is_allowed_special_file {
         return Err(TlsError::new(path, "it is not a regular file"));
     }
+
     let mut bytes = Vec::new();
     let file = fs::File::open(path).map_err(failed)?;
-    if file
+    let length = file
         .take(PEM_BYTES_MAX + 1)
         .read_to_end(&mut bytes)
-        .map_err(failed)? as u64
-        > PEM_BYTES_MAX
-    {
+        .map_err(failed)?;
+    if length as u64 > PEM_BYTES_MAX {
         return Err(TlsError::new(
             path,
             format!("it is larger than {PEM_BYTES_MAX} bytes"),
         ));
     }
-    // Joined files have a byte-order mark each, and text from YAML is indented.
+
     let Ok(text) = tribune_api::text::read(&bytes) else {
         return Ok(bytes);
     };
-    let lines = text
-        .lines()
-        .map(|line| line.trim_matches(['\u{feff}', ' ', '\t']));
-    Ok(String::from_iter(lines.flat_map(|line| [line, "\n"])).into())
+    // Concatenated files may each start with a byte-order mark, and text that was copied from YAML
+    // is indented. The PEM parser accepts neither.
+    let mut cleaned = String::new();
+    for line in text.lines() {
+        cleaned.push_str(line.trim_matches(['\u{feff}', ' ', '\t']));
+        cleaned.push('\n');
+    }
+    Ok(cleaned.into_bytes())
 }
 
-/// The bundle of all public roots has a quarter of a MiB.
+/// Limits the size of a certificate or key file. Even the bundle of all public roots takes only a
+/// quarter of a MiB.
 const PEM_BYTES_MAX: u64 = 16 << 20;
 
-/// The parser's own text may quote a line, and a key may be on one line.
+/// Describes a PEM error without using the parser's message. That message may quote a line of the
+/// file, and the line could be a whole private key.
 fn not_pem(path: &Path, error: &pem::Error) -> TlsError {
     match error {
         pem::Error::NoItemsFound => TlsError::new(
@@ -314,13 +343,13 @@ fn not_pem(path: &Path, error: &pem::Error) -> TlsError {
     }
 }
 
-/// The certificate's chain and its key, which must fit.
+/// A certificate chain and the private key that belongs to its first certificate.
 pub type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// The certificate to show; none if the files name none.
+/// Loads the client certificate and its key. Returns `None` unless both files are configured.
 ///
 /// # Errors
-/// One cannot be read, holds something else, or the key does not fit the certificate.
+/// A file cannot be read or has invalid contents, or the key does not match the certificate.
 pub fn identity(files: &TlsFiles) -> Result<Option<Identity>, TlsError> {
     let (Some(cert_file), Some(key_file)) = (&files.cert_file, &files.key_file) else {
         return Ok(None);
@@ -343,28 +372,35 @@ pub fn identity(files: &TlsFiles) -> Result<Option<Identity>, TlsError> {
             not_pem(key_file, &error)
         }
     })?;
-    let unfit = |error| match error {
+    let identity = (chain, key);
+    certified(&identity).map_err(|error| unusable_identity(error, cert_file, key_file))?;
+    Ok(Some(identity))
+}
+
+/// Explains why rustls rejected a certificate and its key, and blames the right file.
+fn unusable_identity(error: rustls::Error, cert_file: &Path, key_file: &Path) -> TlsError {
+    match error {
         rustls::Error::InconsistentKeys(_) => TlsError::new(
             key_file,
             format!("it is not the key of the first certificate in {cert_file:?}"),
         ),
-        rustls::Error::InvalidCertificate(why) => TlsError::new(
+        rustls::Error::InvalidCertificate(reason) => TlsError::new(
             cert_file,
-            format!("it has an unknown critical extension or a malformed field: {why}"),
+            format!("it has an unknown critical extension or a malformed field: {reason}"),
         ),
         _ => TlsError::new(
             key_file,
             "it is not a P-256, P-384, P-521, Ed25519 or RSA key of 2048 to 4096 bits, or it has \
              explicit curve parameters, the type RSA-PSS, or an RSA exponent below 65537",
         ),
-    };
-    let identity = (chain, key);
-    certified(&identity).map_err(unfit)?;
-    Ok(Some(identity))
+    }
 }
 
+/// Converts an identity into the form that rustls signs with. The key is checked against a
+/// `readable` copy of the first certificate, but the result contains the original chain.
+///
 /// # Errors
-/// If the key is of an unknown kind, or does not fit the certificate.
+/// The key is of an unsupported type, or does not match the certificate.
 pub fn certified((chain, key): &Identity) -> Result<CertifiedKey, rustls::Error> {
     let first = chain.iter().take(1).map(readable).collect();
     Ok(CertifiedKey {

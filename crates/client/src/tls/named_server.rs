@@ -1,6 +1,6 @@
-//! Accepts a server whose own certificate is one of the roots that the user names. Such a
-//! certificate signs itself, and `openssl req -x509` makes it that of an authority, which webpki
-//! does not accept from a server. curl, nginx, HAProxy and Go do.
+//! Verifies servers against the roots that the user has configured, and also accepts a server whose
+//! own certificate is one of those roots. `openssl req -x509` marks such a self-signed certificate
+//! as a CA, which webpki rejects from a server, although curl, nginx, HAProxy and Go accept it.
 
 use std::sync::Arc;
 
@@ -17,31 +17,34 @@ use super::readable;
 #[derive(Debug)]
 struct NamedServer {
     roots: Arc<RootCertStore>,
-    usual: Arc<WebPkiServerVerifier>,
+    standard: Arc<WebPkiServerVerifier>,
 }
 
-/// Verifies servers by roots that the user names. None without a root.
+/// Creates a verifier for the roots that the user has configured. Returns `None` if there are none.
 pub(super) fn verifier(
     roots: &RootCertStore,
     provider: Arc<CryptoProvider>,
 ) -> Option<Arc<dyn ServerCertVerifier>> {
     let roots = Arc::new(roots.clone());
-    let usual = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider).build();
+    let standard = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider).build();
     Some(Arc::new(NamedServer {
         roots,
-        usual: usual.ok()?,
+        standard: standard.ok()?,
     }))
 }
 
 impl NamedServer {
-    /// True if a root has the same name and the same key.
-    fn is_named(&self, certificate: &CertificateDer<'_>) -> bool {
-        let mut alone = RootCertStore::empty();
-        alone.add(certificate.clone().into_owned()).is_ok()
-            && alone
-                .roots
-                .iter()
-                .all(|root| self.roots.roots.contains(root))
+    /// Returns true if one of the configured roots has the same subject and key as `certificate`.
+    fn is_configured_root(&self, certificate: &CertificateDer<'_>) -> bool {
+        // A temporary store converts the certificate into the form in which roots are kept.
+        let mut store = RootCertStore::empty();
+        if store.add(certificate.clone().into_owned()).is_err() {
+            return false;
+        }
+        store
+            .roots
+            .iter()
+            .all(|root| self.roots.roots.contains(root))
     }
 }
 
@@ -57,14 +60,15 @@ impl ServerCertVerifier for NamedServer {
         let original = certificate;
         let certificate = &readable(certificate);
         let verified = self
-            .usual
+            .standard
             .verify_server_cert(certificate, others, server, ocsp, now);
         let refused = match &verified {
             Err(Error::InvalidCertificate(refused)) => refused,
             _ => return verified,
         };
-        // webpki checks the dates first, so these are right.
-        let may_be_named = matches!(
+
+        // webpki checks the validity period first, so these errors imply that the dates are valid.
+        let may_be_root = matches!(
             refused,
             CertificateError::UnknownIssuer
                 | CertificateError::BadSignature
@@ -72,18 +76,19 @@ impl ServerCertVerifier for NamedServer {
                 | CertificateError::Other(_)
                 | CertificateError::NotValidForNameContext { .. }
         );
-        if !may_be_named || !self.is_named(certificate) {
+        if !may_be_root || !self.is_configured_root(certificate) {
             chain::verify(original, others, &self.roots, Role::Server, now)?;
             verify_server_name(&ParsedCertificate::try_from(certificate)?, server)?;
             return Ok(ServerCertVerified::assertion());
         }
         match verify_server_name(&ParsedCertificate::try_from(certificate)?, server) {
-            // An old certificate has no name to compare. The user has named this very one.
+            // An old certificate may have no alternative names to compare. It is accepted, because
+            // the user has configured this exact certificate as a root.
             Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
                 presented,
                 ..
             })) if presented.is_empty() => {}
-            named => named?,
+            result => result?,
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -94,7 +99,7 @@ impl ServerCertVerifier for NamedServer {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual
+        self.standard
             .verify_tls12_signature(message, &readable(certificate), signed)
     }
 
@@ -104,12 +109,12 @@ impl ServerCertVerifier for NamedServer {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual
+        self.standard
             .verify_tls13_signature(message, &readable(certificate), signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.usual.supported_verify_schemes()
+        self.standard.supported_verify_schemes()
     }
 }
 

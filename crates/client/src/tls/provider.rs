@@ -1,7 +1,8 @@
-//! The cryptography of TLS: that of the program, or one that needs no feature of rustls. If the
-//! client switched on `ring` in rustls, a program with another one would have to choose between
-//! them, and end with an error until it does.
-//! Invariant: the provider of the process is read, and never set.
+//! Selects the crypto provider for TLS: the one that the program has installed, or else a built-in
+//! one that needs no feature of rustls. If this crate enabled rustls's `ring` feature, a program
+//! that enables another provider would fail until it chose between the two explicitly.
+//!
+//! Invariant: this crate reads the process-wide default provider, but never sets it.
 
 use std::sync::Arc;
 
@@ -10,26 +11,27 @@ use rustls::crypto::CryptoProvider;
 #[cfg(any(test, not(feature = "ring")))]
 use super::basic;
 #[cfg(feature = "curves")]
-use super::curves::provider as own;
+use super::curves::provider as built_in;
 
-/// The provider for connections of the client.
+/// Returns the crypto provider for the client's connections.
 pub fn provider() -> Arc<CryptoProvider> {
     CryptoProvider::get_default()
         .cloned()
-        .unwrap_or_else(|| Arc::new(own()))
+        .unwrap_or_else(|| Arc::new(built_in()))
 }
 
 #[cfg(all(feature = "ring", not(feature = "curves")))]
-fn own() -> CryptoProvider {
+fn built_in() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
 #[cfg(not(feature = "ring"))]
-fn own() -> CryptoProvider {
+fn built_in() -> CryptoProvider {
     without_ring(can_run_graviola())
 }
 
-/// The provider of programs without the feature `ring`.
+/// Returns the built-in provider for builds without the `ring` feature: Graviola where it is
+/// available, and otherwise the basic provider.
 #[cfg(any(test, not(feature = "ring")))]
 fn without_ring(can_run_graviola: bool) -> CryptoProvider {
     match can_run_graviola {
@@ -42,8 +44,8 @@ fn without_ring(can_run_graviola: bool) -> CryptoProvider {
     }
 }
 
-/// Whether the processor has all instructions of Graviola, which would otherwise panic. Many
-/// virtual machines and small computers lack some.
+/// Returns true if the processor has all the instructions that Graviola needs. Graviola panics
+/// without them, and many virtual machines and small computers lack some.
 ///
 /// Source: the README of graviola 0.4, "Limitations".
 #[cfg(any(test, not(feature = "ring")))]
@@ -98,7 +100,7 @@ mod tests {
             .with_root_certificates(roots.clone())
             .with_client_auth_cert(chain.clone(), key)
             .unwrap();
-        let mut agent = own();
+        let mut agent = built_in();
         agent.kx_groups.retain(|offered| offered.name() == group);
         let agent = Arc::new(agent);
         let clients = WebPkiClientVerifier::builder_with_provider(roots, agent.clone());

@@ -1,5 +1,5 @@
-//! The roots that the system trusts. openssl-probe knows where each distribution keeps them, and
-//! rustls-native-certs reads them.
+//! Loads the root certificates that the system trusts. openssl-probe knows where each distribution
+//! keeps them, and rustls-native-certs reads them.
 //!
 //! `load_native_certs` alone would trust nothing if `SSL_CERT_FILE` names a missing file, and would
 //! drop the system's bundle if `SSL_CERT_DIR` is set.
@@ -16,23 +16,26 @@ use tribune_os::clock::since_boot;
 
 use super::TlsError;
 
-/// Names a bundle, which replaces that of the system.
+/// The environment variable for a certificate bundle that replaces the system's bundle.
 const FILE_VARIABLE: &str = "SSL_CERT_FILE";
-/// Names directories of certificates, with colons between them, as for OpenSSL and Go.
+/// The environment variable for a colon-separated list of certificate directories, as in OpenSSL
+/// and Go.
 const DIRECTORIES_VARIABLE: &str = "SSL_CERT_DIR";
-/// What Debian and Red Hat call the bundle in their directory of certificates.
+/// The file names of the certificate bundle on Debian and on Red Hat.
 const BUNDLE_NAMES: [&str; 2] = ["ca-certificates.crt", "ca-bundle.crt"];
-/// macOS and the BSDs have this file, which the probe does not know there.
+/// The certificate bundle of macOS and the BSDs, where openssl-probe does not look for it.
 const BSD_BUNDLE: &str = "/etc/ssl/cert.pem";
-/// Reading the keychain blocks a thread for about 300 ms, which is too long for each request. A
-/// change to the keychain counts after this time.
+/// How long the roots from the macOS keychain are cached. Reading the keychain blocks a thread for
+/// about 300 ms, which is too long to do for each request.
 const KEYCHAIN_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// The roots of the system; none if it has no bundle, no keychain and no directory.
+/// Loads the system's root certificates. The result is empty if the system has no bundle, keychain
+/// or certificate directory.
 pub(super) fn load() -> Result<RootCertStore, TlsError> {
     let bundle = find_bundle();
-    let is_chosen = [FILE_VARIABLE, DIRECTORIES_VARIABLE].map(env::var_os) != [None, None];
-    if bundle.is_none() && !is_chosen {
+    let is_overridden =
+        env::var_os(FILE_VARIABLE).is_some() || env::var_os(DIRECTORIES_VARIABLE).is_some();
+    if bundle.is_none() && !is_overridden {
         static KEYCHAIN: Mutex<RootCache> = Mutex::new(RootCache(None));
         let mut cache = KEYCHAIN.lock().unwrap_or_else(PoisonError::into_inner);
         let roots = cache.roots(since_boot(), read_keychain);
@@ -40,52 +43,61 @@ pub(super) fn load() -> Result<RootCertStore, TlsError> {
             return Ok(roots);
         }
     }
+
     let bundle = bundle.or_else(|| Some(PathBuf::from(BSD_BUNDLE)).filter(|path| path.is_file()));
     let directories = match env::var_os(DIRECTORIES_VARIABLE) {
-        Some(list) if !list.is_empty() => Vec::from_iter(env::split_paths(&list)),
+        Some(list) if !list.is_empty() => env::split_paths(&list).collect(),
         _ if bundle.is_some() => Vec::new(),
         _ => candidate_cert_dirs().map(PathBuf::from).collect::<Vec<_>>(),
     };
     load_from(bundle.as_deref(), &directories)
 }
 
-/// Unlike `BSD_BUNDLE`, the keychain of macOS has the roots that a company or the user has added,
-/// and lacks those that they distrust.
+/// Reads the roots from the macOS keychain. Unlike `BSD_BUNDLE`, the keychain includes the roots
+/// that a company or the user has added, and omits those that they distrust.
 fn read_keychain() -> RootCertStore {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(load_native_certs().certs);
     roots
 }
 
-/// The roots that were read last, and when they expire.
+/// Caches the roots that were read last, together with the time at which they expire.
 struct RootCache(Option<(RootCertStore, Duration)>);
 
 impl RootCache {
-    /// An empty result is not kept: the keychain may be unavailable only for a moment.
+    /// Returns the cached roots, or calls `read` if they have expired. An empty result is not
+    /// cached, because the keychain may be unavailable only for a moment.
     fn roots(&mut self, now: Duration, read: impl FnOnce() -> RootCertStore) -> RootCertStore {
-        if let Some((roots, _)) = self.0.as_ref().filter(|(_, expiry)| now < *expiry) {
+        if let Some((roots, expiry)) = &self.0
+            && now < *expiry
+        {
             return roots.clone();
         }
         let roots = read();
-        self.0 = (!roots.is_empty()).then(|| (roots.clone(), now + KEYCHAIN_AGE_MAX));
+        self.0 = if roots.is_empty() {
+            None
+        } else {
+            Some((roots.clone(), now + KEYCHAIN_AGE_MAX))
+        };
         roots
     }
 }
 
-/// The file that `SSL_CERT_FILE` names, or else the bundle of the distribution.
+/// Returns the bundle that `SSL_CERT_FILE` points to, or else the distribution's bundle.
 fn find_bundle() -> Option<PathBuf> {
     let probed = openssl_probe::probe().cert_file;
-    // If the variable names a directory or a device, the probe has looked no further.
+    // If `SSL_CERT_FILE` points to a directory or a device, openssl-probe returns that path without
+    // searching further, so the usual locations are checked here as well.
     let usual =
         candidate_cert_dirs().flat_map(|directory| BUNDLE_NAMES.map(|name| directory.join(name)));
     probed.into_iter().chain(usual).find(|path| path.is_file())
 }
 
-/// A root that cannot be read is not trusted. That is an error only if there is a bundle, and no
-/// root is left.
+/// Loads the roots from a bundle and from directories, and skips any that cannot be read. This
+/// fails only if a bundle is given and no usable root is found at all.
 fn load_from(bundle: Option<&Path>, directories: &[PathBuf]) -> Result<RootCertStore, TlsError> {
-    let of_bundle = load_certs_from_paths(bundle, None);
-    let mut certificates = of_bundle.certs;
+    let from_bundle = load_certs_from_paths(bundle, None);
+    let mut certificates = from_bundle.certs;
     for directory in directories {
         certificates.extend(load_certs_from_paths(None, Some(directory)).certs);
     }
@@ -95,7 +107,7 @@ fn load_from(bundle: Option<&Path>, directories: &[PathBuf]) -> Result<RootCertS
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates);
     match bundle {
-        Some(bundle) if roots.is_empty() => Err(match of_bundle.errors.first() {
+        Some(bundle) if roots.is_empty() => Err(match from_bundle.errors.first() {
             Some(error) => TlsError::new(bundle, error),
             None => TlsError::new(bundle, "it contains no root certificate"),
         }),

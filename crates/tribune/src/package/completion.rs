@@ -1,4 +1,4 @@
-//! `completion`: a script that lets a shell complete commands and flags.
+//! The `completion` command, which prints a script that lets a shell complete commands and flags.
 
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
 use tribune_sorted::SortedMap;
@@ -54,20 +54,25 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         "fish" => FISH,
         _ => return Err(Failure::with_usage("Name one shell: bash, zsh or fish")),
     };
-    // Backwards, so that a command comes before its parent.
-    let cases = next_words()
-        .into_iter()
-        .rev()
-        .map(|(name, next)| match script {
-            FISH => format!("        case '{name} *'\n            printf '%s\\n' {next}\n"),
-            _ => format!("        '{name} '*) next='{next}' ;;\n"),
-        });
-    let script = script.replace("{cases}", &cases.collect::<String>());
+
+    // The shell uses the first case that matches, so the order is reversed to put each subcommand
+    // before its parent.
+    let mut cases = String::new();
+    for (name, next) in next_words().into_iter().rev() {
+        let case = if script == FISH {
+            format!("        case '{name} *'\n            printf '%s\\n' {next}\n")
+        } else {
+            format!("        '{name} '*) next='{next}' ;;\n")
+        };
+        cases.push_str(&case);
+    }
+    let script = script.replace("{cases}", &cases);
     console.print(&script.replace("{program}", console.program()));
     Ok(())
 }
 
-/// What may follow each command: its subcommands or its flags. The commands are sorted by name.
+/// Returns each command's name with the subcommands or flags that may follow it, separated by
+/// spaces. The list is sorted by name.
 fn next_words() -> Vec<(&'static str, String)> {
     let mut next = SortedMap::<_, Vec<String>>::new();
     for command in COMMANDS {

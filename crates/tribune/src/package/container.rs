@@ -1,5 +1,5 @@
-//! The entry point of the container image, which has no shell for a script. It turns the arguments
-//! and variables of Consul's image into a command line.
+//! The entry point of the container image. It turns the arguments and environment variables that
+//! Consul's image accepts into a command line. The image has no shell, so this cannot be a script.
 //!
 //! Source: the description of the image hashicorp/consul on Docker Hub.
 
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use tribune_cli_base::Console;
 
-/// The name by which the image calls the program.
+/// The name under which the container image invokes the program.
 pub(crate) const ENTRY_POINT: &str = "docker-entrypoint.sh";
 
 #[derive(Debug, thiserror::Error)]
@@ -19,7 +19,7 @@ pub(crate) enum VariableError {
     LocalConfig(std::io::Error),
 }
 
-/// The words that the program runs with.
+/// Translates the container's arguments and environment into the arguments for the program.
 ///
 /// # Errors
 /// If a variable is not UTF-8, or `CONSUL_LOCAL_CONFIG` cannot be written.
@@ -38,20 +38,25 @@ pub(crate) fn words(console: &Console, given: &[String]) -> Result<Vec<String>, 
             return Err(VariableError::NotUtf8(name));
         }
     }
+
     let variable = |name| console.variable(name).filter(|value| !value.is_empty());
     let data = variable("CONSUL_DATA_DIR").unwrap_or("/consul/data".to_owned());
     let config = variable("CONSUL_CONFIG_DIR").unwrap_or("/consul/config".to_owned());
     let mut words = vec!["agent".to_owned(), format!("-data-dir={data}")];
-    // A folder that is read twice would have its lists twice.
-    let is_config = |word: &String| word.rsplit('=').next().map(Path::new) == Some(config.as_ref());
-    if !rest.iter().any(is_config) {
+    // The default directory is not added if an argument already refers to it. Reading it twice
+    // would duplicate the entries of every list in the configuration.
+    let has_config_dir = rest
+        .iter()
+        .any(|word| word.rsplit('=').next().map(Path::new) == Some(config.as_ref()));
+    if !has_config_dir {
         words.push(format!("-config-dir={config}"));
     }
     if let Some(json) = variable("CONSUL_LOCAL_CONFIG") {
-        // The folder of the configuration is often read-only, and the root may be too.
-        let path = write_config(&std::env::temp_dir(), &json);
-        let path = path.or_else(|_| write_config(data.as_ref(), &json));
-        let path = path.map_err(VariableError::LocalConfig)?;
+        // The configuration directory is often read-only, so the file goes into the temporary
+        // directory. If the root file system is read-only too, it goes into the data directory.
+        let path = write_config(&std::env::temp_dir(), &json)
+            .or_else(|_| write_config(data.as_ref(), &json))
+            .map_err(VariableError::LocalConfig)?;
         words.push(format!("-config-file={}", path.display()));
     }
     for (name, flag) in [
@@ -68,9 +73,9 @@ pub(crate) fn words(console: &Console, given: &[String]) -> Result<Vec<String>, 
     Ok([&words, rest].concat())
 }
 
-fn write_config(folder: &Path, json: &str) -> std::io::Result<PathBuf> {
-    let mut file = tempfile::NamedTempFile::new_in(folder)?;
-    let path = folder.join("CONSUL_LOCAL_CONFIG.json");
+fn write_config(directory: &Path, json: &str) -> std::io::Result<PathBuf> {
+    let mut file = tempfile::NamedTempFile::new_in(directory)?;
+    let path = directory.join("CONSUL_LOCAL_CONFIG.json");
     file.write_all(json.as_bytes())?;
     file.persist(&path)?;
     Ok(path)

@@ -1,6 +1,6 @@
-//! As process 1 of a container, the program must reap orphans. To do that in the same process would
-//! take exit codes away from the checks and commands that wait for them. So process 1 only starts
-//! the program again, passes signals on, and reaps.
+//! A minimal init process. As process 1 of a container, the program must reap orphaned processes.
+//! Reaping in the main process would steal the exit codes that health checks and commands wait for.
+//! Process 1 therefore only starts the program again as a child, forwards signals, and reaps.
 //!
 //! Source: the manual page pid_namespaces(7).
 
@@ -16,24 +16,32 @@ use tribune_os::posix::{
 };
 use tribune_os::process::program;
 
-/// The exit code of the child; none if this process is to do the work itself.
+/// If this is process 1, runs the program as a child and returns the child's exit code. Returns
+/// `None` if this process should run the command itself, including when the child cannot start.
 pub(crate) fn supervise() -> Option<ExitCode> {
-    let program = getpid().is_init().then(program::path)?.ok()?;
+    if !getpid().is_init() {
+        return None;
+    }
+    let program = program::path().ok()?;
     runtime().ok()?.block_on(async {
         let mut signals = Signals::listen().ok()?;
         let mut children = signal(SignalKind::child()).ok()?;
         let mut command = Command::new(program);
         let mut arguments = env::args_os();
-        // In its own group, it gets a Ctrl-C once, and not again through this process.
+        // The child gets its own process group. Otherwise it would receive Ctrl-C twice: from the
+        // terminal, and forwarded by this process.
         command
             .arg0(arguments.next()?)
             .args(arguments)
             .process_group(0);
         let child = Pid::from_child(&command.spawn().ok()?);
-        if tcsetpgrp(io::stdin(), child).is_ok() {
-            // It may have been stopped for reading the terminal too early.
+        let is_foreground = tcsetpgrp(io::stdin(), child).is_ok();
+        if is_foreground {
+            // The child may have been stopped for reading the terminal before it was moved to the
+            // foreground.
             let _ = kill_process_group(child, Signal::CONT);
         }
+
         loop {
             tokio::select! {
                 signal = signals.next_any() => { _ = kill_process(child, signal) }

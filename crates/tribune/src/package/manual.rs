@@ -1,4 +1,4 @@
-//! `manual`: a manual page for each command.
+//! The `manual` command, which writes a manual page for each command.
 
 use std::path::Path;
 
@@ -22,6 +22,7 @@ these pages.
     ..Command::LOCAL
 };
 
+/// Describes the program itself, so that it gets a manual page like any command.
 const PROGRAM: Command = Command {
     synopsis: "Service discovery, health checks, configuration and load balancing",
     arguments: "<command> [<args>]",
@@ -30,24 +31,26 @@ const PROGRAM: Command = Command {
 };
 
 fn run(_console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let [folder] = flags.words.as_slice() else {
+    let [directory] = flags.words.as_slice() else {
         return Err(Failure::with_usage("Specify one directory"));
     };
-    let write = |command| {
-        std::fs::write(
-            Path::new(folder).join(page_name(command) + ".1"),
-            page(command),
-        )
-    };
-    let written = std::fs::create_dir_all(folder)
-        .and_then(|()| COMMANDS.iter().chain([&PROGRAM]).try_for_each(write));
-    written.map_err(|error| Failure::text(format!("Error writing to {folder}: {error}")))
+    write_pages(Path::new(directory))
+        .map_err(|error| Failure::text(format!("Error writing to {directory}: {error}")))
+}
+
+fn write_pages(directory: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(directory)?;
+    for command in COMMANDS.iter().chain([&PROGRAM]) {
+        std::fs::write(directory.join(page_name(command) + ".1"), page(command))?;
+    }
+    Ok(())
 }
 
 fn page_name(command: &Command) -> String {
     format!("tribune {}", command.name).trim().replace(' ', "-")
 }
 
+/// Returns the manual page of a command in the roff format.
 fn page(command: &Command) -> String {
     let name = page_name(command);
     let date = BUILD.date.split('T').next().unwrap_or_default();
@@ -60,8 +63,10 @@ fn page(command: &Command) -> String {
         format!(".SH NAME\n{name} \\- {}", escaped(command.synopsis)),
         format!(".SH SYNOPSIS\n{}\n.SH DESCRIPTION", escaped(&usage)),
     ];
+
     let text = escaped(&command.description("tribune"));
     let paragraphs = text.split("\n\n").map(|text| {
+        // An indented paragraph is an example, whose lines roff must not join.
         if text.starts_with(' ') {
             format!(".nf\n{text}\n.fi")
         } else {
@@ -69,28 +74,36 @@ fn page(command: &Command) -> String {
         }
     });
     parts.push(paragraphs.collect::<Vec<_>>().join("\n.PP\n"));
-    let item =
-        |(name, text): (String, &str)| format!(".TP\n.B {}\n{}", escaped(&name), escaped(text));
-    let is_below =
-        |other: &&Command| other.name.rsplit_once(' ').unwrap_or_default().0 == command.name;
-    let below = COMMANDS.iter().filter(is_below);
-    let below = below
-        .map(|other| item((page_name(other) + "(1)", other.synopsis)))
-        .collect();
-    let flags = command.own_flags();
-    let flags = flags.iter().chain(command.api_flags());
-    let flags: Vec<_> = flags
-        .map(|flag| item((help::spelling(flag), flag.help)))
-        .collect();
-    for (title, items) in [("OPTIONS", flags), ("COMMANDS", below)] {
-        if !items.is_empty() {
-            parts.push(format!(".SH {title}\n{}", items.join("\n")));
+
+    let own_flags = command.own_flags();
+    let mut options = Vec::new();
+    for flag in own_flags.iter().chain(command.api_flags()) {
+        options.push(list_item(&help::spelling(flag), flag.help));
+    }
+    if !options.is_empty() {
+        parts.push(format!(".SH OPTIONS\n{}", options.join("\n")));
+    }
+
+    let mut subcommands = Vec::new();
+    for other in COMMANDS {
+        let parent = other.name.rsplit_once(' ').map_or("", |(parent, _)| parent);
+        if parent == command.name {
+            subcommands.push(list_item(&(page_name(other) + "(1)"), other.synopsis));
         }
     }
+    if !subcommands.is_empty() {
+        parts.push(format!(".SH COMMANDS\n{}", subcommands.join("\n")));
+    }
+
     parts.join("\n") + "\n"
 }
 
-/// Text that roff prints as it is.
+/// Formats one entry of a list in roff, with `name` in bold and `text` indented below it.
+fn list_item(name: &str, text: &str) -> String {
+    format!(".TP\n.B {}\n{}", escaped(name), escaped(text))
+}
+
+/// Escapes `text` so that roff prints it literally.
 fn escaped(text: &str) -> String {
     let text = text
         .replace('\\', "\\e")

@@ -1,5 +1,5 @@
-//! What packages need from the program: completions and manual pages, written from the table of
-//! commands, and the entry point of the container image.
+//! Support for packaging: shell completions and manual pages, which are generated from the table of
+//! commands, and the entry point and init process of the container image.
 
 pub(crate) mod completion;
 pub(crate) mod container;

@@ -1,7 +1,8 @@
-//! What users of other tools type, and what it means here. Only data: a test checks that each
-//! suggestion is a real command with real flags.
+//! Maps the commands and flags of other tools to their equivalents in Tribune. This module contains
+//! only data. A test checks that each suggestion is a real command with real flags.
 
-/// Words that stand for each other, in the names of commands and in [`HABITS`].
+/// Groups of words that count as equivalent when typed words are matched against command names and
+/// [`HABITS`].
 pub(super) const SYNONYMS: &[&[&str]] = &[
     &["list", "ls"],
     &[
@@ -30,9 +31,9 @@ pub(super) const SYNONYMS: &[&[&str]] = &[
     &["kv", "key", "keys"],
 ];
 
-/// Typed words, and the command lines that they may mean.
+/// Pairs the words that a user might type with the Tribune command lines to suggest for them.
 pub const HABITS: &[(&str, &[&str])] = &[
-    // Keys, as in etcdctl, a shell or Git.
+    // Commands for keys, as users of etcdctl, a shell or Git would type them.
     ("get", &["kv get"]),
     ("put", &["kv put"]),
     ("set", &["kv put"]),
@@ -57,7 +58,7 @@ pub const HABITS: &[(&str, &[&str])] = &[
     ("kv revert", &["kv undo"]),
     ("kv dump", &["kv export"]),
     ("kv load", &["kv import"]),
-    // The rest of etcdctl.
+    // The other commands of etcdctl, for members, leases and authentication.
     ("members list", &["members", "operator raft list-peers"]),
     ("members add", &["join"]),
     (
@@ -84,7 +85,7 @@ pub const HABITS: &[(&str, &[&str])] = &[
     ("user list", &["acl token list"]),
     ("user delete", &["acl token delete"]),
     ("snapshot status", &["snapshot inspect"]),
-    // kubectl.
+    // The commands of kubectl.
     ("get services", &["catalog services"]),
     ("get instances", &["catalog services", "why service"]),
     ("get nodes", &["catalog nodes"]),
@@ -110,7 +111,7 @@ pub const HABITS: &[(&str, &[&str])] = &[
     ("rollout undo", &["kv undo"]),
     ("auth can-i", &["acl explain"]),
     ("auth whoami", &["acl token read -self"]),
-    // Nacos, whose configurations are keys here.
+    // The commands of Nacos. What Nacos calls a configuration is a key in Tribune.
     ("config get", &["config read", "kv get"]),
     ("config publish", &["kv put", "config write"]),
     ("config set", &["config write", "kv put"]),
@@ -124,7 +125,7 @@ pub const HABITS: &[(&str, &[&str])] = &[
     ("instances register", &["services register"]),
     ("instances deregister", &["services deregister"]),
     ("subscribe", &["watch -type=service"]),
-    // Services and nodes.
+    // Common guesses at the commands for services and nodes.
     ("service", &["catalog services", "why service", "services"]),
     ("services list", &["catalog services"]),
     ("services get", &["why service"]),
@@ -140,7 +141,7 @@ pub const HABITS: &[(&str, &[&str])] = &[
     ("nodes drain", &["maint -enable"]),
     ("checks", &["status", "watch -type=checks"]),
     ("datacenters", &["catalog datacenters"]),
-    // The mesh.
+    // Common guesses at the commands for the service mesh.
     ("mesh", &["connect", "intention", "config"]),
     ("sidecar", &["connect proxy"]),
     ("intention allow", &["intention create -allow"]),
@@ -148,7 +149,7 @@ pub const HABITS: &[(&str, &[&str])] = &[
     ("intention update", &["intention create -replace"]),
     ("config update", &["config write"]),
     ("config validate", &["validate"]),
-    // Agents and clusters.
+    // Common guesses at the commands for agents and clusters.
     ("start", &["agent -dev", "demo"]),
     ("serve", &["agent -dev", "demo"]),
     ("server", &["agent -server", "agent -dev"]),
@@ -178,7 +179,8 @@ pub const HABITS: &[(&str, &[&str])] = &[
     ("whoami", &["acl token read -self"]),
 ];
 
-/// Flags of other tools, and ours for the same purpose. A command suggests only those that it has.
+/// Pairs a flag of another tool with Tribune's flag for the same purpose. A flag is suggested only
+/// if the command accepts it.
 pub const FLAG_HABITS: &[(&str, &str)] = &[
     ("prefix", "recurse"),
     ("recursive", "recurse"),

@@ -1,7 +1,8 @@
 //! Finds the command or flag that a user meant. It only suggests, and never runs anything.
 //!
-//! The typed words are compared with phrases: the name of each command, the ends of that name, and
-//! the habits from other tools. The phrase that explains the most words wins, and then the nearest.
+//! The typed words are compared with phrases: the name of each command, the suffixes of that name,
+//! and the commands of other tools. The phrase that matches the most words wins, and ties go to the
+//! closest spelling.
 
 pub mod habits;
 
@@ -13,8 +14,8 @@ use tribune_cli_base::Command;
 use self::habits::{FLAG_HABITS, HABITS, SYNONYMS};
 use crate::command_table::COMMANDS;
 
-/// The error for `words` that name no command below `parent`, which is empty for the program. None
-/// if there are no words.
+/// Returns the error for `words` that are not a subcommand of `parent`, with a suggestion if there
+/// is one. `parent` is empty at the top level. Returns `None` if `words` is empty.
 pub(crate) fn unknown_command(parent: &str, words: &[String]) -> Option<String> {
     let word = words.first()?;
     if word.starts_with('-') {
@@ -35,8 +36,8 @@ pub(crate) fn unknown_command(parent: &str, words: &[String]) -> Option<String> 
     })
 }
 
-/// A hint for a failed command whose arguments look like a subcommand, as in `keyring list`.
-/// It allows for a typing error only if the command does have subcommands, as in `lb route`.
+/// Returns a hint for a failed command whose arguments look like a subcommand, as in
+/// `keyring list`. A misspelling is considered only for real subcommands, as in `lb route`.
 pub(crate) fn instead_of_arguments(name: &str, arguments: &[String]) -> Option<String> {
     let spelled_right = best_match(phrases(), name, arguments).filter(Match::is_spelled_right);
     let whole_names = command_phrases().filter(|phrase| phrase.omitted == 0);
@@ -44,10 +45,10 @@ pub(crate) fn instead_of_arguments(name: &str, arguments: &[String]) -> Option<S
     Some(format!("\nDid you mean {}?", alternatives(&found.lines)))
 }
 
-/// The flag of a command that an unknown one probably stands for.
+/// Returns the flag of `command` that the user probably meant by the flag `unknown`.
 pub fn flag(command: &Command, unknown: &str) -> Option<&'static str> {
-    let own = command.own_flags();
-    let known: Vec<_> = own
+    let own_flags = command.own_flags();
+    let known: Vec<_> = own_flags
         .iter()
         .chain(command.api_flags())
         .map(|flag| flag.name)
@@ -59,10 +60,11 @@ pub fn flag(command: &Command, unknown: &str) -> Option<&'static str> {
     by_habit.or_else(|| nearest(unknown, known).first().copied())
 }
 
-/// The command lines that `words` after `parent` probably stand for.
+/// Returns the command lines that the user probably meant by typing `words` after `parent`.
 pub fn meant(parent: &str, words: &[String]) -> Vec<&'static str> {
     let below = best_match(phrases(), parent, words);
-    // A command of another level, as in `acl login`, is more likely than a typing error.
+    // The user is more likely to have put a real command under the wrong parent, as in `acl login`,
+    // than to have misspelled a subcommand.
     let elsewhere = best_match(command_phrases(), "", words)
         .filter(|found| found.rank.distance == Distance::default() && found.lines.len() == 1);
     let found = match below {
@@ -80,10 +82,11 @@ fn alternatives(lines: &[&str]) -> String {
         .join(" or ")
 }
 
-/// Words that stand for a command line.
+/// A sequence of words that a user might type, and the command line to suggest for it.
 struct Phrase {
     words: Vec<&'static str>,
-    /// How many words it leaves out at the start of a command's name: one in `token create`.
+    /// The number of words that the phrase omits from the start of a command's name. For example,
+    /// `token create` omits one word of `acl token create`.
     omitted: usize,
     line: &'static str,
 }
@@ -112,7 +115,7 @@ fn command_phrases() -> impl Iterator<Item = Phrase> {
     })
 }
 
-/// The command lines of the phrases that fit equally well.
+/// The suggestions from all phrases that match the typed words equally well.
 struct Match {
     rank: Rank,
     lines: Vec<&'static str>,
@@ -124,7 +127,8 @@ impl Match {
     }
 }
 
-/// How well a phrase fits. The lowest is the best.
+/// How well a phrase matches the typed words. Lower is better, and the fields are compared in
+/// order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     word_count: Reverse<usize>,
@@ -132,13 +136,16 @@ struct Rank {
     omitted: usize,
 }
 
+/// How far typed words are from a phrase: the cost of their misspellings, and the number of words
+/// that match only as a synonym.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Distance {
     spelling: usize,
     synonyms: usize,
 }
 
-/// None if no phrase fits, or if so many do that a list of them would not help.
+/// Finds the phrases that best match `words` typed after `parent`. Returns `None` if no phrase
+/// matches, or if so many match equally well that listing them would not help.
 fn best_match(
     phrases: impl Iterator<Item = Phrase>,
     parent: &str,
@@ -146,8 +153,9 @@ fn best_match(
 ) -> Option<Match> {
     let words = words.iter().take_while(|word| !word.starts_with('-'));
     let words: Vec<_> = words.map(|word| word.to_lowercase()).collect();
-    let ranked = phrases.filter_map(|phrase| Some((rank(&phrase, parent, &words)?, phrase.line)));
-    let ranked = Vec::from_iter(ranked);
+    let ranked: Vec<_> = phrases
+        .filter_map(|phrase| Some((rank(&phrase, parent, &words)?, phrase.line)))
+        .collect();
     let best = ranked.iter().map(|(rank, _)| *rank).min()?;
     let mut lines = Vec::new();
     for (rank, line) in ranked {
@@ -155,10 +163,14 @@ fn best_match(
             lines.push(line);
         }
     }
-    (lines.len() <= SUGGESTIONS_MAX).then_some(Match { rank: best, lines })
+    if lines.len() > SUGGESTIONS_MAX {
+        return None;
+    }
+    Some(Match { rank: best, lines })
 }
 
-/// None unless the phrase is `parent` followed by one or more of the first `words`.
+/// Ranks a phrase against the typed words. Returns `None` unless the phrase starts with `parent`
+/// and has further words, all of which resemble the first of `words` in order.
 fn rank(phrase: &Phrase, parent: &str, words: &[String]) -> Option<Rank> {
     let parent: Vec<_> = parent.split_whitespace().collect();
     let rest = phrase
@@ -178,33 +190,42 @@ fn rank(phrase: &Phrase, parent: &str, words: &[String]) -> Option<Rank> {
     })
 }
 
-/// How far a typed word is from a known one, or from the nearest of its synonyms.
+/// Returns how far a typed word is from a known word or from its closest synonym. Returns `None` if
+/// it resembles none of them.
 fn distance(typed: &str, known: &str) -> Option<Distance> {
     let classes = SYNONYMS.iter().filter(|class| class.contains(&known));
     let forms = classes
         .flat_map(|class| class.iter().copied())
         .chain([known]);
-    let of_form = |form: &str| {
-        let spelling = spelling_distance(typed, form)?;
-        Some(Distance {
-            spelling,
-            synonyms: usize::from(form != known),
+    forms
+        .filter_map(|form| {
+            Some(Distance {
+                spelling: spelling_distance(typed, form)?,
+                synonyms: usize::from(form != known),
+            })
         })
-    };
-    forms.filter_map(of_form).min()
+        .min()
 }
 
-/// An abbreviation is nearer than a typing error. About one letter in three may be wrong.
+/// Returns 0 for equal words, 1 for an abbreviation, and 2 for each typing error. Returns `None` if
+/// more than about one letter in three is wrong.
 fn spelling_distance(typed: &str, known: &str) -> Option<usize> {
     let length = typed.chars().count();
-    match edit_distance(typed, known) {
-        0 => Some(0),
-        _ if length >= ABBREVIATION_CHARS_MIN && known.starts_with(typed) => Some(1),
-        edits => (edits <= (length.min(known.len()) + 1) / 3).then_some(2 * edits),
+    let edits = edit_distance(typed, known);
+    if edits == 0 {
+        return Some(0);
     }
+    if length >= ABBREVIATION_CHARS_MIN && known.starts_with(typed) {
+        return Some(1);
+    }
+    let edits_max = (length.min(known.len()) + 1) / 3;
+    if edits > edits_max {
+        return None;
+    }
+    Some(2 * edits)
 }
 
-/// A longer list is no better than the help above it.
+/// The maximum number of suggestions. A longer list would be no more useful than the help text.
 const SUGGESTIONS_MAX: usize = 3;
-/// Fewer letters are the start of too many commands.
+/// The minimum length of an abbreviation. A shorter prefix would match too many commands.
 const ABBREVIATION_CHARS_MIN: usize = 3;

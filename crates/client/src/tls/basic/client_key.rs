@@ -1,5 +1,5 @@
-//! The key of the client's certificate. Each kind of key signs with one scheme, which each server
-//! with TLS 1.3 accepts from such a key.
+//! Loads the private key of the client certificate, and signs with it. Each type of key uses a
+//! single signature scheme, which every TLS 1.3 server accepts for that type.
 
 use std::sync::Arc;
 
@@ -51,19 +51,22 @@ impl Pair {
 
     fn from_pkcs8(key: &[u8]) -> Option<Pair> {
         let random = SystemRandom::new();
-        let of_curve = |algorithm| EcdsaKeyPair::from_pkcs8(algorithm, key, &random).ok();
-        let rsa = RsaKeyPair::from_pkcs8(key).ok().map(Pair::Rsa);
-        rsa.or_else(|| of_curve(&ECDSA_P256_SHA256_ASN1_SIGNING).map(Pair::P256))
-            .or_else(|| of_curve(&ECDSA_P384_SHA384_ASN1_SIGNING).map(Pair::P384))
-            .or_else(|| {
-                Ed25519KeyPair::from_pkcs8_maybe_unchecked(key)
-                    .ok()
-                    .map(Pair::Ed25519)
-            })
+        if let Ok(pair) = RsaKeyPair::from_pkcs8(key) {
+            return Some(Pair::Rsa(pair));
+        }
+        if let Ok(pair) = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, key, &random) {
+            return Some(Pair::P256(pair));
+        }
+        if let Ok(pair) = EcdsaKeyPair::from_pkcs8(&ECDSA_P384_SHA384_ASN1_SIGNING, key, &random) {
+            return Some(Pair::P384(pair));
+        }
+        Ed25519KeyPair::from_pkcs8_maybe_unchecked(key)
+            .ok()
+            .map(Pair::Ed25519)
     }
 }
 
-/// A key as `openssl ecparam -genkey` writes it, in the form that ring reads.
+/// Wraps a SEC1 key, as `openssl ecparam -genkey` writes it, in the PKCS #8 form that ring reads.
 ///
 /// Source: RFC 5208, section 5.
 fn pkcs8(sec1: &[u8], curve: &AlgorithmIdentifier) -> Option<Vec<u8>> {
@@ -74,16 +77,17 @@ fn pkcs8(sec1: &[u8], curve: &AlgorithmIdentifier) -> Option<Vec<u8>> {
     )
 }
 
-/// The number 0.
+/// The version field of a PKCS #8 key, which is the DER encoding of the integer 0.
 const VERSION: &[u8] = &[0x02, 1, 0];
-/// The tag of bytes.
+/// The DER tag of an `OCTET STRING`.
 const OCTET_STRING: u8 = 0x04;
 
 impl SigningKey for ClientKey {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
-        offered
-            .contains(&self.scheme())
-            .then(|| Box::new(self.clone()) as Box<dyn Signer>)
+        if !offered.contains(&self.scheme()) {
+            return None;
+        }
+        Some(Box::new(self.clone()))
     }
 
     fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {

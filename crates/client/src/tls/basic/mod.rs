@@ -1,6 +1,7 @@
-//! TLS for processors that cannot run Graviola: one suite of TLS 1.3, which each server with that
-//! version has. ring encrypts, and rustls derives the keys and writes the protocol. rustls has the
-//! same behind its feature `ring`, which counts for the whole program.
+//! A minimal crypto provider for processors that cannot run Graviola. It offers the one cipher
+//! suite that every TLS 1.3 server must support. ring does the encryption, while rustls derives the
+//! keys and runs the protocol. rustls has an equivalent provider behind its `ring` feature, but
+//! enabling that feature would affect the whole program.
 //!
 //! Source: RFC 8446, sections 5.2 and 9.1; rustls 0.23 documentation, `CryptoProvider`.
 
@@ -36,7 +37,7 @@ pub(super) fn provider() -> CryptoProvider {
     }
 }
 
-/// The source of random bytes and of the client's keys.
+/// Uses ring to generate random bytes and to load the client's private key.
 #[derive(Debug)]
 struct Ring;
 
@@ -50,7 +51,7 @@ static SUITE: Tls13CipherSuite = Tls13CipherSuite {
     common: CipherSuiteCommon {
         suite: CipherSuite::TLS13_AES_128_GCM_SHA256,
         hash_provider: &Sha256,
-        // As rustls documents it for AES-GCM.
+        // This is the limit that the documentation of rustls gives for AES-GCM.
         confidentiality_limit: 1 << 24,
     },
     hkdf_provider: &HkdfUsingHmac(&Sha256),
@@ -58,7 +59,8 @@ static SUITE: Tls13CipherSuite = Tls13CipherSuite {
     quic: None,
 };
 
-/// The servers' signatures. Those with PKCS #1 are for certificates only.
+/// The signature algorithms that are accepted from servers. TLS 1.3 allows the PKCS #1 algorithms
+/// only in certificates.
 static SIGNATURES: WebPkiSupportedAlgorithms = WebPkiSupportedAlgorithms {
     all: webpki::ALL_VERIFICATION_ALGS,
     mapping: &[
@@ -118,7 +120,7 @@ impl Hash for Sha256 {
     }
 }
 
-/// The messages of a handshake so far.
+/// The running hash of the handshake messages.
 struct Transcript(digest::Context);
 
 impl Context for Transcript {
@@ -155,7 +157,9 @@ impl Key for MacKey {
     fn sign_concat(&self, first: &[u8], middle: &[&[u8]], last: &[u8]) -> Tag {
         let mut context = hmac::Context::with_key(&self.0);
         context.update(first);
-        middle.iter().for_each(|part| context.update(part));
+        for part in middle {
+            context.update(part);
+        }
         context.update(last);
         Tag::new(context.sign().as_ref())
     }
@@ -189,7 +193,8 @@ impl Tls13AeadAlgorithm for Aes128Gcm {
     }
 }
 
-/// One direction of a connection. rustls numbers the records, so no nonce is used twice.
+/// Encrypts or decrypts one direction of a connection. The nonce is derived from the record number
+/// that rustls supplies, so no nonce is used twice.
 struct Cipher {
     key: aead::LessSafeKey,
     iv: Iv,
@@ -222,16 +227,16 @@ impl MessageEncrypter for Cipher {
         let length = self.encrypted_payload_len(message.payload.len());
         let mut payload = PrefixedPayload::with_capacity(length);
         payload.extend_from_chunks(&message.payload);
-        // The real type is encrypted too.
+        // TLS 1.3 encrypts the real content type with the payload, and sends a fixed outer type.
         payload.extend_from_slice(&[message.typ.into()]);
         let head = aead::Aad::from(make_tls13_aad(length));
         let sealed = self
             .key
             .seal_in_place_append_tag(self.nonce(record), head, &mut payload);
         sealed.map_err(|_| Error::EncryptError)?;
-        let shown = ContentType::ApplicationData;
+        let outer_type = ContentType::ApplicationData;
         let version = ProtocolVersion::TLSv1_2;
-        Ok(OutboundOpaqueMessage::new(shown, version, payload))
+        Ok(OutboundOpaqueMessage::new(outer_type, version, payload))
     }
 
     fn encrypted_payload_len(&self, payload_len: usize) -> usize {
@@ -289,7 +294,7 @@ impl SupportedKxGroup for Group {
     }
 }
 
-/// An exchange of keys that waits for the server's part.
+/// A key exchange that is waiting for the server's key share.
 struct Exchange {
     group: NamedGroup,
     private: agreement::EphemeralPrivateKey,
