@@ -1,9 +1,10 @@
-//! The memory that all proxies and xDS clients of an agent share.
+//! The memory budget that all proxies and xDS clients of an agent share.
 //!
-//! Invariant: newcomers cannot take the last part of it. That is kept for those that are running,
-//! so that they get their next intention or instance. Large plans cannot take the spare part, in
-//! which proxies connect again and acknowledge updates. When that is full too, a proxy that
-//! reconnects is refused, and its check reports it.
+//! Invariant: new clients cannot use the top of the budget. That headroom is kept for clients that
+//! are already running, so that they still get their next intention or instance. On top of the
+//! budget there is a spare pool for small reservations, which lets proxies reconnect and
+//! acknowledge updates even if large plans have used up the budget. When the spare pool is full
+//! too, a proxy that reconnects is refused, and its health check reports that.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -13,20 +14,21 @@ use std::sync::atomic::Ordering::Relaxed;
 pub struct Budget {
     bytes_max: usize,
     used_bytes: AtomicUsize,
-    /// In use of the spare part, which comes on top of `bytes_max`.
+    /// The bytes in use in the spare pool, which comes on top of `bytes_max`.
     spare_bytes: AtomicUsize,
 }
 
-/// The budget divided by these is its spare part, and the most that one holder gets of that.
+/// The spare pool is a tenth of the size of the budget.
 const SPARE_DIVISOR: usize = 10;
+/// One reservation can take at most 1/256 of the budget's size from the spare pool.
 const SPARE_SHARE_DIVISOR: usize = 256;
 
-/// Who needs memory. The first is the first to be refused.
+/// Who holds a reservation. As memory runs out, holders are refused in the order of the variants.
 #[derive(Clone, Copy, Debug)]
 pub enum Holder {
-    /// A service that a client without a sidecar follows.
+    /// The feed of one service for a client without a sidecar.
     Client,
-    /// A connection or a stream, which may turn out to be that of a proxy.
+    /// A connection or a stream, before it is known whether it belongs to a proxy.
     Connection,
     Proxy,
 }
@@ -40,15 +42,16 @@ pub struct OverBudget {
     mib_max: usize,
 }
 
-/// A part of the budget, until it is dropped.
+/// A share of the memory budget, which is released when this value is dropped.
 #[derive(Debug)]
 pub struct Reservation {
     budget: Arc<Budget>,
     holder: Holder,
     bytes: usize,
-    /// The most that it has had without the part for those that are running.
+    /// The largest size that this reservation has reached within its holder's normal limit, that
+    /// is, without the headroom that is kept for running clients.
     granted_bytes: usize,
-    /// What it has of the spare part, in addition to `bytes`.
+    /// The bytes that this reservation takes from the spare pool, in addition to `bytes`.
     spare_bytes: usize,
 }
 
@@ -61,7 +64,7 @@ impl Budget {
         })
     }
 
-    /// It begins without any memory.
+    /// Creates an empty reservation, which `Reservation::resize` can then grow.
     pub fn reservation(self: &Arc<Self>, holder: Holder) -> Reservation {
         Reservation {
             budget: self.clone(),
@@ -72,7 +75,8 @@ impl Budget {
         }
     }
 
-    /// False if more than `bytes_max` would be in use.
+    /// Marks `bytes` as used. Returns false, and changes nothing, if the total would exceed
+    /// `bytes_max`.
     fn take(&self, bytes: usize, bytes_max: usize) -> bool {
         let add = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= bytes_max);
         self.used_bytes.fetch_update(Relaxed, Relaxed, add).is_ok()
@@ -80,30 +84,38 @@ impl Budget {
 }
 
 impl Reservation {
-    /// It can always shrink. From the part for those that are running, it can double.
+    /// Changes the size of the reservation. Shrinking always succeeds. Once its holder's normal
+    /// limit is reached, a reservation can still double, using the headroom for running clients.
     ///
     /// # Errors
-    /// If there is no room. It then keeps its size.
+    /// Fails if there is not enough memory. The reservation then keeps its size.
     pub fn resize(&mut self, bytes: usize) -> Result<(), OverBudget> {
         let result = self.resize_main_part(bytes);
         let lacking_bytes = bytes - self.bytes;
-        let is_small = !matches!(self.holder, Holder::Client)
+        let may_use_spare = !matches!(self.holder, Holder::Client)
             && lacking_bytes <= self.budget.bytes_max / SPARE_SHARE_DIVISOR;
-        if (result.is_ok() || is_small) && self.resize_spare_part(lacking_bytes) {
-            return Ok(());
+        if result.is_err() && !may_use_spare {
+            return result;
         }
-        result
+
+        // If the main budget had room, nothing is lacking, and this releases the spare bytes.
+        let has_room = self.resize_spare_part(lacking_bytes);
+        if has_room { Ok(()) } else { result }
     }
 
-    /// It can always shrink.
+    /// Sets this reservation's share of the spare pool. Returns false if the pool has no room,
+    /// which never happens when the share shrinks.
     fn resize_spare_part(&mut self, bytes: usize) -> bool {
         let Budget {
             bytes_max,
             spare_bytes,
             ..
         } = &*self.budget;
-        let fits = |sum: &usize| bytes <= self.spare_bytes || *sum <= bytes_max / SPARE_DIVISOR;
-        let replace = |used: usize| Some(used - self.spare_bytes + bytes).filter(fits);
+        let replace = |used: usize| {
+            let total = used - self.spare_bytes + bytes;
+            let fits = bytes <= self.spare_bytes || total <= bytes_max / SPARE_DIVISOR;
+            fits.then_some(total)
+        };
         let has_room = spare_bytes.fetch_update(Relaxed, Relaxed, replace).is_ok();
         if has_room {
             self.spare_bytes = bytes;
@@ -113,27 +125,31 @@ impl Reservation {
 
     fn resize_main_part(&mut self, bytes: usize) -> Result<(), OverBudget> {
         let budget = &self.budget;
-        let more = bytes.saturating_sub(self.bytes);
-        let tenths = match self.holder {
+        let extra_bytes = bytes.saturating_sub(self.bytes);
+        let limit_tenths = match self.holder {
             Holder::Client => 7,
             Holder::Connection => 8,
             Holder::Proxy => 9,
         };
-        if more == 0 {
+        if extra_bytes == 0 {
             budget.used_bytes.fetch_sub(self.bytes - bytes, Relaxed);
-        } else if budget.take(more, budget.bytes_max / 10 * tenths) {
+        } else if budget.take(extra_bytes, budget.bytes_max / 10 * limit_tenths) {
             self.granted_bytes = self.granted_bytes.max(bytes);
-        } else if bytes / 2 > self.granted_bytes || !budget.take(more, budget.bytes_max) {
-            return Err(OverBudget {
-                mib_max: budget.bytes_max >> 20,
-            });
+        } else {
+            let may_use_headroom = bytes / 2 <= self.granted_bytes;
+            let has_room = may_use_headroom && budget.take(extra_bytes, budget.bytes_max);
+            if !has_room {
+                return Err(OverBudget {
+                    mib_max: budget.bytes_max >> 20,
+                });
+            }
         }
         self.bytes = bytes;
         Ok(())
     }
 
-    /// Counts the memory for a running proxy's intentions, which may exceed the budget by a
-    /// quarter. False beyond that: the caller must then do with less.
+    /// Sets the size unconditionally, for the intentions of a running proxy. These may exceed the
+    /// budget by a quarter. Returns false beyond that, and the caller must then use less memory.
     #[must_use]
     pub fn overdraw(&mut self, bytes: usize) -> bool {
         self.resize_spare_part(0);

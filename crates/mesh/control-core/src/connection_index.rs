@@ -1,4 +1,4 @@
-//! Finds the connections that a report or a deadline concerns, without a walk through the roster.
+//! Finds the connections of proxies by plan version or by deadline, without scanning the roster.
 
 use std::ops::Bound::Included;
 
@@ -8,18 +8,19 @@ use crate::roster::ConnectionId;
 
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct ConnectionIndex {
-    /// The id of each connection's proxy. Versions are random, so two proxies may have the same.
+    /// Maps a plan version and a connection to the id of the proxy. The key includes the connection
+    /// because versions are random, so two proxies may share one.
     by_version: SortedMap<(u64, ConnectionId), String>,
     by_due_s: SortedSet<(u64, ConnectionId)>,
 }
 
-/// What a connection is found by.
+/// The values under which the index lists one connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IndexKeys {
     pub id: ConnectionId,
     pub sent_version: u64,
     pub confirmed_version: Option<u64>,
-    /// When the plan that waits for its confirmation becomes overdue.
+    /// When the unconfirmed plan becomes overdue, or `None` if no plan awaits confirmation.
     pub due_s: Option<u64>,
 }
 
@@ -28,8 +29,9 @@ impl ConnectionIndex {
         for version in keys.versions() {
             self.by_version.insert((version, keys.id), proxy.to_owned());
         }
-        self.by_due_s
-            .extend(keys.due_s.map(|due_s| (due_s, keys.id)));
+        if let Some(due_s) = keys.due_s {
+            self.by_due_s.insert((due_s, keys.id));
+        }
     }
 
     pub fn remove(&mut self, keys: IndexKeys) {
@@ -41,7 +43,8 @@ impl ConnectionIndex {
         }
     }
 
-    /// The connections whose newest or last confirmed plan has this version, with their proxies.
+    /// Returns the connections whose newest or last confirmed plan has this version, each with the
+    /// id of its proxy.
     pub fn with_version(&self, version: u64) -> Vec<(ConnectionId, String)> {
         let entries = self
             .by_version

@@ -16,7 +16,7 @@ pub struct Endpoints {
 
 /// The instances of a service whose endpoints are sidecars or terminating gateways.
 pub struct ServiceBehindProxies {
-    /// Each sidecar looks for its own instance among these.
+    /// All instances of the service, among which each sidecar's own instance is looked up.
     for_sidecars: Vec<Instance>,
     /// The instances in the target's subset, to which a gateway forwards calls. None if some of
     /// them may be missing.
@@ -24,7 +24,8 @@ pub struct ServiceBehindProxies {
 }
 
 impl Endpoints {
-    /// Without `behind_proxies`, only the endpoints' own checks count.
+    /// Combines the health of `endpoints` with that of the instances in `behind_proxies`. If that
+    /// is `None`, only the endpoints' own checks count.
     pub fn new(
         endpoints: &[Instance],
         behind_proxies: Option<ServiceBehindProxies>,
@@ -60,8 +61,8 @@ impl Endpoints {
 }
 
 impl ServiceBehindProxies {
-    /// `is_filtered` is true if access control has left instances out. Returns None if it has
-    /// hidden them all, because they would then look deregistered.
+    /// `is_filtered` is true if ACLs have removed instances from the list. Returns `None` if they
+    /// have removed all of them, because the instances would then look deregistered.
     pub fn new(
         instances: &[Instance],
         is_filtered: bool,
@@ -83,7 +84,7 @@ impl ServiceBehindProxies {
     }
 }
 
-/// False if callers connect to all instances directly.
+/// Returns true if any endpoint is a proxy or a gateway, rather than a plain service instance.
 pub fn has_proxies(endpoints: &[Instance]) -> bool {
     endpoints
         .iter()

@@ -11,8 +11,8 @@ use tribune_sorted::{SortedMap, SortedSet};
 
 use crate::service_health::FailoverRank;
 
-/// The instances of another datacenter are unconfirmed while its servers do not answer or have no
-/// leader. They keep their place for this long, so that an election moves no calls.
+/// How long the instances of another datacenter keep their place in a failover while its servers do
+/// not answer or have no leader. The delay prevents a leader election from moving any traffic.
 const UNCONFIRMED_S_MAX: u64 = 3;
 
 #[derive(Debug, Default)]
@@ -27,6 +27,7 @@ struct SourceState {
     confirmation: Confirmation,
 }
 
+/// Whether the servers of a source's datacenter still vouch for its list of instances.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Confirmation {
     #[default]
@@ -38,7 +39,8 @@ enum Confirmation {
 }
 
 impl FailoverOrder {
-    /// Takes the rank of instances that were just read. Returns true if the order may have changed.
+    /// Records the rank of instances that were just read. Returns true if the failover order may
+    /// have changed.
     pub fn note_reading(
         &mut self,
         source: &Source,
@@ -57,9 +59,9 @@ impl FailoverOrder {
         state.effective_rank() != earlier_rank
     }
 
-    /// The servers that have these instances do not answer. Returns true if the order may have
-    /// changed: instances that were never read move back at once, because the proxy may have an old
-    /// list from before the agent's restart.
+    /// Records that the servers of a source do not answer. Returns true if the failover order may
+    /// have changed: a source that was never read moves back at once, because the proxy may still
+    /// have an old list of its instances from before the agent restarted.
     pub fn note_failure(&mut self, source: &Source, now_s: u64) -> bool {
         if let Some(state) = self.sources.get_mut(source) {
             state.miss_confirmation(now_s);
@@ -104,7 +106,7 @@ impl FailoverOrder {
         for split in routes.flat_map(|route| &mut route.splits) {
             split.targets.order_by_key(rank_at);
         }
-        // Only `own_targets` are sorted: the routes of a client without a sidecar name other
+        // For a client without a sidecar, only `own_targets` are sorted. Its routes point to other
         // services, which have their own plans.
         if let Some(direct) = &mut plan.direct {
             direct.own_targets.order_by_key(rank_at);

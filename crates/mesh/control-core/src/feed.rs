@@ -1,8 +1,8 @@
 //! Keeps one proxy up to date: its plan, its certificates, and the instances that it calls. Each of
-//! these is read by itself, so a silent datacenter delays no intention.
+//! these is read separately, so an unresponsive datacenter does not delay intentions.
 //!
 //! Invariant: a proxy that has had a certificate gets each new intention for as long as it stays
-//! connected. If its token has lost its permission, it gets nothing else. If its agent lacks
+//! connected. If its token has lost its permission, it gets nothing else. If its agent is short of
 //! memory, it gets only intentions and certificates.
 
 use tribune_mesh_model::plan::{Plan, Source, SourceKind};
@@ -19,15 +19,18 @@ use crate::subscriptions::{
     ReadError, Reader, Reading, Subscription, SubscriptionId, Subscriptions, Topic,
 };
 
-/// The memory of a feed that has read nothing: its task and its queues.
+/// The fixed memory cost of a feed, which covers its task and its queues.
 const FEED_BYTES: usize = 8 << 10;
-/// The feed keeps two copies of a plan, a few more wait for a slow client, and that has one too.
+/// How many copies of a plan are budgeted. The feed keeps two, a few more may be queued for a slow
+/// client, and the client has one too.
 const COPIES: usize = 8;
-/// What the smallest feed takes once it has its plan. It is reserved before the feed starts.
+/// The memory that the smallest feed needs once it has its plan. It is reserved before a feed
+/// starts.
 pub const FEED_BYTES_MIN: usize = 40 << 10;
-/// A feed that has lacked memory tries its whole plan again after this time.
+/// A feed that ran out of memory tries its full plan again after this time.
 const SHORTAGE_S: u64 = 30;
 
+/// The state machine that decides what to read for one proxy or client, and what to send to it.
 pub struct Feed {
     subject: Subject,
     subject_bytes: usize,
@@ -37,7 +40,7 @@ pub struct Feed {
     failover: FailoverOrder,
     /// The newest plan, before a deregistration closes its ports and its targets are sorted.
     plan: Option<Plan>,
-    /// Without its version.
+    /// The last plan that was sent, without its version, so that it can be compared with a new one.
     sent_plan: Option<Plan>,
     is_token_withdrawn: bool,
     has_announced_revocation: bool,
@@ -46,10 +49,10 @@ pub struct Feed {
     shortage: Option<Shortage>,
 }
 
-/// The whole plan, with all that it needs, has not fitted into the agent's memory.
+/// The state of a feed whose full plan, with its subscriptions, did not fit into the memory budget.
 struct Shortage {
-    why: OverBudget,
-    /// None while it is tried again.
+    error: OverBudget,
+    /// When to try the full plan again, or `None` while that attempt is in progress.
     retry_s: Option<u64>,
 }
 
@@ -63,7 +66,7 @@ pub enum Subject {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeedStatus {
-    /// That of the last plan that was sent. Each plan has the next one.
+    /// The version of the last plan that was sent. Each new plan increments it.
     pub version: u64,
     pub is_deregistered: bool,
     /// True while the proxy's token lacks the permission to run it.
@@ -72,18 +75,19 @@ pub struct FeedStatus {
     pub problem: Option<String>,
     /// When the last of the proxy's certificates expires; 0 if it has none.
     pub certificate_end_s: u64,
-    /// The services that it has acted for while its token had the permission.
+    /// The services that the proxy has acted for while its token was permitted to run it.
     pub services: Vec<String>,
-    /// The services of its plan that its token may not use.
+    /// The services in the proxy's plan that its token may not use.
     pub forbidden: Vec<String>,
 }
 
 #[derive(Debug)]
 pub enum Input {
-    /// None if the proxy has been deregistered.
+    /// The proxy's new registration, or `None` if the proxy has been deregistered.
     Registration(Option<Box<Registration>>),
     Read(SubscriptionId, Result<Reading, ReadError>),
-    /// True while the token is no longer meant for this proxy, whatever it may do.
+    /// True while the agent no longer assigns the feed's token to this proxy. The token then counts
+    /// as revoked, whatever permissions it has.
     TokenWithdrawn(bool),
     /// The feed begins, or the time of [`Feed::deadline_s`] has come.
     Wake,
@@ -91,15 +95,16 @@ pub enum Input {
 
 #[derive(Debug)]
 pub enum Effect {
-    /// Read this, and again whenever it may have changed. Repeat a read that fails.
+    /// Read this topic now, and again whenever it may have changed. Retry a read that fails.
     Subscribe(SubscriptionId, Subscription),
     Unsubscribe(SubscriptionId),
     Send(Update),
-    /// The token cannot be used, and the client is owed nothing more.
+    /// End the feed: its token is revoked, and the client never had a certificate.
     End,
 }
 
-enum Standing {
+/// Whether the feed's token may run its proxy.
+enum Authorization {
     Unknown,
     Permitted(Rights),
     Revoked,
@@ -144,10 +149,10 @@ impl Feed {
         }
     }
 
-    /// About as much memory as it takes to serve its client.
+    /// Estimates the memory that it takes to serve the feed's client.
     fn bytes(&self) -> usize {
-        let own = FEED_BYTES + self.subject_bytes + COPIES * self.plan_bytes;
-        (own + self.subscriptions.bytes()).max(FEED_BYTES_MIN)
+        let feed_bytes = FEED_BYTES + self.subject_bytes + COPIES * self.plan_bytes;
+        (feed_bytes + self.subscriptions.bytes()).max(FEED_BYTES_MIN)
     }
 
     pub fn deadline_s(&self) -> Option<u64> {
@@ -158,8 +163,8 @@ impl Feed {
             .min()
     }
 
-    /// True while its token is refused something. The agent must not rely on cached permissions
-    /// then, so that it notices a repair soon.
+    /// Returns true while the feed's token lacks a permission that the proxy needs. The agent must
+    /// not rely on cached permissions then, so that it soon notices when the token is fixed.
     pub fn lacks_permission(&self) -> bool {
         self.status.is_revoked || !self.status.forbidden.is_empty()
     }
@@ -171,7 +176,7 @@ impl Feed {
         self.status.is_revoked && !has_had_certificate
     }
 
-    /// None unless it does with a partial plan for lack of memory.
+    /// Returns when to try the full plan again, if the feed uses a partial plan for lack of memory.
     fn retry_s(&self) -> Option<u64> {
         self.shortage.as_ref()?.retry_s
     }
@@ -180,7 +185,8 @@ impl Feed {
     /// `is_running` is true if the client has had a plan, from this feed or an earlier one.
     ///
     /// # Errors
-    /// If there is no room, and no intention is owed to the client. The feed must then end.
+    /// Fails if there is not enough memory, unless the client is a running proxy that needs
+    /// intentions. The feed must then end.
     pub fn fit(
         &mut self,
         effects: &mut Vec<Effect>,
@@ -189,18 +195,23 @@ impl Feed {
         now_s: u64,
     ) -> Result<(), OverBudget> {
         if self.retry_s().is_none() {
-            let Err(why) = memory.resize(self.bytes()) else {
+            let Err(error) = memory.resize(self.bytes()) else {
                 return Ok(());
             };
-            let has_callers = |proxy: &Registration| proxy.kind != ProxyKind::IngressGateway;
-            if !(is_running && self.registration().is_some_and(has_callers)) {
-                return Err(why);
+            let has_callers = self
+                .registration()
+                .is_some_and(|proxy| proxy.kind != ProxyKind::IngressGateway);
+            let needs_intentions = is_running && has_callers;
+            if !needs_intentions {
+                return Err(error);
             }
+
+            // Replace the full plan with a partial one, which still carries the intentions.
             effects.retain(|effect| {
                 !matches!(effect, Effect::Send(Update::Plan(_) | Update::Instances(_)))
             });
             self.shortage = Some(Shortage {
-                why,
+                error,
                 retry_s: Some(now_s + SHORTAGE_S),
             });
             self.plan = None;
@@ -208,8 +219,14 @@ impl Feed {
             self.plan_bytes = 0;
             effects.append(&mut self.step(Input::Wake, now_s));
         }
+
         let has_room = memory.overdraw(self.bytes());
-        for effect in effects.iter_mut().filter(|_| !has_room) {
+        if has_room {
+            return Ok(());
+        }
+
+        // Not even the intentions fit, so the proxy gets a small plan that denies its callers.
+        for effect in effects {
             if let Effect::Send(Update::Plan(plan)) = effect {
                 plan.deny_for_lack_of_memory();
                 self.plan = Some((**plan).clone());
@@ -235,8 +252,8 @@ impl Feed {
             Input::Read(id, result) => {
                 let affects_order = self.note_for_failover(id, &result, now_s);
                 let affects_content = match result {
-                    Ok(reading) => self.take_reading(id, reading, &mut updates),
-                    Err(error) => self.take_error(id, error, &mut updates),
+                    Ok(reading) => self.handle_reading(id, reading, &mut updates),
+                    Err(error) => self.handle_error(id, error, &mut updates),
                 };
                 affects_order || affects_content
             }
@@ -253,6 +270,7 @@ impl Feed {
                 true
             }
         };
+
         let mut effects = Vec::new();
         if affects_plan {
             self.plan_again(&mut updates);
@@ -265,8 +283,9 @@ impl Feed {
         effects
     }
 
-    /// Returns true if the order of a failover may differ. The agent's own datacenter never counts
-    /// as unconfirmed: the loss of its servers must not send all calls elsewhere.
+    /// Passes the result of reading instances on to the failover order, and returns true if that
+    /// order may have changed. The agent's own datacenter never counts as unconfirmed, because the
+    /// loss of its servers must not send all calls elsewhere.
     fn note_for_failover(
         &mut self,
         id: SubscriptionId,
@@ -290,8 +309,8 @@ impl Feed {
         }
     }
 
-    /// True if the plan may differ.
-    fn take_reading(
+    /// Stores a subscription's new reading. Returns true if the plan may have changed.
+    fn handle_reading(
         &mut self,
         id: SubscriptionId,
         reading: Reading,
@@ -302,7 +321,7 @@ impl Feed {
         };
         let had_error = slot.error.take().is_some();
         if slot.reading.as_ref() == Some(&reading) {
-            return had_error && !topic.is_part();
+            return had_error && !topic.is_forwarded();
         }
         slot.store(reading.clone());
         match reading {
@@ -317,9 +336,9 @@ impl Feed {
             } => {
                 if is_hidden {
                     let name = &instances.source.name;
-                    let why =
+                    let problem =
                         format!("the token may not read {name:?}, its sidecars, or their nodes");
-                    updates.push(Update::Problem(why));
+                    updates.push(Update::Problem(problem));
                 }
                 updates.push(Update::Instances(instances));
             }
@@ -328,8 +347,8 @@ impl Feed {
         false
     }
 
-    /// True if the plan may differ.
-    fn take_error(
+    /// Records that a subscription's read has failed. Returns true if the plan may have changed.
+    fn handle_error(
         &mut self,
         id: SubscriptionId,
         error: ReadError,
@@ -341,14 +360,15 @@ impl Feed {
         if slot.error.as_ref() == Some(&error) {
             return false;
         }
-        if topic.is_part() {
+        if topic.is_forwarded() {
             updates.push(Update::Problem(format!(
                 "cannot get {}: {}",
                 topic.description(),
                 error.text
             )));
         }
-        // Callers fail over at once, and do not wait for the first list.
+        // If the very first read of instances fails, say so. The proxy then fails over at once,
+        // instead of waiting for the first list.
         if let (Topic::Instances(source), None, None) = (topic, &slot.reading, &slot.error) {
             updates.push(Update::Unavailable(source.clone()));
         }
@@ -356,18 +376,18 @@ impl Feed {
             slot.reading = None;
         }
         slot.error = Some(error);
-        !topic.is_part()
+        !topic.is_forwarded()
     }
 
     fn plan_again(&mut self, updates: &mut Vec<Update>) {
-        match self.standing() {
-            Standing::Unknown => {}
-            Standing::Permitted(rights) => {
+        match self.authorization() {
+            Authorization::Unknown => {}
+            Authorization::Permitted(rights) => {
                 self.status.is_revoked = false;
                 self.has_announced_revocation = false;
                 self.plan_as_proxy(&rights);
             }
-            Standing::Revoked => self.status.is_revoked = true,
+            Authorization::Revoked => self.status.is_revoked = true,
         }
         let unreadable = if self.status.is_revoked {
             self.plan_as_agent(updates)
@@ -376,49 +396,50 @@ impl Feed {
         };
         self.send_plan(updates);
         if !self.status.is_revoked {
-            self.want_parts();
+            self.want_certificates_and_instances();
         }
-        let lack = unreadable
-            .iter()
-            .flatten()
-            .next()
-            .map(|name| format!("it lacks service:read on {name:?}"));
-        let shortage = (self.shortage.as_ref())
-            .map(|Shortage { why, .. }| format!("it gets only intentions, because {why}"));
-        let error = self
-            .subscriptions
-            .plan_error()
-            .map(|error| error.text.clone());
-        let problem = error.or(lack).or(shortage);
-        if let Some(why) = problem.as_ref().filter(|_| problem != self.status.problem) {
+
+        let problem = self.current_problem(unreadable.as_deref());
+        if problem != self.status.problem
+            && let Some(reason) = &problem
+        {
             updates.push(Update::Problem(format!(
-                "cannot get the configuration: {why}"
+                "cannot get the configuration: {reason}"
             )));
         }
         self.status.problem = problem;
     }
 
-    fn standing(&mut self) -> Standing {
+    /// Returns the reason why the proxy's plan may be out of date. `unreadable` lists the services
+    /// whose intentions the agent's own token may not read.
+    fn current_problem(&self, unreadable: Option<&[String]>) -> Option<String> {
+        if let Some(error) = self.subscriptions.plan_error() {
+            return Some(error.text.clone());
+        }
+        if let Some([name, ..]) = unreadable {
+            return Some(format!("it lacks service:read on {name:?}"));
+        }
+        let Shortage { error, .. } = self.shortage.as_ref()?;
+        Some(format!("it gets only intentions, because {error}"))
+    }
+
+    fn authorization(&mut self) -> Authorization {
         if self.is_token_withdrawn {
-            return Standing::Revoked;
+            return Authorization::Revoked;
         }
         let slot = self.subscriptions.want(Reader::Proxy, Topic::Rights);
         let may_run = |rights: &Rights| match &self.subject {
             Subject::Proxy(proxy) => rights.allows(Resource::Service.write(&proxy.service)),
             Subject::Direct(_) => true,
         };
-        match (&slot.reading, &slot.error) {
-            (Some(Reading::Rights(rights)), _) if may_run(rights) => {
-                Standing::Permitted(rights.clone())
+        let is_denied = slot.error.as_ref().is_some_and(|error| error.is_denial);
+        match &slot.reading {
+            Some(Reading::Rights(rights)) if may_run(rights) => {
+                Authorization::Permitted(rights.clone())
             }
-            (Some(_), _)
-            | (
-                None,
-                Some(ReadError {
-                    is_denial: true, ..
-                }),
-            ) => Standing::Revoked,
-            (None, _) => Standing::Unknown,
+            Some(_) => Authorization::Revoked,
+            None if is_denied => Authorization::Revoked,
+            None => Authorization::Unknown,
         }
     }
 
@@ -431,27 +452,28 @@ impl Feed {
         };
         let plan = match &self.subject {
             Subject::Proxy(proxy) => {
-                let plan = if lacks_memory {
-                    Planner::without_upstreams
+                let planned = if lacks_memory {
+                    planner.without_upstreams(proxy, rights)
                 } else {
-                    Planner::of_proxy
+                    planner.of_proxy(proxy, rights)
                 };
-                plan(&mut planner, proxy, rights).map(|planned| {
-                    self.status.forbidden = planned.forbidden;
-                    planned.plan
-                })
+                let Some(planned) = planned else { return };
+                self.status.forbidden = planned.forbidden;
+                Some(planned.plan)
             }
             Subject::Direct(name) => planner.of_service(name, rights),
         };
         if let Some(plan) = plan {
             self.status.services.clone_from(&plan.identities);
             self.plan = Some(plan);
-            self.shortage.take_if(|_| !lacks_memory);
+            if !lacks_memory {
+                self.shortage = None;
+            }
         }
     }
 
-    /// Reads with the agent's own token, and takes only the intentions. Returns the services whose
-    /// intentions that token may not read.
+    /// Updates only the intentions of a revoked proxy, reading them with the agent's own token.
+    /// Returns the services whose intentions that token may not read.
     fn plan_as_agent(&mut self, updates: &mut Vec<Update>) -> Option<Vec<String>> {
         let Subject::Proxy(proxy) = &self.subject else {
             return None;
@@ -481,7 +503,8 @@ impl Feed {
             Some(plan) if !plan.is_partial || !forbidden.is_empty() => {
                 plan.take_intentions(&new, &forbidden)
             }
-            // The proxy would deny all callers of a service that the plan lacks.
+            // Send no plan at all: the proxy would deny all callers of the services that the new
+            // plan lacks.
             None if !forbidden.is_empty() => {}
             _ => self.plan = Some(new),
         }
@@ -490,7 +513,8 @@ impl Feed {
 
     fn send_plan(&mut self, updates: &mut Vec<Update>) {
         let Some(mut plan) = self.plan.clone() else {
-            // The proxy may have the plan of an earlier stream.
+            // Even without a plan to send, announce a deregistration, because the proxy may still
+            // run the plan of an earlier stream.
             if self.status.is_deregistered && !self.has_announced_deregistration {
                 self.has_announced_deregistration = true;
                 updates.push(Update::Unregistered);
@@ -513,11 +537,14 @@ impl Feed {
         }
     }
 
-    fn want_parts(&mut self) {
-        let needs_certificates = |plan: &&Plan| !plan.is_partial || self.shortage.is_some();
-        let Some(plan) = self.plan.as_ref().filter(needs_certificates) else {
+    /// Subscribes to the certificates and the instances that the current plan needs.
+    fn want_certificates_and_instances(&mut self) {
+        let Some(plan) = &self.plan else { return };
+        // A partial plan gets certificates only if a lack of memory is the reason why it is
+        // partial.
+        if plan.is_partial && self.shortage.is_none() {
             return;
-        };
+        }
         for service in &plan.identities {
             let host_names = plan.host_names.clone();
             self.subscriptions.want(
@@ -528,10 +555,15 @@ impl Feed {
                 },
             );
         }
-        let targets = plan.targets.iter().filter(|_| !plan.is_partial);
-        for target in targets.filter(|target| target.source.kind != SourceKind::Address) {
-            self.subscriptions
-                .want(Reader::Proxy, Topic::Instances(target.source.clone()));
+
+        if plan.is_partial {
+            return;
+        }
+        for target in &plan.targets {
+            if target.source.kind != SourceKind::Address {
+                self.subscriptions
+                    .want(Reader::Proxy, Topic::Instances(target.source.clone()));
+            }
         }
     }
 }

@@ -1,9 +1,9 @@
-//! The decisions of an agent that keeps proxies up to date: what it reads for each, what it sends,
-//! when it renews a certificate, and what it remembers of a proxy. `tribune-mesh-control` carries
-//! them out, and so does the simulator. See ADR 30.
+//! Decides how an agent keeps its proxies up to date: what it reads for each proxy, what it sends,
+//! when it renews a certificate, and what it remembers about a proxy. Both `tribune-mesh-control`
+//! and the simulator carry out these decisions. See ADR 30.
 //!
-//! Invariant: there is no clock, randomness or IO. Feeds and the roster measure time on a steady
-//! clock. Only the validity of a certificate is a date.
+//! Invariant: this crate has no clock, randomness or IO. Feeds and the roster measure time on a
+//! monotonic clock. Only the validity of a certificate uses wall-clock time.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]

@@ -11,27 +11,29 @@ use tribune_state::config_entry::EntryQuery;
 
 use crate::subscriptions::{Reader, Reading, Subscriptions, Topic};
 
-/// What a plan depends on of its agent's configuration.
+/// The parts of an agent's configuration that affect the plans of its proxies.
 #[derive(Clone, Debug, Default)]
 pub struct AgentFacts {
     pub datacenter: String,
     pub dns_domain: String,
-    /// False for `enable_central_service_config = false`, which proxies cannot obey.
+    /// False if the agent has `enable_central_service_config = false`. Proxies ignore that setting,
+    /// so their plans get a warning.
     pub merges_defaults: bool,
     /// True if callers reach the node by an IPv6 address.
     pub advertises_ipv6: bool,
-    /// All that the agent may use.
+    /// The total memory that the agent may use.
     pub memory_bytes: usize,
 }
 
-/// Each of its functions returns none while a reading is missing.
+/// Computes plans from a feed's subscriptions. Its methods subscribe to the data that they need,
+/// and return `None` until all of it has been read.
 pub(crate) struct Planner<'a> {
     pub subscriptions: &'a mut Subscriptions,
     pub facts: &'a AgentFacts,
     pub reader: Reader,
 }
 
-/// A plan, and the services of it that the reader may not use.
+/// A plan, together with the services in it that the reader's token may not use.
 pub(crate) struct Planned {
     pub plan: Plan,
     pub forbidden: Vec<String>,
@@ -47,7 +49,7 @@ struct Scope {
 
 impl Planner<'_> {
     pub fn of_proxy(&mut self, proxy: &Registration, rights: &Rights) -> Option<Planned> {
-        // A terminating gateway has the certificates of its services.
+        // A terminating gateway holds the certificates of its services, so it needs write access.
         let is_gateway = proxy.kind == ProxyKind::TerminatingGateway;
         let access = if is_gateway {
             Access::Write
@@ -58,7 +60,7 @@ impl Planner<'_> {
         self.plan(proxy, &may_use)
     }
 
-    /// A partial plan, which does not depend on the entries of upstreams.
+    /// Computes a partial plan, which does not depend on the configuration entries of upstreams.
     pub fn without_upstreams(&mut self, proxy: &Registration, rights: &Rights) -> Option<Planned> {
         let mut proxy = proxy.clone();
         proxy.proxy.upstreams.take();
@@ -67,8 +69,9 @@ impl Planner<'_> {
         Some(planned)
     }
 
-    /// A partial plan for a proxy that has had the certificates of these services. It reveals
-    /// nothing of any other, although the reader may know more than the proxy's token ever did.
+    /// Computes a partial plan with the intentions of `services`, whose certificates the proxy has
+    /// held. The plan reveals nothing about any other service, although the reader's token may see
+    /// more than the proxy's token ever did.
     pub fn of_callers(
         &mut self,
         proxy: &Registration,
@@ -99,6 +102,7 @@ impl Planner<'_> {
     }
 
     fn plan(&mut self, proxy: &Registration, may_use: &dyn Fn(&str) -> bool) -> Option<Planned> {
+        // The policy is unwrapped only further down, so that all subscriptions start in one pass.
         let policy = self.read(Topic::DefaultPolicy);
         let Scope {
             services,
@@ -112,17 +116,15 @@ impl Planner<'_> {
             ProxyKind::IngressGateway => Vec::new(),
             ProxyKind::TerminatingGateway => chains.clone(),
         };
-        let rows = [
-            gateway_entry,
-            self.entries(EntryQuery::Related {
-                chains,
-                destinations,
-            })?,
-        ]
-        .concat();
+        let related = self.entries(EntryQuery::Related {
+            chains,
+            destinations,
+        })?;
+        let rows = [gateway_entry, related].concat();
         let Reading::DefaultPolicy { allows } = policy? else {
             return None;
         };
+
         let inputs = PlanInputs {
             entries: &EntryTables::of(&rows),
             datacenter: &self.facts.datacenter,
@@ -143,7 +145,7 @@ impl Planner<'_> {
         Some(Planned { plan, forbidden })
     }
 
-    /// For a client without a sidecar.
+    /// Computes the plan for a client without a sidecar that calls the service `name`.
     pub fn of_service(&mut self, name: &str, rights: &Rights) -> Option<Plan> {
         let services = [DirectName::parse(name).service.to_owned()].into_iter();
         let (chains, forbidden): (Vec<_>, Vec<_>) =

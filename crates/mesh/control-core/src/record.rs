@@ -1,22 +1,23 @@
-//! What an agent keeps of a proxy through its own restart: its registration, and the tokens with
-//! which it has had certificates.
+//! What an agent remembers about a proxy across its own restart: the proxy's registration, and the
+//! tokens with which it has obtained certificates.
 
 use serde::{Deserialize, Serialize};
 use tribune_mesh_model::Registration;
 
 use crate::FeedStatus;
 
-/// A proxy that is restarted with a new token runs next to the old one for a while.
+/// How many tokens are remembered per proxy. One is not enough, because a proxy that is restarted
+/// with a new token runs next to its old process for a while.
 const TOKENS_MAX: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ProxyRecord {
     pub(crate) registration: Registration,
-    /// The newest first.
+    /// The tokens that the proxy has used, newest first.
     pub(crate) tokens: Vec<UsedToken>,
 }
 
-/// A token that has got certificates for a proxy.
+/// A token with which a proxy has obtained certificates.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct UsedToken {
     pub digest: [u8; 32],
@@ -29,7 +30,7 @@ impl ProxyRecord {
         self.tokens.iter().find(|token| token.digest == *digest)
     }
 
-    /// False if the record stays as it is.
+    /// Updates the record from the status of a feed. Returns true if the record has changed.
     pub(crate) fn renew(
         &mut self,
         registration: &Registration,

@@ -1,23 +1,24 @@
-//! When the certificate of a service is renewed. `random` is any number from a fair generator.
+//! Decides when the certificate of a service is renewed. Every `random` argument is a uniformly
+//! distributed number, which the caller supplies.
 
 use std::ops::Range;
 
 /// The longest pause before a request that has failed is repeated.
 const PAUSE_MS_MAX: u64 = 8000;
 
-/// The default one is due at once.
+/// The renewal schedule of one certificate. The default value is due immediately.
 #[derive(Clone, Debug, Default)]
 pub struct Renewal {
     due_ms: u64,
-    /// The date at which `due_ms` was chosen.
+    /// The wall-clock time at which `due_ms` was chosen.
     planned_at_ms: u64,
-    /// The id of the active root for which that time was chosen.
+    /// The id of the CA root that was active when `due_ms` was chosen.
     root: String,
     has_failed: bool,
 }
 
 impl Renewal {
-    /// For a new certificate: at 60 to 90 percent of its life.
+    /// Schedules the renewal of a new certificate at 60 to 90 percent of its remaining lifetime.
     pub fn after_signing(root: &str, end_s: u64, now_ms: u64, random: u64) -> Renewal {
         let life_ms = (end_s * 1000).saturating_sub(now_ms);
         let wait_ms = life_ms * 6 / 10 + below(random, life_ms * 3 / 10);
@@ -29,7 +30,8 @@ impl Renewal {
         }
     }
 
-    /// True at the planned time, and also if the clock was set back to before the plan was made.
+    /// Returns true once the scheduled time has come, and also if the clock was set back to before
+    /// the renewal was scheduled.
     pub fn is_due(&self, now_ms: u64) -> bool {
         !self.waiting_period_ms().contains(&now_ms)
     }
@@ -54,14 +56,18 @@ impl Renewal {
         active_root.clone_into(&mut self.root);
     }
 
-    /// The old certificate stays in use. True for the first failure, which is worth a warning.
+    /// Schedules a retry after a failed renewal, while the old certificate stays in use. Returns
+    /// true for the first failure, which is worth a warning.
     pub fn postpone(&mut self, now_ms: u64, random: u64) -> bool {
         self.due_ms = now_ms + below(random, PAUSE_MS_MAX);
         self.planned_at_ms = now_ms;
-        !std::mem::replace(&mut self.has_failed, true)
+        let is_first_failure = !self.has_failed;
+        self.has_failed = true;
+        is_first_failure
     }
 
-    /// How long to wait while the servers are at their limit. It grows with the time so far.
+    /// Returns how long to pause while the servers are at their signing rate limit. The pause grows
+    /// with the time that the caller has already waited.
     pub fn busy_pause_ms(waited_ms: u64, random: u64) -> u64 {
         below(random, (waited_ms + 500).min(PAUSE_MS_MAX))
     }

@@ -18,33 +18,34 @@ use crate::calendar::Calendar;
 use crate::connection_index::{ConnectionIndex, IndexKeys};
 use crate::record::{ProxyRecord, UsedToken};
 
-/// More proxies than one machine runs. Beyond that, the ones that have been away longest go.
+/// The roster's size limit, which is more proxies than one machine runs. Beyond it, the proxies
+/// that have been disconnected longest are forgotten.
 const MEMBERS_MAX: usize = 8192;
-/// A proxy that has lost its stream is back within this time, or within the next if the agent was
-/// down too.
+/// A proxy that has lost its stream is expected to reconnect within this time.
 const RETURN_S_MAX: u64 = 10;
+/// After the agent has started, its known proxies are expected to reconnect within this time.
 const RETURN_AFTER_START_S_MAX: u64 = 60;
-/// A proxy confirms a plan within this time.
+/// A proxy that has not confirmed a plan within this time is reported as outdated.
 const CONFIRMATION_S_MAX: u64 = 5;
-/// A proxy that misses three signs of life hangs.
+/// A proxy counts as hung once it has missed three heartbeats.
 const SILENCE_S_MAX: u64 = 3 * ALIVE_INTERVAL_S + 1;
-/// A proxy that is refused asks again within this time.
+/// How long a refused request is remembered. A proxy that is still running retries sooner.
 const REFUSAL_S_MAX: u64 = 60;
-/// Room for a path and an error.
+/// The fault that a proxy reports is cut to this length, which is enough for a path and an error.
 const FAULT_CHARS_MAX: usize = 512;
-/// A proxy that stays away this long has ended, unless it is still registered and has a valid
-/// certificate.
+/// A proxy that stays disconnected this long is assumed to have exited, unless it is still
+/// registered and has a valid certificate.
 const ABSENCE_S_MAX: u64 = 600;
 
 #[derive(Debug, Default)]
 pub struct Roster {
-    /// By the id of the proxy.
+    /// The known proxies, by id.
     members: SortedMap<String, Member>,
-    /// The registered proxies whose tokens were refused, each with the last time.
+    /// The registered proxies whose tokens were refused, each with the time of the last refusal.
     refused_at_s: BTreeMap<String, u64>,
     last_connection: u64,
     calendar: Calendar,
-    /// Has exactly the connections of the members.
+    /// Indexes exactly the connections that are in `members`.
     pub(crate) index: ConnectionIndex,
 }
 
@@ -54,10 +55,10 @@ struct Member {
     connections: SortedMap<ConnectionId, Connection>,
     /// When the last connection ended, or the agent started.
     left_s: u64,
-    /// Until then, it is expected back.
+    /// Until this time, a disconnected proxy is expected to reconnect, and keeps its port.
     expected_until_s: u64,
-    /// True if it had an old configuration when it left.
-    has_left_behind: bool,
+    /// True if the proxy's configuration was out of date when it disconnected.
+    was_outdated: bool,
     /// Maps each token of the record to the time when its last connection ended, or when the agent
     /// started.
     token_left_s: SortedMap<[u8; 32], u64>,
@@ -73,16 +74,18 @@ impl ConnectionId {
 #[derive(Debug)]
 struct Connection {
     token: [u8; 32],
-    /// False for a proxy of a version that reports no plans.
+    /// False for a proxy whose version of Tribune does not confirm plans.
     confirms_plans: bool,
     status: FeedStatus,
-    /// Since when a plan waits for its confirmation.
+    /// When the oldest plan that the proxy has not yet confirmed was sent.
     unconfirmed_since_s: Option<u64>,
-    /// In the proxy's own words, what it cannot use of the last plan that it has confirmed.
+    /// The proxy's own description of what it cannot use in the last plan that it has confirmed.
     fault: Option<String>,
-    /// Its last sign of life. Envoy, earlier versions and the agent's own sidecars send none.
+    /// The time of the proxy's last heartbeat. Envoy, earlier versions of Tribune and sidecars
+    /// inside the agent send no heartbeats.
     alive_at_s: Option<u64>,
-    /// The plan that it has confirmed last. Its signs of life name that one until it has the next.
+    /// The version of the last plan that the proxy has confirmed. Its heartbeats carry this version
+    /// until it has applied the next plan.
     confirmed_version: Option<u64>,
 }
 
@@ -94,7 +97,7 @@ pub struct Applicant {
     pub registration: Option<Registration>,
     pub rights: Result<Rights, Denial>,
     pub token: [u8; 32],
-    /// True if it has had an earlier stream.
+    /// True if the proxy is reconnecting after an earlier stream.
     pub is_running: bool,
     pub confirms_plans: bool,
 }
@@ -103,7 +106,7 @@ pub struct Applicant {
 pub struct Admission {
     pub connection: ConnectionId,
     pub registration: Registration,
-    /// The state in which its feed begins.
+    /// The status with which the proxy's feed starts.
     pub status: FeedStatus,
 }
 
@@ -111,9 +114,10 @@ pub struct Admission {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RosterChange {
     Nothing,
-    /// Only that a plan was sent. That shows nowhere, unless its confirmation becomes overdue.
+    /// A plan was sent, and nothing else changed. That becomes visible only if the plan's
+    /// confirmation is overdue.
     Plan,
-    /// Possibly the records, the ports or the faults.
+    /// The saved records, the held ports or the faults of proxies may have changed.
     Facts,
 }
 
@@ -126,7 +130,7 @@ pub enum Refusal {
 }
 
 impl Roster {
-    /// For an agent that starts.
+    /// Rebuilds the roster from the saved records when an agent starts.
     pub fn restore(records: Vec<ProxyRecord>, now_s: u64) -> Roster {
         let member = |record: ProxyRecord| {
             let member = Member::new(record, now_s, now_s + RETURN_AFTER_START_S_MAX);
@@ -138,7 +142,8 @@ impl Roster {
         }
     }
 
-    /// Notes where the machine's clock stands. Setting it shortens and extends no wait.
+    /// Records the current offset of the wall clock. Timeouts use the monotonic clock, so a change
+    /// of the wall clock neither shortens nor extends them.
     pub fn set_calendar(&mut self, calendar: Calendar) {
         self.calendar = calendar;
     }
@@ -150,10 +155,11 @@ impl Roster {
             .collect()
     }
 
-    /// `random` begins the versions of its plans, so that nobody else can confirm one.
+    /// Adds a connection for a proxy that asks for updates. The versions of its plans start at a
+    /// value derived from `random`, so that nobody else can guess one and confirm it.
     ///
     /// # Errors
-    /// If there is no such proxy, or the token may not run it.
+    /// Fails if there is no such proxy, or the token may not run it.
     pub fn admit(
         &mut self,
         applicant: Applicant,
@@ -169,13 +175,15 @@ impl Roster {
             confirms_plans,
         } = applicant;
         if let Some(member) = self.members.get_mut(&id) {
-            member.forget_ended_tokens(now_s, self.calendar);
+            member.forget_expired_tokens(now_s, self.calendar);
         }
-        let record = self
-            .members
-            .get(&id)
-            .map(|member| &member.record)
-            .filter(|_| is_running);
+
+        // Only a proxy that is already running may fall back on what the roster remembers of it.
+        let record = if is_running {
+            self.members.get(&id).map(|member| &member.record)
+        } else {
+            None
+        };
         let is_deregistered = registration.is_none();
         let registration =
             registration.or_else(|| record.map(|record| record.registration.clone()));
@@ -188,13 +196,15 @@ impl Roster {
             services,
             ..
         } = used.cloned().unwrap_or_default();
+
         let permitted = rights
             .and_then(|rights| rights.require(Resource::Service.write(&registration.service)));
         let is_revoked = match permitted {
             Ok(()) => false,
             Err(_) if may_still_serve => true,
             Err(denial) => {
-                // Anybody can ask with a wrong token, which says nothing of a connected proxy.
+                // Anybody can send a request with a wrong token, so a refusal is not held against a
+                // proxy that is connected.
                 let is_away = self
                     .members
                     .get(&id)
@@ -206,6 +216,7 @@ impl Roster {
             }
         };
         self.refused_at_s.remove(&id);
+
         let status = FeedStatus {
             version: random >> 1,
             is_deregistered,
@@ -242,7 +253,7 @@ impl Roster {
         })
     }
 
-    /// Takes the state of a feed after a step.
+    /// Records the status of a connection's feed after a step, and returns what that has changed.
     pub fn update(
         &mut self,
         id: ConnectionId,
@@ -270,7 +281,10 @@ impl Roster {
         }
         let before = std::mem::replace(&mut connection.status, status.clone());
         self.index.insert(connection.index_keys(id), &proxy.id);
-        let has_new_record = !status.is_revoked && record.renew(proxy, connection.token, status);
+        let mut has_new_record = false;
+        if !status.is_revoked {
+            has_new_record = record.renew(proxy, connection.token, status);
+        }
         let is_only_plan = FeedStatus {
             version: status.version,
             ..before
@@ -282,18 +296,18 @@ impl Roster {
         }
     }
 
-    /// A proxy says that the plan with this version is in effect, except for a `fault`. False if
-    /// that changes none of the faults.
+    /// Records a proxy's report that the plan with this version is in effect, except for `fault`.
+    /// Returns true if that changes the result of `faults`.
     pub fn confirm(&mut self, version: u64, fault: Option<&str>, now_s: u64) -> bool {
         let fault: Option<String> = fault.map(|fault| {
             let visible = fault.chars().filter(|character| !character.is_control());
             visible.take(FAULT_CHARS_MAX).collect()
         });
-        let mut is_news = false;
+        let mut has_changed = false;
         for (id, proxy) in self.index.with_version(version) {
             let found = find_connection(&mut self.members, &proxy, id);
             if let Some(connection) = found.filter(|found| found.status.version == version) {
-                is_news |= connection.fault != fault || connection.is_overdue(now_s);
+                has_changed |= connection.fault != fault || connection.is_overdue(now_s);
                 self.index.remove(connection.index_keys(id));
                 connection.unconfirmed_since_s = None;
                 connection.confirmed_version = Some(version);
@@ -301,34 +315,38 @@ impl Roster {
                 self.index.insert(connection.index_keys(id), &proxy);
             }
         }
-        is_news
+        has_changed
     }
 
-    /// The first time after this one at which a plan is overdue, unless it is confirmed before.
+    /// Returns the first time after `after_s` at which an unconfirmed plan becomes overdue.
     pub fn next_overdue_s(&self, after_s: u64) -> Option<u64> {
         self.index.next_due_s(after_s)
     }
 
-    /// The proxy with this version of a plan runs. False if it was known to.
+    /// Records a heartbeat from the proxy that runs this plan version. Returns true if it is the
+    /// proxy's first heartbeat, or if the proxy had counted as hung.
     pub fn note_alive(&mut self, version: u64, now_s: u64) -> bool {
         let found = self.index.with_version(version).into_iter().next();
         let found = found.and_then(|(id, proxy)| find_connection(&mut self.members, &proxy, id));
         let Some(connection) = found else {
             return false;
         };
-        let is_news = connection.alive_at_s.is_none() || connection.silent_since_s(now_s).is_some();
+        let has_changed =
+            connection.alive_at_s.is_none() || connection.silent_since_s(now_s).is_some();
         connection.alive_at_s = Some(now_s);
-        is_news
+        has_changed
     }
 
-    /// The next time at which a proxy counts as hung, unless it gives a sign of life before.
+    /// Returns the next time at which a proxy will count as hung, unless it sends a heartbeat
+    /// first.
     pub fn next_silence_s(&self, now_s: u64) -> Option<u64> {
         let connections = self
             .members
             .values()
             .flat_map(|member| member.connections.values());
-        let ends = connections.filter_map(|own| Some(own.alive_at_s? + SILENCE_S_MAX));
-        ends.filter(|end_s| now_s < *end_s).min()
+        let deadlines =
+            connections.filter_map(|connection| Some(connection.alive_at_s? + SILENCE_S_MAX));
+        deadlines.filter(|deadline_s| now_s < *deadline_s).min()
     }
 
     pub fn disconnect(&mut self, proxy: &str, id: ConnectionId, now_s: u64) {
@@ -338,23 +356,27 @@ impl Roster {
                 self.index.remove(ended.index_keys(id));
                 member.token_left_s.insert(ended.token, now_s);
             }
-            member.has_left_behind =
-                ended.is_some_and(|ended| ended.why_outdated(now_s, self.calendar).is_some());
+            member.was_outdated =
+                ended.is_some_and(|ended| ended.outdated_reason(now_s, self.calendar).is_some());
             member.left_s = now_s;
             member.expected_until_s = now_s + RETURN_S_MAX;
         }
     }
 
-    /// Forgets the proxies that have ended, or that can take no call any more.
+    /// Forgets old refusals, and the proxies that have exited or can no longer serve any call.
     pub fn prune(&mut self, is_registered: &dyn Fn(&str) -> bool, now_s: u64) {
         self.refused_at_s
             .retain(|id, at_s| is_registered(id) && now_s < *at_s + REFUSAL_S_MAX);
         self.members.retain(|id, member| {
-            member.forget_ended_tokens(now_s, self.calendar);
+            member.forget_expired_tokens(now_s, self.calendar);
+            if member.is_expected(now_s) {
+                return true;
+            }
             let may_still_serve = !member.record.tokens.is_empty();
             let may_return = is_registered(id) || now_s < member.left_s + ABSENCE_S_MAX;
-            member.is_expected(now_s) || may_still_serve && may_return
+            may_still_serve && may_return
         });
+
         let absent = self
             .members
             .iter()
@@ -363,10 +385,8 @@ impl Roster {
             .map(|(id, member)| (member.left_s, id.clone()))
             .collect();
         absent.order();
-        for (_, id) in absent
-            .iter()
-            .take(self.members.len().saturating_sub(MEMBERS_MAX))
-        {
+        let excess = self.members.len().saturating_sub(MEMBERS_MAX);
+        for (_, id) in absent.iter().take(excess) {
             self.members.remove(id);
         }
     }
@@ -378,7 +398,7 @@ impl Roster {
             .map(|member| member.record.registration.port)
     }
 
-    /// The ports on which a proxy may be listening, whether or not it is registered, with its id.
+    /// Returns the port and the id of each proxy that may be listening, even if it is deregistered.
     pub fn held_ports(&self, now_s: u64) -> Vec<(u16, String)> {
         let present = self
             .members
@@ -391,16 +411,10 @@ impl Roster {
 
     /// The ids of the proxies that are connected, have valid tokens, and do not hang.
     pub fn authorized(&self, now_s: u64) -> BTreeSet<String> {
-        let is_authorized = |member: &Member| {
-            !member.connections.is_empty()
-                && member.connections.values().all(|connection| {
-                    !connection.status.is_revoked && connection.silent_since_s(now_s).is_none()
-                })
-        };
         let members = self
             .members
             .iter()
-            .filter(|(_, member)| is_authorized(member));
+            .filter(|(_, member)| member.is_authorized(now_s));
         members.map(|(id, _)| id.clone()).collect_set()
     }
 
@@ -414,14 +428,15 @@ impl Roster {
         let mut faults = faults.map(|(id, state)| (id.clone(), state)).collect_map();
         for id in self.refused_at_s.keys() {
             let outdated = &mut faults.entry(id.clone()).or_default().outdated;
-            let why = outdated.get_or_insert_with(|| "it is not connected to its agent".to_owned());
-            why.push_str(", and the agent has refused a request in its name: check its token");
+            let reason =
+                outdated.get_or_insert_with(|| "it is not connected to its agent".to_owned());
+            reason.push_str(", and the agent has refused a request in its name: check its token");
         }
         faults
     }
 
-    /// False if the passing of a few seconds alone may change the ports or the faults, besides
-    /// [`Roster::next_overdue_s`] and [`Roster::next_silence_s`].
+    /// Returns false while a short timeout is pending that may change the held ports or the faults.
+    /// The deadlines of [`Roster::next_overdue_s`] and [`Roster::next_silence_s`] do not count.
     pub fn is_settled(&self, now_s: u64) -> bool {
         self.refused_at_s.is_empty()
             && self
@@ -443,13 +458,13 @@ impl Member {
             connections: SortedMap::new(),
             left_s: now_s,
             expected_until_s,
-            has_left_behind: false,
+            was_outdated: false,
         }
     }
 
     /// A proxy may serve its open connections after its certificate has expired. So a token counts
     /// until its certificate has expired and the proxy has been away for [`ABSENCE_S_MAX`].
-    fn forget_ended_tokens(&mut self, now_s: u64, calendar: Calendar) {
+    fn forget_expired_tokens(&mut self, now_s: u64, calendar: Calendar) {
         self.record.tokens.retain(|token| {
             let is_connected = self
                 .connections
@@ -463,17 +478,24 @@ impl Member {
             .retain(|digest, _| self.record.find(digest).is_some());
     }
 
+    fn is_authorized(&self, now_s: u64) -> bool {
+        !self.connections.is_empty()
+            && self.connections.values().all(|connection| {
+                !connection.status.is_revoked && connection.silent_since_s(now_s).is_none()
+            })
+    }
+
     fn is_expected(&self, now_s: u64) -> bool {
         !self.connections.is_empty() || now_s < self.expected_until_s
     }
 
     fn state(&self, now_s: u64, calendar: Calendar) -> ProxyState {
-        let is_overdue = self.has_left_behind || self.left_s + RETURN_S_MAX <= now_s;
+        let is_overdue = self.was_outdated || self.left_s + RETURN_S_MAX <= now_s;
         if self.connections.is_empty() && is_overdue {
-            let since = calendar.shown(self.left_s);
-            let why = format!("it has not been connected to its agent since {since}");
+            let since = calendar.timestamp(self.left_s);
+            let reason = format!("it has not been connected to its agent since {since}");
             return ProxyState {
-                outdated: Some(why),
+                outdated: Some(reason),
                 ..ProxyState::default()
             };
         }
@@ -481,7 +503,7 @@ impl Member {
             outdated: self
                 .connections
                 .values()
-                .find_map(|connection| connection.why_outdated(now_s, calendar)),
+                .find_map(|connection| connection.outdated_reason(now_s, calendar)),
             is_revoked: self
                 .connections
                 .values()
@@ -518,35 +540,37 @@ impl Connection {
         self.alive_at_s.filter(|at_s| at_s + SILENCE_S_MAX <= now_s)
     }
 
-    fn why_outdated(&self, now_s: u64, calendar: Calendar) -> Option<String> {
-        if let Some(since_s) = self
-            .silent_since_s(now_s)
-            .filter(|_| self.status.problem.is_none())
+    /// Explains why the proxy may not have its current configuration. In the returned sentence,
+    /// "it" is the proxy and "the current one" is that configuration.
+    fn outdated_reason(&self, now_s: u64, calendar: Calendar) -> Option<String> {
+        if self.status.problem.is_none()
+            && let Some(since_s) = self.silent_since_s(now_s)
         {
-            let since = calendar.shown(since_s);
+            let since = calendar.timestamp(since_s);
             return Some(format!(
                 "{NOTE_HANGS}, and has given no sign of life since {since}"
             ));
         }
-        if let Some(why) = &self.status.problem {
+        if let Some(problem) = &self.status.problem {
             let whose = if self.status.is_revoked {
                 " with its own token"
             } else {
                 ""
             };
             return Some(format!(
-                "its agent cannot read the current one{whose}: {why}"
+                "its agent cannot read the current one{whose}: {problem}"
             ));
         }
-        if let Some(why) = &self.fault {
-            return Some(format!("it cannot use a part of the current one: {why}"));
+        if let Some(fault) = &self.fault {
+            return Some(format!("it cannot use a part of the current one: {fault}"));
         }
-        let since_s = self
-            .unconfirmed_since_s
-            .filter(|_| self.is_overdue(now_s))?;
+        if !self.is_overdue(now_s) {
+            return None;
+        }
+        let since_s = self.unconfirmed_since_s?;
         Some(format!(
             "it has not accepted the one of {}",
-            calendar.shown(since_s)
+            calendar.timestamp(since_s)
         ))
     }
 }

@@ -19,9 +19,10 @@ pub enum FailoverRank {
     /// and skips the target.
     #[default]
     Normal,
-    /// Each of its healthy instances is drained, or is a sidecar whose instance was deregistered.
+    /// Every healthy instance of the target is drained, or is a sidecar whose service instance was
+    /// deregistered.
     Drained,
-    /// The servers of its datacenter do not answer, so its instances may be gone.
+    /// The servers of the target's datacenter do not answer, so its instances may be gone.
     Unconfirmed,
     /// The terminating gateway runs, but the service behind it has no healthy instance.
     Failing,
@@ -88,7 +89,8 @@ pub fn join_instances(endpoints: &mut [CheckServiceNode], instances: &[CheckServ
     }
 }
 
-/// The rows that a load balancer sends calls to, by their checks and the panic threshold.
+/// Returns the instances to which a load balancer would send calls, given their checks and the
+/// service's panic threshold.
 pub fn usable(rows: &[CheckServiceNode], only_passing: bool) -> Vec<&CheckServiceNode> {
     let mut usable: Vec<&CheckServiceNode> = rows.iter().collect();
     usable.retain(|row| !is_in_maintenance(row));
@@ -147,7 +149,7 @@ fn panic_threshold(row: &CheckServiceNode) -> Option<&str> {
 }
 
 fn inherit(sidecar: &mut CheckServiceNode, instance: &CheckServiceNode) {
-    // The sidecar has the checks of their common node already.
+    // Node checks are skipped: the sidecar runs on the same node, so it already has them.
     let of_service = instance
         .checks
         .iter()

@@ -1,7 +1,8 @@
-//! What a feed follows in the cluster, and the newest reading of each.
+//! The topics that a feed follows in the cluster, and the newest reading of each.
 //!
-//! A pass over the table asks for all that it needs. That starts what is missing, and at its end
-//! stops what it has not asked for.
+//! Subscriptions are managed by mark and sweep. While a feed computes its plan, it calls `want` for
+//! every topic that it needs, which starts the missing subscriptions. Afterwards, `sweep` stops the
+//! subscriptions that were not wanted.
 
 use std::sync::Arc;
 
@@ -24,11 +25,11 @@ pub struct Subscription {
     pub topic: Topic,
 }
 
-/// Whose token a read has.
+/// Whose ACL token a subscription reads with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reader {
     Proxy,
-    /// It stands in for a proxy whose token has lost its permission.
+    /// The agent's own token, which stands in when a proxy's token has lost its permission.
     Agent,
 }
 
@@ -36,9 +37,9 @@ pub enum Reader {
 pub enum Topic {
     Rights,
     Entries(EntryQuery),
-    /// The services that the wildcard of such a gateway stands for.
+    /// The services that `*` stands for in the configuration entry of this kind of gateway.
     Wildcard(ProxyKind),
-    /// What holds for a call without an intention.
+    /// Whether a call that matches no intention is allowed.
     DefaultPolicy,
     TrustDomain,
     Certificate {
@@ -64,22 +65,23 @@ pub enum Reading {
     },
     Instances {
         instances: Instances,
-        /// True if there are some, and the token may read none.
+        /// True if instances exist, but the token may not read any of them.
         is_hidden: bool,
         rank: FailoverRank,
-        /// False if their datacenter has no leader, so that no failure of an instance is recorded.
+        /// False if the instances' datacenter has no leader, so that it cannot record new failures.
         has_leader: bool,
     },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadError {
-    /// True if the token is the cause.
+    /// True if the read failed because its token was denied.
     pub is_denial: bool,
     pub text: String,
 }
 
-/// A subscription that starts again has another one, so a late reading of the first is ignored.
+/// Identifies one run of a subscription. A restarted subscription gets a new id, so that a late
+/// reading from the earlier run is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubscriptionId(u64);
 
@@ -93,15 +95,16 @@ pub(crate) struct Subscriptions {
 #[derive(Debug)]
 pub(crate) struct Slot {
     id: SubscriptionId,
-    /// An error leaves the last one in place.
+    /// The last successful reading, which stays in place when a later read fails.
     pub reading: Option<Reading>,
     pub error: Option<ReadError>,
-    /// About as much memory as the reading takes, with the copies on their way to the client.
+    /// The estimated memory of the reading, including the copies on their way to the client.
     reading_bytes: usize,
     is_wanted: bool,
 }
 
 impl Subscriptions {
+    /// Marks a topic as needed until the next sweep, and subscribes to it if it is new.
     pub fn want(&mut self, reader: Reader, topic: Topic) -> &Slot {
         let subscription = Subscription { reader, topic };
         let slot = self
@@ -124,7 +127,8 @@ impl Subscriptions {
         slot
     }
 
-    /// Ends a pass, and returns what it starts and stops.
+    /// Stops the subscriptions that nobody has wanted since the last sweep. Returns the effects
+    /// that start the new subscriptions and stop the old ones.
     pub fn sweep(&mut self) -> Vec<Effect> {
         self.slots.retain(|_, slot| {
             if !slot.is_wanted {
@@ -135,7 +139,7 @@ impl Subscriptions {
         std::mem::take(&mut self.effects)
     }
 
-    /// None if it has stopped.
+    /// Returns the topic and the slot of a subscription, or `None` if it has been stopped.
     pub fn find(&mut self, id: SubscriptionId) -> Option<(&Topic, &mut Slot)> {
         let mut slots = self.slots.iter_mut();
         slots
@@ -143,7 +147,7 @@ impl Subscriptions {
             .map(|(subscription, slot)| (&subscription.topic, slot))
     }
 
-    /// About as much memory as they take.
+    /// Estimates the memory of all subscriptions and their readings.
     pub fn bytes(&self) -> usize {
         self.slots
             .values()
@@ -151,19 +155,19 @@ impl Subscriptions {
             .sum()
     }
 
-    /// Why the plan may be old.
+    /// Returns the first failed read that may leave the plan out of date.
     pub fn plan_error(&self) -> Option<&ReadError> {
-        let mut errors = self.slots.iter().filter_map(|(subscription, slot)| {
-            let Subscription { reader, topic } = subscription;
-            // That is a revocation, and the agent's token then reads for the proxy.
-            let is_own_denial = |error: &&ReadError| {
-                error.is_denial && (*reader, topic) == (Reader::Proxy, &Topic::Rights)
-            };
-            slot.error
-                .as_ref()
-                .filter(|error| !topic.is_part() && !is_own_denial(error))
-        });
-        errors.next()
+        for (Subscription { reader, topic }, slot) in self.slots.iter() {
+            let Some(error) = &slot.error else { continue };
+            // If the proxy's token itself is denied, the plan still stays current, because the
+            // agent then reads with its own token.
+            let is_revocation =
+                error.is_denial && *reader == Reader::Proxy && *topic == Topic::Rights;
+            if !topic.is_forwarded() && !is_revocation {
+                return Some(error);
+            }
+        }
+        None
     }
 }
 
@@ -187,12 +191,12 @@ impl Slot {
 }
 
 impl Topic {
-    /// True if it follows from a plan, and its readings go straight to the proxy.
-    pub(crate) fn is_part(&self) -> bool {
+    /// Returns true if the topic's readings go straight to the proxy, instead of into its plan.
+    pub(crate) fn is_forwarded(&self) -> bool {
         matches!(self, Topic::Certificate { .. } | Topic::Instances(_))
     }
 
-    /// What an error calls it.
+    /// Returns the words that describe the topic in an error message.
     pub(crate) fn description(&self) -> String {
         match self {
             Topic::Certificate { service, .. } => format!("a certificate for {service:?}"),

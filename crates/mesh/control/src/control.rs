@@ -1,6 +1,6 @@
 //! The handle for all work of an agent in the mesh, and its requests to the servers.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -23,25 +23,26 @@ use crate::roster::SharedRoster;
 
 /// How long the status of the servers is reused.
 const STATUS_AGE_MAX: Duration = Duration::from_secs(5);
-/// With an older status at hand, nobody waits longer for a new one.
+/// How long to wait for the servers' status if an older one is cached and can be used instead.
 const STATUS_WAIT_MAX: Duration = Duration::from_millis(300);
-/// What no index announces, such as the servers' default policy, is noticed within this time.
+/// The longest wait without a new read. Changes that move no index, such as a new default policy of
+/// the servers, are noticed within this time.
 pub(crate) const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
-/// The pause after a read has failed, and between two looks at a token.
+/// The pause after a failed read, and the interval at which tokens are polled for changes.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How often the agent asks the servers again while they refuse or hide something from a proxy.
 pub(crate) const REFUSAL_PAUSE: Duration = Duration::from_secs(2);
-/// With cached permissions at hand, nobody waits longer for current ones.
+/// How long to wait for fresh permissions before the cached ones are used instead.
 const RIGHTS_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// What a wait ends with. Without an answer, the caller must read again.
+/// The result of waiting for a change: the new answer, or `None` if the caller must read again.
 pub(crate) type NextAnswer = Option<Arc<SharedAnswer>>;
 
-/// A clone is cheap.
+/// The handle for an agent's work in the service mesh. It is cheap to clone.
 #[derive(Clone, SendSync)]
 pub struct MeshControl {
     pub cluster: Arc<dyn Cluster>,
-    /// The way to other datacenters.
+    /// The connections to other datacenters.
     pub federation: Option<Arc<Federation>>,
     pub local: Option<Local>,
     pub settings: Arc<MeshSettings>,
@@ -62,7 +63,7 @@ pub struct MeshSettings {
     pub facts: AgentFacts,
 }
 
-/// What an agent keeps of the mesh between requests.
+/// The mesh state that an agent keeps between requests.
 #[derive(Default)]
 pub struct MeshMemory {
     pub(crate) leaves: Leaves,
@@ -79,7 +80,7 @@ pub(crate) struct ServerStatus {
 
 impl MeshControl {
     /// # Errors
-    /// If the agent's configuration turns the mesh off.
+    /// Fails if the agent's configuration turns the mesh off.
     pub fn require_enabled(&self) -> Result<(), ControlError> {
         if self.settings.is_enabled {
             Ok(())
@@ -88,10 +89,10 @@ impl MeshControl {
         }
     }
 
-    /// Lets a server do its part.
+    /// Sends a mesh request to a server.
     ///
     /// # Errors
-    /// Its refusal, or the error of the cluster.
+    /// Fails if the server refuses the request, is too old to know it, or cannot be reached.
     pub fn call(
         &self,
         caller: &Caller,
@@ -103,32 +104,28 @@ impl MeshControl {
         Box::pin(async {
             match outcome.await {
                 Ok(CallOutcome::Mesh(outcome)) => Ok(outcome),
-                Ok(CallOutcome::Failed(why)) => Err(ControlError::Failed(why)),
+                Ok(CallOutcome::Failed(reason)) => Err(ControlError::Failed(reason)),
                 Ok(_) | Err(ClusterError::UnknownRequest) => Err(ControlError::OldServers),
                 Err(error) => Err(error.into()),
             }
         })
     }
 
-    /// The servers decide on calls without an intention. An agent may only be stricter.
+    /// Returns whether a call that matches no intention is allowed. The servers decide that, and an
+    /// agent may only be stricter.
     ///
     /// # Errors
-    /// If no server has ever answered.
+    /// Fails if no server has ever answered.
     pub async fn allows_by_default(&self) -> Result<bool, ControlError> {
         Ok(!self.settings.denies_by_default && !self.server_status().await?.denies_by_default)
     }
 
     pub(crate) async fn server_status(&self) -> Result<ServerStatus, ControlError> {
-        let cache = || {
-            self.memory
-                .status
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
-        let known = *cache();
+        let known = *self.memory.lock_status();
         if let Some((_, status)) = known.filter(|(at, _)| at.elapsed() < STATUS_AGE_MAX) {
             return Ok(status);
         }
+
         let time_max = if known.is_some() {
             STATUS_WAIT_MAX
         } else {
@@ -150,11 +147,11 @@ impl MeshControl {
             (Ok(Err(error)), None) => return Err(error),
             (_, None) => return Err(ClusterError::NoLeader.into()),
         };
-        *cache() = Some((Instant::now(), status));
+        *self.memory.lock_status() = Some((Instant::now(), status));
         Ok(status)
     }
 
-    /// The newest answer that needs no leader.
+    /// Runs a stale read, which works without a leader.
     pub(crate) async fn read<T>(
         &self,
         caller: &Caller,
@@ -163,7 +160,7 @@ impl MeshControl {
         self.cluster.read(query, Read::stale(caller)).await
     }
 
-    /// Ends when the answer to a query may have changed.
+    /// Returns a task that completes when the answer to `query` may differ from `known`.
     pub fn change(&self, caller: &Caller, query: Query, known: &Arc<SharedAnswer>) -> Task {
         let next = self.next_answer(caller, query, known);
         boxed(async { drop(next.await) })
@@ -200,7 +197,7 @@ impl MeshControl {
         })
     }
 
-    /// The permissions of a caller, from a cache if it has them.
+    /// Returns the permissions of a caller, from the cache if possible.
     pub(crate) async fn rights(&self, caller: &Caller) -> Result<Rights, ClusterError> {
         self.cluster
             .rights(caller.clone(), Consistency::Stale)
@@ -222,20 +219,20 @@ impl MeshControl {
         self.rights(caller).await
     }
 
-    /// Replaces the cached permissions of a caller. They stay if no server answers soon.
+    /// Refreshes the cached permissions of a caller. The old ones stay if no server answers soon.
     pub async fn renew_rights(&self, caller: &Caller) {
         let renewal = self.cluster.rights(caller.clone(), Consistency::default());
         let _ = timeout(RIGHTS_WAIT_MAX, renewal).await;
     }
 
-    /// Ends when the agent has another token than this one.
+    /// Waits until the agent's own token differs from `before`.
     pub(crate) async fn own_token_change(&self, before: &Caller) {
         while (self.own_token)() == *before {
             sleep(RETRY_PAUSE).await;
         }
     }
 
-    /// Ends when a caller has other permissions than these.
+    /// Returns a task that completes when the caller's permissions differ from `before`.
     pub(crate) fn rights_change(&self, caller: Caller, before: Rights) -> Task {
         let control = self.clone();
         boxed(async move {
@@ -246,5 +243,11 @@ impl MeshControl {
                 sleep(RETRY_PAUSE).await;
             }
         })
+    }
+}
+
+impl MeshMemory {
+    fn lock_status(&self) -> MutexGuard<'_, Option<(Instant, ServerStatus)>> {
+        self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,37 +10,44 @@ use tribune_state::{Caller, Rights, query};
 use crate::topics::service_names_change;
 use crate::{ControlError, MeshControl};
 
+/// The permissions of a client without a sidecar, and the services that it can list.
 pub struct Readable {
     rights: Rights,
-    /// The names in the catalog, if they were asked for and a server has answered.
+    /// The service names in the catalog, or `None` if the client has not asked for the list.
     pub services: Option<Vec<String>>,
     next: Task<Result<Readable, ControlError>>,
 }
 
 impl Readable {
+    /// Checks that the client may read the service that the xDS resource `name` refers to.
+    ///
     /// # Errors
-    /// If the client may not read the service in the name of a resource.
+    /// Fails if the client lacks that permission.
     pub fn require(&self, name: &str) -> Result<(), ControlError> {
         Ok(self
             .rights
             .require(Resource::Service.read(DirectName::parse(name).service))?)
     }
 
-    /// A task that ends when the permissions or the services may have changed.
+    /// Takes the task that yields the next `Readable` once the permissions or the services may have
+    /// changed.
     pub fn take_next(&mut self) -> Task<Result<Readable, ControlError>> {
         std::mem::replace(&mut self.next, boxed(pending()))
     }
 }
 
+/// Reads the caller's permissions, and also the service names if `lists_services` is true.
+///
 /// # Errors
-/// If the caller may read no instance at all.
+/// Fails if the caller may not read any service, or may not read any node.
 pub fn readable(
     control: MeshControl,
     caller: Caller,
     lists_services: bool,
 ) -> Task<Result<Readable, ControlError>> {
     boxed(async move {
-        // A client that was refused comes back with a new stream, perhaps after a repair.
+        // Refresh the cached permissions, because a client that was refused comes back with a new
+        // stream, perhaps after its token was fixed.
         control.renew_rights(&caller).await;
         read_with_cached_rights(control, caller, lists_services).await
     })
@@ -82,7 +89,8 @@ fn read_with_cached_rights(
     })
 }
 
-/// False for sidecars, and for names that a client would misread or reject.
+/// Returns false for the names of sidecars, and for names that an xDS client would misread or
+/// reject.
 fn is_listed(name: &str) -> bool {
     const BYTES_MAX: usize = 255;
     name.len() <= BYTES_MAX

@@ -19,10 +19,10 @@ use tribune_state::{Caller, Index};
 
 use crate::control::NextAnswer;
 
-/// Room for the queries of about 10,000 services. A wait that is forgotten goes on, but is no
-/// longer joined.
+/// The size of the table of waits, enough for the queries of about 10,000 services. A wait that is
+/// evicted continues, but other subscriptions can no longer join it.
 const WAITS_BYTES_MAX: usize = 8 << 20;
-/// The memory of a wait besides its token and the names in its query.
+/// The memory of one wait, not counting its token and the names in its query.
 const WAIT_FIXED_BYTES: usize = 320;
 
 type EntryRows = Rows<Vec<Arc<EntryRow>>>;
@@ -33,13 +33,15 @@ pub(crate) struct EntryWaits(Mutex<Cache<WaitKey, Weak<SharedWait>, WAITS_BYTES_
 
 struct SharedWait {
     known: EntryRows,
-    /// One subscription asks for it. If that one ends, another takes over.
+    /// The result of the wait. One subscription runs the blocking query, and if that subscription
+    /// is cancelled, another one takes over.
     next: OnceCell<NextAnswer>,
 }
 
 impl EntryWaits {
-    /// Ends when the `known` rows may have changed. `ask` waits for an index above theirs, and runs
-    /// only if no other subscription does that for them. The answer is never older than they are.
+    /// Waits until the `known` rows may have changed. `ask` starts a blocking query above their
+    /// index, and runs only if no other subscription is already waiting for the same rows. The
+    /// returned answer is never older than `known`.
     pub async fn next(
         &self,
         key: WaitKey,
@@ -62,7 +64,8 @@ impl EntryWaits {
         let mut waits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let running = waits.find(&key, |wait| wait.upgrade());
         match running.filter(|wait| !wait.next.initialized()) {
-            // The servers answer this subscription at once. The others should find the newer wait.
+            // The running wait began at a later index, so the servers will answer this subscription
+            // at once. Its wait is not stored, so that others still find the newer one.
             Some(wait) if index(&wait.known) > index(known) => new(),
             Some(wait) if *wait.known == **known => wait,
             _ => {

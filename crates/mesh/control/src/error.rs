@@ -24,14 +24,14 @@ pub enum ControlError {
     SigningLimit,
     #[error(transparent)]
     OverBudget(#[from] OverBudget),
-    /// With the reason that a server or a library has given.
+    /// Any other failure, with the reason that a server or a library has given.
     #[error("{0}")]
     Failed(String),
 }
 
 impl ControlError {
-    pub(crate) fn failed(why: impl ToString) -> ControlError {
-        ControlError::Failed(why.to_string())
+    pub(crate) fn failed(reason: impl ToString) -> ControlError {
+        ControlError::Failed(reason.to_string())
     }
 
     pub(crate) fn is_denial(&self) -> bool {

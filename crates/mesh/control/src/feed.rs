@@ -25,17 +25,20 @@ use tribune_state::{Caller, Rights};
 
 use crate::control::{REFUSAL_PAUSE, RETRY_PAUSE};
 use crate::memory::{self, Holder, OverBudget, Reservation};
-use crate::roster::{Attendance, now_s};
+use crate::roster::{ConnectionGuard, now_s};
 use crate::{ControlError, MeshControl, topics};
 
-/// The updates that wait for a slow proxy. Then the feed waits, and its subscriptions with it.
+/// How many updates may be queued for a slow proxy. When the queue is full, the feed and its
+/// subscriptions wait.
 const UPDATES_MAX: usize = 4;
-/// In the roster, this keeps the proxies without a registration apart from all others.
+/// The first character of the roster id of a proxy that has no registration and is described only
+/// by its command line. It keeps these ids apart from those of registered proxies.
 const DESCRIBED_ID_START: char = '\0';
 
-/// What a feed sends. Its memory counts until both are gone.
+/// The receiving end of a feed. The feed's memory stays reserved until both this value and the
+/// feed's task are gone.
 pub struct Updates {
-    /// A channel has room for 32 items from the start, so they are boxed.
+    /// The updates are boxed because a channel allocates space for 32 items from the start.
     receiver: mpsc::Receiver<Box<Update>>,
     memory: Arc<FeedMemory>,
 }
@@ -46,7 +49,7 @@ struct FeedMemory {
 }
 
 impl Updates {
-    /// None once the feed has ended.
+    /// Waits for the next update. Returns `None` once the feed has ended.
     pub async fn recv(&mut self) -> Option<Update> {
         self.receiver.recv().await.map(|update| *update)
     }
@@ -57,7 +60,7 @@ impl Updates {
             .map(|update| update.map(|update| *update))
     }
 
-    /// Why the feed has ended, if it has lacked memory.
+    /// Returns the error if the feed has ended for lack of memory.
     pub fn refusal(&self) -> Option<OverBudget> {
         self.memory.refusal.get().copied()
     }
@@ -70,21 +73,21 @@ pub type CurrentToken = Arc<dyn Fn() -> Caller + Send + Sync>;
 #[derive(Clone)]
 pub struct ProxyRequest {
     pub caller: Caller,
-    /// If the agent chooses its token: the one that its next request would have. The updates end
-    /// when that is another one, which may run the proxy too. If it may not, they have only
-    /// intentions.
+    /// If the agent chooses the proxy's token, this returns the token for the proxy's next request.
+    /// When that token changes to another one that may run the proxy, the updates end, so that the
+    /// proxy reconnects. If the new token may not run it, the updates carry only intentions.
     pub next_caller: Option<CurrentToken>,
-    /// True if it has had an earlier stream.
+    /// True if the proxy is reconnecting after an earlier stream.
     pub is_running: bool,
-    /// True if it will confirm its plans to the roster.
+    /// True if the proxy will confirm each plan that it has applied.
     pub confirms_plans: bool,
 }
 
-/// The updates of a proxy that has a registration at this agent, or had one. They end with the
-/// agent, or if its token loses its permission before the first certificate.
+/// Starts the feed of a proxy that is or was registered at this agent. The updates end when the
+/// agent stops, or if the proxy's token loses its permission before the first certificate.
 ///
 /// # Errors
-/// If there is no such proxy, or the caller may not run it.
+/// Fails if there is no such proxy, or the caller may not run it.
 pub fn of_registered(
     control: MeshControl,
     id: String,
@@ -92,15 +95,17 @@ pub fn of_registered(
 ) -> Task<Result<Updates, ControlError>> {
     boxed(async move {
         control.require_enabled()?;
-        let local = control
-            .local
-            .clone()
-            .filter(|_| !id.starts_with(DESCRIBED_ID_START));
-        let local = local.ok_or_else(|| ControlError::UnknownProxy(id.clone()))?;
+        if id.starts_with(DESCRIBED_ID_START) {
+            return Err(ControlError::UnknownProxy(id));
+        }
+        let Some(local) = control.local.clone() else {
+            return Err(ControlError::UnknownProxy(id));
+        };
         let known = match registration(&local, &id).await.transpose() {
             Ok(registration) => registration,
             Err(not_a_proxy) => {
-                // Only a token that may see the service learns of its kind.
+                // Check the token first, so that an unauthorized caller cannot learn the kind of
+                // the service from the error.
                 let name = local
                     .service(&id)
                     .map(|row| row.service.to_string())
@@ -120,17 +125,18 @@ pub fn of_registered(
     })
 }
 
-/// The same for a proxy that only its command line describes.
+/// Starts the feed of a proxy that has no registration and is described only by its command line.
 ///
 /// # Errors
-/// If the caller may not run it.
+/// Fails if the caller may not run the proxy.
 pub async fn of_described(
     control: MeshControl,
     proxy: Registration,
     request: ProxyRequest,
 ) -> Result<Updates, ControlError> {
     control.require_enabled()?;
-    // The caller chooses all of the description, so the roster gets little of it, and no port.
+    // The caller controls the whole description, so the roster stores only a short form of it, and
+    // holds no port for it.
     let id = format!("{DESCRIBED_ID_START}{} {}", proxy.port, proxy.service);
     let brief = Registration {
         id: id.clone(),
@@ -182,12 +188,12 @@ async fn admit(
         is_running,
         confirms_plans,
     };
-    let (admission, attendance) = Attendance::begin(&control, applicant).await?;
+    let (admission, connection) = ConnectionGuard::admit(&control, applicant).await?;
     let subject = Subject::Proxy(admission.registration.into());
     let (driver, updates) = Driver::new(control, caller, subject, admission.status)?;
     Ok((
         Driver {
-            attendance: Some(attendance),
+            connection: Some(connection),
             next_caller,
             is_running,
             ..driver
@@ -196,11 +202,11 @@ async fn admit(
     ))
 }
 
-/// The updates of one service, for a client without a sidecar. They end with its token or the
-/// agent.
+/// Starts the feed of one service for a client without a sidecar. The updates end when the client's
+/// token becomes invalid or the agent stops.
 ///
 /// # Errors
-/// If the agent has no memory for it.
+/// Fails if the agent's memory budget has no room for another feed.
 pub fn of_service(
     control: MeshControl,
     caller: Caller,
@@ -216,7 +222,7 @@ pub fn of_service(
     Ok(updates)
 }
 
-/// None if the agent has no service with this id.
+/// Reads the registration of a proxy. Returns `None` if the agent has no service with this id.
 async fn registration(local: &Local, id: &str) -> Option<Result<Registration, NotAProxy>> {
     let mut registration = Registration::try_from(NodeService::from(&*local.service(id)?));
     if let Ok(Registration {
@@ -245,13 +251,14 @@ async fn follow_registration(
         changes.mark_unchanged();
         let row = local.service(&id);
         let new = registration(&local, &id).await.and_then(Result::ok);
-        // An agent that stops cannot say which checks there are.
+        // If the agent is stopping, it can no longer list the exposed checks, so `new` may be
+        // incomplete and must not be sent.
         if changes.has_changed().is_err() {
             return;
         }
         if new != known {
             known.clone_from(&new);
-            // Without a feed, this task is about to be dropped.
+            // Sending fails only if the feed has ended, and this task is then about to be dropped.
             let _ = inputs
                 .send(Input::Registration(new.map(Box::new)).into())
                 .await;
@@ -259,7 +266,9 @@ async fn follow_registration(
         let exposes_checks = known
             .as_ref()
             .is_some_and(|known| known.proxy.expose.checks);
-        if let Some(row) = row.filter(|_| !exposes_checks) {
+        // Exposed checks belong to another service, so watching the proxy's own row is not enough
+        // for a proxy that has them.
+        if !exposes_checks && let Some(row) = row {
             local.outdated(&row).await;
         } else if changes.changed().await.is_err() {
             return;
@@ -267,6 +276,7 @@ async fn follow_registration(
     }
 }
 
+/// Drives one `Feed`: passes inputs to it, and carries out its effects.
 struct Driver {
     control: MeshControl,
     caller: Caller,
@@ -278,12 +288,12 @@ struct Driver {
     next_caller: Option<CurrentToken>,
     /// True once the client has had a plan, from this feed or an earlier one.
     is_running: bool,
-    /// True once the id of the proxy belongs to another service.
+    /// True once the proxy's id has been registered again for a different service.
     has_other_service: bool,
-    /// What the roster keeps of a proxy without a registration.
+    /// For a proxy without a registration, the short description that the roster stores instead.
     described: Option<Registration>,
-    /// None for a client without a sidecar.
-    attendance: Option<Attendance>,
+    /// The proxy's connection in the roster, or `None` for a client without a sidecar.
+    connection: Option<ConnectionGuard>,
     registration_task: Option<AbortOnDropHandle<()>>,
 }
 
@@ -318,13 +328,13 @@ impl Driver {
             is_running: false,
             has_other_service: false,
             described: None,
-            attendance: None,
+            connection: None,
             registration_task: None,
         };
         Ok((driver, Updates { receiver, memory }))
     }
 
-    /// The task ends with the receiver, the feed or the agent.
+    /// Runs the feed in a task, until the feed ends, its receiver is dropped or the agent stops.
     fn spawn(self) {
         let updates = self.updates.clone();
         let ending = self.control.ending.clone();
@@ -337,22 +347,29 @@ impl Driver {
         }));
     }
 
-    /// The token that the agent has chosen for the proxy, if this stream no longer has it.
-    fn other_token(&self) -> Option<Caller> {
-        let next = self.next_caller.as_ref()?();
-        (self.has_other_service || next != self.caller).then_some(next)
+    /// Returns the token that the agent now chooses for the proxy, if that has replaced the token
+    /// of this stream, or if the proxy now belongs to a different service.
+    fn replacement_token(&self) -> Option<Caller> {
+        let next_caller = self.next_caller.as_ref()?;
+        let next = next_caller();
+        let is_replaced = self.has_other_service || next != self.caller;
+        is_replaced.then_some(next)
     }
 
-    /// None if the proxy should connect again. With a token that would be refused, it stays, and
-    /// gets only intentions.
+    /// Checks whether the agent has chosen a new token for the proxy. Returns `None` if the new
+    /// token works, so that the feed ends and the proxy reconnects. If the new token would be
+    /// refused, the proxy stays connected and gets only intentions.
     async fn check_token(&self) -> Option<Input> {
-        let (Some(next), Some(proxy)) = (self.other_token(), self.feed.registration()) else {
+        let (Some(next), Some(proxy)) = (self.replacement_token(), self.feed.registration()) else {
             return Some(Input::TokenWithdrawn(false));
         };
         let may_run = |rights: &Rights| rights.allows(Resource::Service.write(&proxy.service));
         let rights = self.control.rights_renewed_unless(&next, may_run).await;
         let is_usable = rights.as_ref().is_ok_and(may_run);
-        (!is_usable).then_some(Input::TokenWithdrawn(true))
+        if is_usable {
+            return None;
+        }
+        Some(Input::TokenWithdrawn(true))
     }
 
     /// Keeps the cached permissions of the feed's token current, until the task is dropped.
@@ -376,13 +393,13 @@ impl Driver {
         loop {
             let effects = match self.step(input) {
                 Ok(effects) => effects,
-                Err(why) => {
-                    self.memory.refusal.get_or_init(|| why);
-                    // It must not wait for a slow client with more than it has reserved.
-                    return drop(
-                        self.updates
-                            .try_send(Update::Problem(why.to_string()).into()),
-                    );
+                Err(error) => {
+                    self.memory.refusal.get_or_init(|| error);
+                    // Do not wait for a slow client: the feed holds more memory than it has
+                    // reserved.
+                    let problem = Update::Problem(error.to_string());
+                    let _ = self.updates.try_send(problem.into());
+                    return;
                 }
             };
             for effect in effects {
@@ -392,17 +409,19 @@ impl Driver {
                         let task = topics::follow(
                             self.control.clone(),
                             self.caller.clone(),
-                            (id, subscription),
+                            id,
+                            subscription,
                             inputs,
                         );
                         subscriptions.insert(id, AbortOnDropHandle::new(tokio::spawn(boxed(task))));
                     }
                     Effect::Unsubscribe(id) => drop(subscriptions.remove(&id)),
-                    // Without a receiver, this task is about to be dropped.
+                    // Sending fails only if the receiver is gone, and this task is then dropped.
                     Effect::Send(update) => _ = self.updates.send(update.into()).await,
                     Effect::End => return,
                 }
             }
+
             if !self.feed.lacks_permission() {
                 rights_renewal = None;
             } else if rights_renewal.is_none() {
@@ -431,6 +450,7 @@ impl Driver {
             effects = self.feed.step(Input::TokenWithdrawn(true), now_s());
         }
         effects.append(&mut self.feed.step(input, now_s()));
+
         let mut memory = self
             .memory
             .reservation
@@ -451,8 +471,8 @@ impl Driver {
                 "a proxy needs a new token"
             );
         }
-        if let Some(attendance) = &self.attendance {
-            attendance.update(self.described.as_ref().unwrap_or(proxy), self.feed.status());
+        if let Some(connection) = &self.connection {
+            connection.update(self.described.as_ref().unwrap_or(proxy), self.feed.status());
         }
         Ok(effects)
     }

@@ -27,23 +27,28 @@ use crate::{ControlError, MeshControl};
 
 /// A prepared query is run again after this time.
 const QUERY_INTERVAL: Duration = Duration::from_secs(5);
-/// After an update, the next waits this many times as long as it took, but at most for a second.
+/// After an update, the next read waits this many times as long as the update took to compute, but
+/// at most for a second. This limits the CPU time that a large, busy service costs.
 const PAUSE_FACTOR: u32 = 20;
-/// One node that has left is enough to keep a service alive.
+/// How many nodes of the previous reading are looked up when a service has no healthy instance
+/// left. A sample is enough: a proxy keeps using the instances on nodes that have left the cluster,
+/// and one of them keeps the service reachable.
 const LOOKUPS_MAX: usize = 16;
 
 struct Found {
     service: String,
-    /// What the proxy connects to.
+    /// The instances, sidecars or gateways that the proxy connects to.
     endpoints: Vec<Instance>,
-    /// None unless some endpoints are proxies.
+    /// The service behind the endpoints, or `None` if no endpoint is a proxy.
     behind_proxies: Option<ServiceBehindProxies>,
+    /// True if instances exist, but the token may not read any of them.
     is_hidden: bool,
+    /// The nodes of earlier instances that have left the cluster.
     left: Vec<String>,
     change: Task,
 }
 
-/// An answer of the catalog, and a task that ends when there may be another.
+/// An answer of the catalog, and a task that completes when the answer may have changed.
 struct Listing {
     rows: Rows<Vec<Instance>>,
     change: Task,
@@ -56,7 +61,8 @@ struct Origin {
     is_remote: bool,
 }
 
-/// `earlier_nodes` has some nodes of the last reading, and gets the ones of this.
+/// Reads the instances of `source`. On entry, `earlier_nodes` holds a sample of the nodes of the
+/// previous reading. It is replaced with a sample of this reading.
 pub(crate) async fn read(
     control: &MeshControl,
     caller: &Caller,
@@ -76,6 +82,7 @@ pub(crate) async fn read(
         left,
         change,
     } = found;
+
     let began = Instant::now();
     let Endpoints { rows, rank } = Endpoints::new(&endpoints, behind_proxies, source.only_passing);
     let rows = shared::health_rows_to_json(&rows).map_err(ControlError::failed)?;
@@ -97,7 +104,8 @@ pub(crate) async fn read(
         tokio::select! {
             () = change => {}
             () = origin.leader_change(has_leader) => {}
-            // No index moves when a token reaches another datacenter, or gains a permission.
+            // Hidden instances are polled, because no index moves when a token is replicated to
+            // another datacenter or gains a permission.
             () = sleep(REFUSAL_PAUSE), if is_hidden => {}
         }
     });
@@ -145,7 +153,8 @@ impl Origin {
             cluster,
             ..control.clone()
         };
-        // A local token means nothing there.
+        // A token that is local to this datacenter is unknown in the other one, so fall back to the
+        // anonymous token.
         let if_known = |caller: Caller| async move { remote.rights(&caller).await.map(|_| caller) };
         let caller = or_anonymous(caller, if_known).await?;
         Ok(Origin {
@@ -159,7 +168,8 @@ impl Origin {
         self.control.cluster.contact().known_leader
     }
 
-    /// Ends when another datacenter loses its leader, or has one again.
+    /// Waits until a remote datacenter loses or regains its leader. For the agent's own datacenter,
+    /// this never returns.
     async fn leader_change(&self, had_leader: bool) {
         if !self.is_remote {
             return pending().await;
@@ -261,7 +271,8 @@ impl Origin {
         missing
     }
 
-    /// `home` and `caller` belong to the agent's own datacenter: the query may fail over to any.
+    /// Runs the prepared query of `source`. `home` and `caller` belong to the agent's own
+    /// datacenter, from which any datacenter that the query fails over to can be reached.
     async fn execute(
         &self,
         source: &Source,
@@ -282,7 +293,8 @@ impl Origin {
         let cluster = &self.control.cluster;
         let call = ServerCall::ExecuteForProxy(request.clone().into());
         let outcome = match cluster.call(call, self.caller.clone()).await {
-            // A server of an earlier version fails over by the proxies' own health.
+            // A server of an earlier version does not know `ExecuteForProxy`. With the older call,
+            // it decides on a failover by the health of the proxies alone.
             Err(ClusterError::UnknownRequest) => {
                 let call = ServerCall::ExecuteForWatch(request.into(), Consistency::Stale);
                 cluster.call(call, self.caller.clone()).await?
@@ -305,8 +317,9 @@ impl Origin {
     }
 }
 
-/// None unless the caller can read the whole service. A prepared query may have a token of its own
-/// that sees more, and a partial list would make its sidecars look as if they had no instances.
+/// Reads the service behind the proxies that a prepared query has found. Returns `None` unless the
+/// caller can read all of its instances: the query may have its own token that sees more, and a
+/// partial list would make the sidecars look as if they had no instances.
 async fn service_of_query(
     control: &MeshControl,
     caller: &Caller,

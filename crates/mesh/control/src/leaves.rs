@@ -1,4 +1,5 @@
-//! The certificates of this agent's services. One is renewed while somebody asks or waits for it.
+//! The leaf certificates of this agent's services. A certificate is renewed only while somebody
+//! asks or waits for it.
 //!
 //! Invariants: the agent makes the key, and no server sees it. A certificate that is not valid
 //! by the agent's clock never replaces one that has not expired.
@@ -23,16 +24,17 @@ use tribune_state::{Caller, Index, Query, Rights, Secret, query};
 
 use crate::{ControlError, MeshControl};
 
-/// While a server is at its limit, a request is repeated for this long.
+/// How long a signing request is retried while the server is at its rate limit.
 const BUSY_TIME_MAX: Duration = Duration::from_secs(60);
-/// The cache keeps at least half of these: more services than one machine has.
+/// The capacity of the certificate cache. It always keeps at least half this many entries, which is
+/// more services than one machine has.
 const LEAVES_MAX: usize = 8192;
 
 pub struct CurrentLeaf {
     pub leaf: Arc<Leaf>,
     pub is_new: bool,
     pub trust: Trust,
-    /// Ends when there may be another leaf, or other roots.
+    /// Completes when the leaf certificate or the CA roots may have changed.
     pub change: Task,
 }
 
@@ -42,7 +44,7 @@ pub struct Leaf {
     pub info: CertificateInfo,
     pub index: u64,
     validity: Validity,
-    /// The roots when it was signed, and the index of that moment.
+    /// The CA roots at the time of signing. `signed_at` is the Raft index of that moment.
     signed_under: Trust,
     signed_at: Index,
 }
@@ -54,21 +56,24 @@ pub(crate) struct Leaves(Mutex<Cache<LeafKey, Arc<Slot>, LEAVES_MAX>>);
 struct LeafKey {
     service: String,
     host_names: Vec<String>,
-    /// An agent without access control cannot tell which tokens the servers would refuse, so each
-    /// has its own certificate.
+    /// The digest of the caller's token, set only on an agent without ACLs. Such an agent cannot
+    /// tell which tokens the servers would refuse, so each token gets its own certificate.
     token: Option<[u8; 32]>,
 }
 
 #[derive(Default)]
 struct Slot {
     leaf: watch::Sender<Option<Arc<Leaf>>>,
-    /// Whoever holds it may renew.
+    /// The renewal schedule. Only the holder of this lock may renew the certificate.
     renewal: tokio::sync::Mutex<Renewal>,
     early: Mutex<EarlyCertificate<Arc<Leaf>>>,
 }
 
+/// Returns the certificate of a service, and first has a new one signed if that is due.
+///
 /// # Errors
-/// If the caller may not act for the service, or there is no valid certificate and none is signed.
+/// Fails if the caller may not act for the service, or if signing fails and there is no valid
+/// certificate to fall back on.
 pub fn current<'a>(
     control: &'a MeshControl,
     caller: &'a Caller,
@@ -87,6 +92,7 @@ pub fn current<'a>(
         };
         let slot = control.memory.leaves.slot(&key);
         let roots = control.read(&Caller::Anonymous, query::trust()).await?;
+
         let mut renewal = slot.renewal.lock().await;
         let old = slot.leaf.borrow().clone().filter(|old| !old.has_expired());
         if let Some(old) = &old {
@@ -103,9 +109,10 @@ pub fn current<'a>(
                     }
                     (leaf, true)
                 }
-                Err(error) => (keep(&mut renewal, service, old, error)?, false),
+                Err(error) => (keep_old_leaf(&mut renewal, service, old, error)?, false),
             },
         };
+
         let new_roots = control.change(&Caller::Anonymous, Query::Trust, roots.shared());
         let due = sleep_during(renewal.waiting_period_ms());
         let mut renewed_by_others = slot.leaf.subscribe();
@@ -125,15 +132,18 @@ pub fn current<'a>(
     })
 }
 
-/// A certificate whose root is gone is renewed at once.
+/// Brings the renewal forward if the active CA root has changed. If the root that signed the
+/// certificate is no longer trusted at all, the certificate is renewed at once.
 async fn follow_root(renewal: &mut Renewal, control: &MeshControl, leaf: &Leaf, trust: &Trust) {
     if !renewal.knows_root(active_id(trust)) {
         let is_trusted = trust
             .roots
             .iter()
             .any(|root| root.id == active_id(&leaf.signed_under));
-        let status = control.server_status().await.ok().filter(|_| is_trusted);
-        let spread_ms = status.map_or(0, |status| whole_ms(status.rotation_spread));
+        let spread_ms = match control.server_status().await {
+            Ok(status) if is_trusted => whole_ms(status.rotation_spread),
+            _ => 0,
+        };
         renewal.follow_root(active_id(trust), spread_ms, wall_ms(), random_u64());
     }
 }
@@ -147,17 +157,22 @@ fn ask_again_soon(renewal: &mut Renewal, service: &str) {
     );
 }
 
-/// The old certificate stays in use after a failure, unless that is a denial.
-fn keep(
+/// Handles a failed renewal. The old certificate stays in use, unless the caller's token was
+/// denied.
+fn keep_old_leaf(
     renewal: &mut Renewal,
     service: &str,
     old: Option<Arc<Leaf>>,
     error: ControlError,
 ) -> Result<Arc<Leaf>, ControlError> {
-    let Some(old) = old.filter(|_| !error.is_denial()) else {
+    if error.is_denial() {
+        return Err(error);
+    }
+    let Some(old) = old else {
         return Err(error);
     };
-    if renewal.postpone(wall_ms(), random_u64()) {
+    let is_first_failure = renewal.postpone(wall_ms(), random_u64());
+    if is_first_failure {
         let why = error.to_string();
         tracing::warn!(
             service,
@@ -187,25 +202,25 @@ async fn sign(
     let Signature { pem, trust, index } = sign_request(control, caller, &request).await?;
     let info = CertificateInfo::parse_pem(pem.as_bytes()).pop();
     let info = info.ok_or(ClusterError::UnknownRequest)?;
+    // Signing is not a write and moves no Raft index, but a blocking query for the certificate
+    // returns only on a higher index.
+    let old_index = slot.leaf.borrow().as_ref().map_or(0, |old| old.index);
+    let leaf_index = 1 + old_index.max(index.0);
     let leaf = Arc::new(Leaf {
         validity: validity_of(&info, &trust),
         info,
         chain: pem + &trust.chain.concat(),
         key: Secret::new(keys::sec1(&key).unwrap_or(key)),
-        // A signature is not a write, but a client that waits needs a higher index.
-        index: 1 + slot
-            .leaf
-            .borrow()
-            .as_ref()
-            .map_or(0, |old| old.index)
-            .max(index.0),
+        index: leaf_index,
         signed_under: trust,
         signed_at: index,
     });
     slot.adopt(leaf)
-        .map_err(|why| match control.cluster.current_server() {
-            Some(server) => ControlError::failed(format!("cannot use the server {server}: {why}")),
-            None => ControlError::failed(why),
+        .map_err(|error| match control.cluster.current_server() {
+            Some(server) => {
+                ControlError::failed(format!("cannot use the server {server}: {error}"))
+            }
+            None => ControlError::failed(error),
         })
 }
 
@@ -227,10 +242,10 @@ pub struct Signature {
     pub index: Index,
 }
 
-/// The certificate of a service.
+/// Asks a server to sign the certificate of a service.
 ///
 /// # Errors
-/// As [`await_signature`].
+/// Fails if the server refuses the request, or stays at its rate limit.
 pub async fn sign_request(
     control: &MeshControl,
     caller: &Caller,
@@ -239,10 +254,10 @@ pub async fn sign_request(
     await_signature(|| control.call(caller, MeshCall::SignLeaf(request.clone()))).await
 }
 
-/// Repeats a request while the server signs as fast as it may.
+/// Sends a signing request, and repeats it while the server is at its rate limit.
 ///
 /// # Errors
-/// If the server refuses it, or stays at its limit.
+/// Fails if the server refuses the request, or stays at its rate limit.
 pub async fn await_signature<F: Future<Output = Result<MeshOutcome, ControlError>>>(
     request: impl Fn() -> F,
 ) -> Result<Signature, ControlError> {
@@ -270,7 +285,8 @@ impl Leaf {
         self.info.not_after_s.unsigned_abs()
     }
 
-    /// A stale read may be older than the signature.
+    /// Returns the newer of two sets of roots: those in `read`, or those that came with the
+    /// signature. A stale read may be older than the signature.
     fn newest_trust(&self, read: &Rows<Trust>) -> Trust {
         let is_newer = read.shared().answer().index > self.signed_at;
         if is_newer {
@@ -306,7 +322,8 @@ impl Leaves {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.find(key, |slot| Some(slot.clone())).unwrap_or_else(|| {
             let slot = Arc::<Slot>::default();
-            // A gateway with many hosts has a large certificate, and a new one after each change.
+            // Entries with many host names count for more: a gateway with many hosts has a large
+            // certificate, and gets a new one after each change of its hosts.
             let host_bytes: usize = key.host_names.iter().map(String::len).sum();
             all.insert(key.clone(), slot.clone(), 1 + (host_bytes >> 10));
             slot

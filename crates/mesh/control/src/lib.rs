@@ -1,7 +1,8 @@
 //! An agent's part of the mesh: it gets the certificates of its services, and keeps its proxies up
-//! to date. `tribune-mesh-control-core` decides, and this crate reads, waits and writes for it.
+//! to date. `tribune-mesh-control-core` makes the decisions, and this crate does the IO for it.
 //!
-//! Invariant: it reaches the servers only through `Cluster`, and knows nothing of HTTP or xDS.
+//! Invariant: this crate reaches the servers only through `Cluster`, and knows nothing about HTTP
+//! or xDS.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 

@@ -5,13 +5,17 @@ use std::sync::{Arc, LazyLock};
 use tribune_mesh_control_core::Budget;
 pub use tribune_mesh_control_core::{Holder, OverBudget, Reservation};
 
-/// The other two thirds are for the state, and for requests and their responses.
+/// The mesh gets a third of the memory that the process may use. The rest is left for the state,
+/// and for requests and their responses.
 static BUDGET: LazyLock<Arc<Budget>> =
     LazyLock::new(|| Budget::new(tribune_os::machine::allowance::bytes() / 3));
 
+/// Reserves memory from the budget of the process.
+///
 /// # Errors
-/// If there is no room for another such holder.
+/// Fails if the budget has no room for this kind of holder.
 pub fn reserve(holder: Holder, bytes: usize) -> Result<Reservation, OverBudget> {
     let mut reservation = BUDGET.reservation(holder);
-    reservation.resize(bytes).map(|()| reservation)
+    reservation.resize(bytes)?;
+    Ok(reservation)
 }

@@ -25,28 +25,31 @@ use tribune_ordering::CollectOrdered as _;
 use crate::{MeshControl, MeshMemory};
 
 const FILE_NAME: &str = "proxies.json";
-/// Room for all members with registrations of several kilobytes.
+/// The size limit of the roster's file, enough for a full roster with registrations of several
+/// kilobytes each.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// The changes within this time are passed on together.
+/// Changes of the roster within this time are published and saved together.
 const BATCH_TIME: Duration = Duration::from_millis(200);
-/// The roster is checked this often while time alone may change it, and else that often.
+/// How often the roster is checked while a timeout in it is pending.
 const SHORT_PAUSE: Duration = Duration::from_secs(1);
+/// How often the roster is checked while no timeout is pending.
 const LONG_PAUSE: Duration = Duration::from_secs(600);
 const WRITE_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub struct SharedRoster {
     roster: Mutex<Roster>,
-    /// The records, ports or faults may have changed, which takes a pass over all proxies.
+    /// Signals that records, ports or faults may have changed, which needs a pass over all proxies.
     changed: Notify,
-    /// A plan was sent or confirmed, which moves only the next deadline.
+    /// Signals that a plan was sent or confirmed, which only moves the next deadline.
     plans_changed: Notify,
-    /// What the agent's own services know. The lock keeps the requests in order.
+    /// The ports and faults that were last sent to the agent's local services. Holding the lock
+    /// while sending keeps the requests in order.
     published: tokio::sync::Mutex<ProxyFacts>,
 }
 
-/// A proxy is connected while this lives.
-pub(crate) struct Attendance {
+/// Marks a proxy as connected in the roster, until this guard is dropped.
+pub(crate) struct ConnectionGuard {
     memory: Arc<MeshMemory>,
     proxy: String,
     connection: ConnectionId,
@@ -59,23 +62,25 @@ impl SharedRoster {
         roster
     }
 
-    /// A proxy says that the plan with this version is in effect, except for a `fault`.
+    /// Records a proxy's report that the plan with this version is in effect, except for `fault`.
     pub fn confirm(&self, version: u64, fault: Option<&str>) {
-        if self.lock().confirm(version, fault, now_s()) {
+        let has_changed = self.lock().confirm(version, fault, now_s());
+        if has_changed {
             self.changed.notify_one();
         } else {
             self.plans_changed.notify_one();
         }
     }
 
-    /// The proxy with this version of a plan says that it runs.
+    /// Records a heartbeat from the proxy that runs this plan version.
     pub fn note_alive(&self, version: u64) {
-        if self.lock().note_alive(version, now_s()) {
+        let has_changed = self.lock().note_alive(version, now_s());
+        if has_changed {
             self.changed.notify_one();
         }
     }
 
-    /// None unless the proxy lacks a part of its configuration.
+    /// Returns what is wrong with a proxy's configuration, or `None` if nothing is.
     pub fn fault(&self, id: &str) -> Option<ProxyState> {
         self.lock().faults(now_s()).remove(id)
     }
@@ -98,8 +103,12 @@ impl SharedRoster {
                     .collect_map(),
             }
         };
-        // This fails only while the agent stops.
-        if facts != *published && local.request(Request::Proxies(facts.clone())).await.is_ok() {
+        if facts == *published {
+            return;
+        }
+        // A request to the local services fails only while the agent is stopping.
+        let result = local.request(Request::Proxies(facts.clone())).await;
+        if result.is_ok() {
             *published = facts;
         }
     }
@@ -110,17 +119,17 @@ impl SharedRoster {
         let Some(port) = self.lock().port(proxy) else {
             return;
         };
-        if published.ports.get(proxy) != Some(&port)
-            && local
-                .request(Request::ProxyPort(proxy.into(), port))
-                .await
-                .is_ok()
-        {
+        if published.ports.get(proxy) == Some(&port) {
+            return;
+        }
+        let result = local.request(Request::ProxyPort(proxy.into(), port)).await;
+        if result.is_ok() {
             published.ports.insert(proxy.into(), port);
         }
     }
 
-    /// Ends after the pause, on a change, or once a plan is overdue that was not at `passed_s`.
+    /// Waits until `pause` has elapsed, the roster changes, or a plan becomes overdue that was not
+    /// yet overdue at `passed_s`, the time of the last pass.
     async fn await_next_pass(&self, passed_s: u64, pause: Duration) {
         let end = Instant::now() + pause;
         while Instant::now() < end {
@@ -139,14 +148,14 @@ impl SharedRoster {
     }
 }
 
-/// Reads the file of an earlier run. To be called before the agent takes requests. The task that
-/// it returns keeps the file and the agent's services current.
+/// Restores the roster from the file of an earlier run. Call this before the agent accepts
+/// requests. The returned future keeps the file and the agent's local services up to date.
 pub async fn restore(
     memory: Arc<MeshMemory>,
     local: Local,
     data_dir: Option<&Path>,
 ) -> impl Future<Output = ()> + use<> {
-    let path = data_dir.map(|folder| folder.join(FILE_NAME));
+    let path = data_dir.map(|directory| directory.join(FILE_NAME));
     let mut saved = path.as_deref().map(read).unwrap_or_default();
     *memory.roster.lock() = Roster::restore(saved.clone(), now_s());
     memory.roster.publish(&local).await;
@@ -164,7 +173,9 @@ pub async fn restore(
             }
             shared.publish(&local).await;
             let records = shared.lock().records();
-            if let Some(path) = path.clone().filter(|_| records != saved) {
+            if records != saved
+                && let Some(path) = path.clone()
+            {
                 if let Ok(Some(written)) = spawn_blocking(move || write(&path, records)).await {
                     saved = written;
                 } else {
@@ -178,22 +189,27 @@ pub async fn restore(
 }
 
 fn read(path: &Path) -> Vec<ProxyRecord> {
-    let records = private_file::read_up_to(path, FILE_BYTES_MAX).and_then(|bytes| {
-        Ok(bytes
-            .map(|bytes| serde_json::from_slice(&bytes))
-            .transpose()?)
-    });
-    records.unwrap_or_else(|error| {
-        tracing::warn!(
-            path = %path.display(), %error,
-            "cannot read the list of proxies: restart any that has lost its token or its service"
-        );
-        None
-    })
-    .unwrap_or_default()
+    match read_records(path) {
+        Ok(records) => records,
+        Err(error) => {
+            tracing::warn!(
+                path = %path.display(), %error,
+                "cannot read the list of proxies: restart any that has lost its token or its \
+                 service"
+            );
+            Vec::new()
+        }
+    }
 }
 
-/// Returns the records if they are saved.
+fn read_records(path: &Path) -> std::io::Result<Vec<ProxyRecord>> {
+    let Some(bytes) = private_file::read_up_to(path, FILE_BYTES_MAX)? else {
+        return Ok(Vec::new());
+    };
+    Ok(serde_json::from_slice(&bytes)?)
+}
+
+/// Saves the records and returns them, or logs a warning and returns `None`.
 fn write(path: &Path, records: Vec<ProxyRecord>) -> Option<Vec<ProxyRecord>> {
     let bytes = serde_json::to_vec(&records).map_err(std::io::Error::from);
     if let Err(error) = bytes.and_then(|bytes| private_file::write(path, &bytes)) {
@@ -203,30 +219,27 @@ fn write(path: &Path, records: Vec<ProxyRecord>) -> Option<Vec<ProxyRecord>> {
     Some(records)
 }
 
-impl Attendance {
-    /// Returns once no new sidecar can get the port of this proxy.
-    pub async fn begin(
+impl ConnectionGuard {
+    /// Admits a proxy to the roster. Before returning, it publishes the proxy's port, so that the
+    /// agent cannot assign that port to a new sidecar.
+    pub async fn admit(
         control: &MeshControl,
         applicant: Applicant,
-    ) -> Result<(Admission, Attendance), Refusal> {
+    ) -> Result<(Admission, ConnectionGuard), Refusal> {
         let memory = control.memory.clone();
         let proxy = applicant.id.clone();
         let admission = memory.roster.lock().admit(applicant, now_s(), random_u64());
         memory.roster.changed.notify_one();
         let admission = admission?;
-        let attendance = Attendance {
+        let guard = ConnectionGuard {
             memory,
             proxy,
             connection: admission.connection,
         };
         if let Some(local) = &control.local {
-            attendance
-                .memory
-                .roster
-                .publish_port(local, &attendance.proxy)
-                .await;
+            guard.memory.roster.publish_port(local, &guard.proxy).await;
         }
-        Ok((admission, attendance))
+        Ok((admission, guard))
     }
 
     pub fn update(&self, proxy: &Registration, status: &FeedStatus) {
@@ -242,7 +255,7 @@ impl Attendance {
     }
 }
 
-impl Drop for Attendance {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.memory
             .roster
@@ -252,12 +265,12 @@ impl Drop for Attendance {
     }
 }
 
-/// The time on a steady clock, which nobody can set.
+/// Returns the time on a monotonic clock, which nobody can set.
 pub(crate) fn now_s() -> u64 {
     steady_ms() / 1000
 }
 
-/// The steady clock begins at the date, so that the two are equal until the machine's clock is set.
+/// The monotonic clock starts at the wall-clock time, so the two agree until the wall clock is set.
 fn steady_ms() -> u64 {
     static START_MS: LazyLock<u64> = LazyLock::new(wall_ms);
     static SINCE_START: LazyLock<Clock> = LazyLock::new(Clock::start);

@@ -18,14 +18,14 @@ use tribune_state::{Caller, NodeName, Query, query};
 use crate::control::{NextAnswer, QUIET_TIME_MAX, RETRY_PAUSE};
 use crate::{ControlError, MeshControl, instances, leaves};
 
-/// A reading, and a task that ends when there may be another.
+/// A reading, and a task that completes when the reading may have changed.
 pub(crate) struct Watched {
     reading: Reading,
     change: Task<NextAnswer>,
 }
 
 impl Watched {
-    /// For a change that brings no answer.
+    /// Pairs a reading with a `change` task that yields no answer, so the topic must be read again.
     pub fn new(reading: Reading, change: Task) -> Watched {
         Watched {
             reading,
@@ -41,11 +41,13 @@ fn without_answer(change: impl Future<Output = ()> + Send + 'static) -> Task<Nex
     })
 }
 
-/// Sends a reading whenever there may be a new one. A slow feed makes it skip the ones in between.
+/// Follows one subscription, and sends its feed a reading whenever the topic may have changed. If
+/// the feed is slow, intermediate readings are skipped.
 pub(crate) async fn follow(
     control: MeshControl,
     proxy_token: Caller,
-    (id, Subscription { reader, topic }): (SubscriptionId, Subscription),
+    id: SubscriptionId,
+    Subscription { reader, topic }: Subscription,
     inputs: mpsc::Sender<Box<Input>>,
 ) {
     let mut earlier_nodes = Vec::new();
@@ -56,9 +58,9 @@ pub(crate) async fn follow(
             Reader::Proxy => proxy_token.clone(),
             Reader::Agent => (control.own_token)(),
         };
-        // The agent's token may have been replaced during the wait.
-        let brought = next.filter(|_| caller == last_caller);
-        let watched = read(&control, &caller, &topic, brought, &mut earlier_nodes);
+        // The answer of the last wait is discarded if the agent's token was replaced meanwhile.
+        let awaited = if caller == last_caller { next } else { None };
+        let watched = read(&control, &caller, &topic, awaited, &mut earlier_nodes);
         let (result, change) = match watched.await {
             Ok(Watched { reading, change }) => (Ok(reading), change),
             Err(error) => (Err(error.into()), without_answer(sleep(RETRY_PAUSE))),
@@ -74,19 +76,19 @@ pub(crate) async fn follow(
     }
 }
 
-/// Boxed, so that a subscription that waits needs little memory. `brought` is what the last wait
-/// has ended with.
+/// Reads a topic once. `awaited` is the answer that the last wait returned, which can save a read.
+/// The future is boxed, so that a subscription needs little memory while it waits.
 fn read<'a>(
     control: &'a MeshControl,
     caller: &'a Caller,
     topic: &'a Topic,
-    brought: NextAnswer,
+    awaited: NextAnswer,
     earlier_nodes: &'a mut Vec<NodeName>,
 ) -> BoxFuture<'a, Result<Watched, ControlError>> {
     Box::pin(async move {
         match topic {
             Topic::Rights => rights(control, caller).await,
-            Topic::Entries(which) => entries(control, caller, which, brought).await,
+            Topic::Entries(which) => entries(control, caller, which, awaited).await,
             Topic::Wildcard(gateway) => wildcard(control, caller, *gateway).await,
             Topic::DefaultPolicy => {
                 let reading = Reading::DefaultPolicy {
@@ -115,7 +117,8 @@ fn read<'a>(
 
 async fn rights(control: &MeshControl, caller: &Caller) -> Result<Watched, ControlError> {
     let rights = control.rights(caller).await?;
-    // With `down_policy = "deny"`, an outage would look like a revocation.
+    // With `down_policy = "deny"`, a token that no server could check gets no permissions. Report
+    // that as an outage, because it would otherwise look like a revocation.
     if rights.accessor() == TokenRules::unchecked().accessor {
         return Err(ClusterError::NoLeader.into());
     }
@@ -127,10 +130,10 @@ async fn entries(
     control: &MeshControl,
     caller: &Caller,
     which: &EntryQuery,
-    brought: NextAnswer,
+    awaited: NextAnswer,
 ) -> Result<Watched, ControlError> {
     let typed = query::entries(which.clone());
-    let rows = match brought {
+    let rows = match awaited {
         Some(answer) => Rows::of(answer, typed.rows)?,
         None => control.read(caller, typed.clone()).await?,
     };
@@ -138,7 +141,8 @@ async fn entries(
     let control = control.clone();
     let caller = caller.clone();
     let which = which.clone();
-    // It joins a wait only once the feed has taken the reading, so no answer waits for a slow feed.
+    // This task joins a shared wait only when it is polled, after the feed has taken the reading.
+    // So a slow feed never holds up the answer for other feeds.
     let change = boxed(async move {
         let waits = &control.memory.entry_waits;
         let key = (caller.clone(), which);
@@ -168,7 +172,8 @@ async fn wildcard(
     ))
 }
 
-/// Ends after a pause at the earliest, since a busy catalog changes all the time.
+/// Returns a task that completes when the service names may have changed, but not before
+/// `RETRY_PAUSE`, since a busy catalog changes all the time.
 pub(crate) fn service_names_change(
     control: &MeshControl,
     caller: &Caller,

@@ -1,5 +1,5 @@
-//! One line of JSON for each request or connection. Traffic never waits for it: a line that finds
-//! no room is dropped, and the next one says how many were.
+//! Writes one line of JSON for each request or connection. Traffic never waits for the log: if the
+//! queue is full, the line is dropped, and the next line says how many were lost.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(crate) struct AccessLog {
     dropped: AtomicU64,
 }
 
-/// What a line says of one request or connection.
+/// The fields of an access log line that describe the request or connection.
 #[derive(Serialize)]
 pub(crate) struct Access<'a> {
     pub proxy: &'a str,
@@ -73,7 +73,8 @@ impl AccessLog {
             dropped_before,
         })
         .unwrap_or_default();
-        if !self.lines.write(visible::json(&(line + "\n")).as_bytes()) {
+        let is_queued = self.lines.write(visible::json(&(line + "\n")).as_bytes());
+        if !is_queued {
             self.dropped.fetch_add(dropped_before + 1, Relaxed);
         }
     }

@@ -1,4 +1,5 @@
-//! The targets of a plan as backends of the balancer. One that stays keeps its connections.
+//! Turns the targets of a plan into backends of the load balancer. A target that stays the same in
+//! the next plan keeps its backend, and so its open connections.
 
 use std::sync::Arc;
 
@@ -22,28 +23,29 @@ use crate::outside::{self, FilesError};
 use crate::tls::{Expected, Identity, TargetTls};
 
 const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
-/// For a pause in an upload, and without a `RequestTimeout`. The application's own limit should be
-/// the one that counts.
+/// The limit for a pause in an upload, and for a response if the route has no `RequestTimeout`. It
+/// is long so that the application's own timeout is the one that applies.
 const RESPONSE_TIMEOUT: GoDuration = GoDuration::from_secs(3600);
 
 #[derive(Default)]
 pub(crate) struct Backends {
     pub all: Vec<Arc<Planned>>,
-    /// The newest of each source, for a backend that a later plan adds.
+    /// The newest instances of each source, kept for backends that a later plan adds.
     instances: Vec<Instances>,
     /// Why a target of the last plan has no current backend.
     pub fault: Option<String>,
 }
 
+/// A target of the plan, with the backend that serves it.
 pub(crate) struct Planned {
     pub target: Target,
     pub backend: Arc<Backend>,
-    /// None if it is not in the mesh.
+    /// The counters of calls to the target, or `None` if the target is outside the mesh.
     pub sent: Option<Arc<SentCounters>>,
     limits: Limits,
     identity: Option<Arc<Identity>>,
     expected: Arc<Expected>,
-    /// The state of its files just before they were read.
+    /// The state of the target's TLS files just before they were read, to detect later changes.
     file_stamps: Vec<Option<FileStamp>>,
 }
 
@@ -61,58 +63,72 @@ enum BackendError {
 }
 
 impl Backends {
-    /// Returns the backend of each target, unless it cannot be used.
+    /// Replaces the backends with those of a new plan. Returns one entry for each of its targets,
+    /// which is `None` if the target cannot be used.
     pub fn replace(
         &mut self,
         Plan {
             targets, limits, ..
         }: &Plan,
-        own: Option<&Arc<Identity>>,
+        identity: Option<&Arc<Identity>>,
         monitor: &Monitor,
     ) -> Vec<Option<Arc<Planned>>> {
         self.instances
             .retain(|known| targets.iter().any(|target| target.source == known.source));
+
         let mut fault = None;
-        let backend = |target: &Target| {
-            let own = caller_of(target, own);
-            let is_same = |known: &&Arc<Planned>| {
-                (&known.target, &known.limits) == (target, limits)
-                    && known.identity.as_ref().map(Arc::as_ptr) == own.map(Arc::as_ptr)
-            };
-            let known = self.all.iter().find(is_same).cloned();
+        let mut all = Vec::with_capacity(targets.len());
+        for target in targets {
+            let identity = caller_of(target, identity);
+            let known = self.find(target, limits, identity).cloned();
             if known
                 .as_ref()
                 .is_some_and(|known| known.has_current_files())
             {
-                return known;
+                all.push(known);
+                continue;
             }
-            match Planned::new(target, *limits, own, monitor) {
+            match Planned::new(target, *limits, identity, monitor) {
                 Ok(new) => {
-                    self.instances
-                        .iter()
-                        .for_each(|instances| new.follow(instances));
-                    Some(Arc::new(new))
+                    for instances in &self.instances {
+                        new.follow(instances);
+                    }
+                    all.push(Some(Arc::new(new)));
                 }
-                Err(why) => {
-                    let what = match known {
+                Err(error) => {
+                    let message = match known {
                         Some(_) => {
                             "cannot load the new TLS files of a service: the old ones stay in use"
                         }
                         None => "the proxy cannot call a service",
                     };
-                    monitor.warn(what, &target.source.name, &why.to_string());
-                    fault = Some(format!("{}: {why}", target.source.name));
-                    known
+                    monitor.warn(message, &target.source.name, &error.to_string());
+                    fault = Some(format!("{}: {error}", target.source.name));
+                    all.push(known);
                 }
             }
-        };
-        let all: Vec<_> = targets.iter().map(backend).collect();
+        }
+
         self.fault = fault;
         self.all = all.iter().flatten().cloned().collect();
         all
     }
 
-    /// True if a file has changed, or could not be loaded.
+    /// Returns the existing backend that was built from the same target, limits and identity.
+    fn find(
+        &self,
+        target: &Target,
+        limits: &Limits,
+        identity: Option<&Arc<Identity>>,
+    ) -> Option<&Arc<Planned>> {
+        self.all.iter().find(|known| {
+            known.target == *target
+                && known.limits == *limits
+                && known.identity.as_ref().map(Arc::as_ptr) == identity.map(Arc::as_ptr)
+        })
+    }
+
+    /// Returns true if a TLS file of some target has changed, or could not be loaded.
     pub fn need_reload(&self, plan: &Plan) -> bool {
         let is_current = |target: &Target| {
             self.all
@@ -125,15 +141,16 @@ impl Backends {
     }
 
     pub fn follow(&mut self, instances: Instances) {
-        self.all
-            .iter()
-            .for_each(|planned| planned.follow(&instances));
+        for planned in &self.all {
+            planned.follow(&instances);
+        }
         self.instances
             .retain(|known| known.source != instances.source);
         self.instances.push(instances);
     }
 
-    /// A source that was never read counts as empty.
+    /// Handles a source whose instances cannot be read. If they were never read, the source counts
+    /// as empty. Otherwise it keeps its last instances.
     pub fn give_up(&mut self, source: Source) {
         if self.instances.iter().all(|known| known.source != source) {
             self.follow(Instances {
@@ -150,7 +167,7 @@ impl Planned {
     fn new(
         target: &Target,
         limits: Limits,
-        own: Option<&Arc<Identity>>,
+        identity: Option<&Arc<Identity>>,
         monitor: &Monitor,
     ) -> Result<Planned, BackendError> {
         let file_stamps = file_stamps(target);
@@ -175,17 +192,18 @@ impl Planned {
                 (outside::load(target)?, target.server_name.clone())
             }
             SourceKind::Mesh | SourceKind::PreparedQuery => {
-                let own = own.ok_or(BackendError::NoCertificate)?;
-                let tls = mesh_tls(own, expected.clone(), target.needs_tls13)?;
-                // Only a gateway needs the name, and not every service has a valid one.
-                let name = Some(format!("{}{}", target.server_name, own.trust_domain));
-                (
-                    Some(tls),
-                    name.filter(|name| ServerName::try_from(&**name).is_ok())
-                        .unwrap_or_default(),
-                )
+                let identity = identity.ok_or(BackendError::NoCertificate)?;
+                let tls = mesh_tls(identity, expected.clone(), target.needs_tls13)?;
+                // An invalid server name is left out instead of being an error: only a gateway
+                // needs the name, and not every service name is valid in DNS.
+                let mut server_name = format!("{}{}", target.server_name, identity.trust_domain);
+                if ServerName::try_from(server_name.as_str()).is_err() {
+                    server_name = String::new();
+                }
+                (Some(tls), server_name)
             }
         };
+
         let settings = LoadBalancer {
             instance_server_name: server_name,
             limits,
@@ -207,11 +225,15 @@ impl Planned {
         Ok(Planned {
             target: target.clone(),
             backend: backend.into(),
-            sent: own.map(|own| {
-                monitor.sent_counters(&own.service, expected.clone(), &target.source.datacenter)
+            sent: identity.map(|identity| {
+                monitor.sent_counters(
+                    &identity.service,
+                    expected.clone(),
+                    &target.source.datacenter,
+                )
             }),
             limits,
-            identity: own.cloned(),
+            identity: identity.cloned(),
             expected,
             file_stamps,
         })
@@ -240,7 +262,7 @@ impl Planned {
 }
 
 fn settings(target: &Target) -> LoadBalancer {
-    let or = |time: GoDuration, default| if time.0 > 0 { time } else { default };
+    let positive_or = |time: GoDuration, default| if time.0 > 0 { time } else { default };
     LoadBalancer {
         service: if target.source.kind == SourceKind::Address {
             "the application".to_owned()
@@ -248,7 +270,7 @@ fn settings(target: &Target) -> LoadBalancer {
             target.source.name.clone()
         },
         filter: target.source.filter.clone(),
-        // This only decides whether the handshake names a protocol.
+        // Here the protocol only decides whether the TLS handshake offers ALPN protocols.
         protocol: if target.is_http2 {
             Protocol::Http
         } else {
@@ -261,9 +283,9 @@ fn settings(target: &Target) -> LoadBalancer {
             }
             _ => Policy::RoundRobin,
         },
-        connect_timeout: or(target.connect_timeout, CONNECT_TIMEOUT),
+        connect_timeout: positive_or(target.connect_timeout, CONNECT_TIMEOUT),
         response_timeout: target.response_timeout.max(RESPONSE_TIMEOUT),
-        request_timeout: or(target.response_timeout, GoDuration::ZERO),
+        request_timeout: positive_or(target.response_timeout, GoDuration::ZERO),
         max_requests: u32::try_from(target.requests_max)
             .ok()
             .filter(|max| *max > 0)
@@ -273,22 +295,28 @@ fn settings(target: &Target) -> LoadBalancer {
 }
 
 /// The identity with which a proxy calls a target. Only a target in the mesh needs one.
-fn caller_of<'a>(target: &Target, own: Option<&'a Arc<Identity>>) -> Option<&'a Arc<Identity>> {
+fn caller_of<'a>(
+    target: &Target,
+    identity: Option<&'a Arc<Identity>>,
+) -> Option<&'a Arc<Identity>> {
     match target.source.kind {
-        SourceKind::Mesh | SourceKind::PreparedQuery => own,
+        SourceKind::Mesh | SourceKind::PreparedQuery => identity,
         SourceKind::Address | SourceKind::Catalog => None,
     }
 }
 
 fn mesh_tls(
-    own: &Arc<Identity>,
+    identity: &Arc<Identity>,
     expected: Arc<Expected>,
     needs_tls13: bool,
 ) -> Result<TargetTls, rustls::Error> {
-    let config = own.client(expected, needs_tls13)?;
-    let own = own.clone();
-    let lifetimes: LifetimeSource =
-        Arc::new(move |peer_chain| own.handshake(peer_chain, Role::Server).lifetime(wall_ms()));
+    let config = identity.client(expected, needs_tls13)?;
+    let identity = identity.clone();
+    let lifetimes: LifetimeSource = Arc::new(move |peer_chain| {
+        identity
+            .handshake(peer_chain, Role::Server)
+            .lifetime(wall_ms())
+    });
     Ok(TargetTls { config, lifetimes })
 }
 

@@ -1,5 +1,6 @@
-//! Calls into the mesh from a program that has no plan: a load balancer with `mesh_service`. Its
-//! owner follows the agent's leaf certificate and roots, and passes on each response.
+//! Lets a program without a plan, namely a load balancer with `mesh_service`, call services in the
+//! mesh. The program watches the agent's leaf certificate and CA roots, and passes each response to
+//! its `Caller`.
 //!
 //! Invariant: a caller's connections have the same lifetime as a sidecar's connections.
 
@@ -23,7 +24,7 @@ use crate::tls::{
     Expected, Identity, certified_from_pem, client_config, identity_of, set_own_certificate,
 };
 
-/// The identity of one service. It lasts across reloads.
+/// The mesh identity of one service. It survives reloads of the load balancer's configuration.
 pub struct Caller {
     service: String,
     own: Arc<OwnCertificate>,
@@ -32,12 +33,13 @@ pub struct Caller {
 
 #[derive(Default)]
 struct Known {
-    /// What its own certificate says.
+    /// The identity in the caller's own certificate.
     id: Option<ServiceIdentity>,
     trust: Option<Arc<Identity>>,
 }
 
-/// None of them quotes the response, which may contain a key.
+/// Why a response of the agent cannot be used. No variant quotes the response, because it may
+/// contain a private key.
 #[derive(Debug, thiserror::Error)]
 pub enum CallerError {
     #[error("the agent's response is malformed")]
@@ -50,6 +52,8 @@ pub enum CallerError {
     Key(#[from] Error),
 }
 
+/// The fields that a caller needs from the agent's response with a leaf certificate.
+///
 /// Source: Consul 2.1 API documentation, "Service Leaf Certificate".
 #[derive(Deserialize)]
 struct Leaf {
@@ -70,10 +74,10 @@ impl Caller {
         })
     }
 
-    /// Takes a response of `/v1/agent/connect/ca/leaf/SERVICE`.
+    /// Installs the certificate from a response of `/v1/agent/connect/ca/leaf/SERVICE`.
     ///
     /// # Errors
-    /// If it cannot be used. The earlier certificate then stays.
+    /// Fails if the response cannot be used. The earlier certificate then stays in use.
     pub fn set_leaf(&self, body: &[u8]) -> Result<(), CallerError> {
         let leaf: Leaf = serde_json::from_slice(body).map_err(|_| CallerError::Malformed)?;
         let key = certified_from_pem(&leaf.chain, &leaf.key)?;
@@ -88,13 +92,17 @@ impl Caller {
         Ok(())
     }
 
-    /// Takes a response of `/v1/agent/connect/ca/roots`.
+    /// Installs the roots from a response of `/v1/agent/connect/ca/roots`.
     ///
     /// # Errors
-    /// If it cannot be used. The earlier roots then stay.
+    /// Fails if the response cannot be used. The earlier roots then stay in use.
     pub fn set_roots(&self, body: &[u8]) -> Result<(), CallerError> {
         let roots: CaRoots = serde_json::from_slice(body).map_err(|_| CallerError::Malformed)?;
-        let pem = String::from_iter(roots.roots.iter().flat_map(|root| [&*root.root_cert, "\n"]));
+        let pem: String = roots
+            .roots
+            .iter()
+            .flat_map(|root| [&*root.root_cert, "\n"])
+            .collect();
         CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| CallerError::NoRoots)?;
         let trust_domain = roots.trust_domain.to_lowercase();
         let earlier = self.known.borrow().trust.clone();
@@ -127,20 +135,20 @@ impl Caller {
         })
     }
 
-    /// Waits until it has a certificate and roots. Before that, each handshake fails.
+    /// Waits until the caller has a certificate and roots. Before that, every handshake fails.
     pub async fn ready(&self) {
         let mut known = self.known.subscribe();
-        // It fails only without a sender, which `self` has.
+        // Waiting fails only if the sender is dropped, which cannot happen while `self` exists.
         let _ = known
             .wait_for(|known| known.id.is_some() && known.trust.is_some())
             .await;
     }
 
-    /// How to call a service: only a peer with its certificate is accepted. An empty datacenter
-    /// stands for the caller's own.
+    /// Returns the TLS settings for calling `service`, which accept only a peer with that service's
+    /// certificate. An empty `datacenter` stands for the caller's own.
     ///
     /// # Errors
-    /// If the program's cryptography has no cipher suite.
+    /// Fails if the crypto provider has no usable cipher suite.
     pub fn tls(
         self: &Arc<Self>,
         service: &str,
@@ -153,9 +161,11 @@ impl Caller {
         });
         let checked = callee.clone();
         let verifier = CheckVerifier::new(Box::new(move |leaf, others, now| {
-            let early =
-                || Error::General("this balancer has no certificate of the mesh yet".into());
-            let (trust, datacenter) = checked.place().ok_or_else(early)?;
+            let Some((trust, datacenter)) = checked.trust_and_datacenter() else {
+                return Err(Error::General(
+                    "this balancer has no certificate of the mesh yet".into(),
+                ));
+            };
             let service = watch::Sender::new(checked.service.clone());
             trust.verify(
                 leaf,
@@ -179,21 +189,23 @@ struct Callee {
 }
 
 impl Callee {
-    /// The current roots, and its datacenter.
-    fn place(&self) -> Option<(Arc<Identity>, String)> {
+    /// Returns the current roots and the callee's datacenter, or `None` until the caller has both a
+    /// certificate and roots.
+    fn trust_and_datacenter(&self) -> Option<(Arc<Identity>, String)> {
         let known = self.caller.known.borrow();
-        let own = &known.id.as_ref()?.datacenter;
+        let caller_datacenter = &known.id.as_ref()?.datacenter;
         let datacenter = if self.datacenter.is_empty() {
-            own
+            caller_datacenter
         } else {
             &self.datacenter
         };
         Some((known.trust.clone()?, datacenter.clone()))
     }
 
-    /// Only a terminating gateway needs the name, and not every service has a valid one.
+    /// Returns the TLS server name of the callee, if that is a valid DNS name. Only a terminating
+    /// gateway needs it, so other calls work without one.
     fn server_name(&self) -> Option<ServerName<'static>> {
-        let (trust, datacenter) = self.place()?;
+        let (trust, datacenter) = self.trust_and_datacenter()?;
         let service = &self.service;
         let domain = &trust.trust_domain;
         ServerName::try_from(format!("{service}.default.{datacenter}.internal.{domain}")).ok()

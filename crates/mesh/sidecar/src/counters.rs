@@ -1,6 +1,7 @@
 //! Counts calls, and decides when a report about them is due. A call that succeeds takes no lock.
 //!
-//! Invariant: without calls, nothing is due but a reminder of each caller once a minute.
+//! Invariant: while there are no calls, the only reports are a reminder about each known caller
+//! once a minute.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
@@ -11,13 +12,15 @@ use tribune_state::connect::{Calls, FailureCause, Latencies, ReceivedCalls, Sent
 
 /// How often new counts are reported, and a warning is repeated, in seconds.
 pub(crate) const PERIOD_S: u64 = 10;
-/// How often quiet callers are reported, for a new leader.
+/// How often idle callers are reported again, so that a new leader learns about them.
 pub(crate) const REMINDER_S: u64 = 60;
-/// How often counts are reported while calls fail. The leader takes a longer pause for a recovery.
+/// How often counts are reported while calls fail. The leader interprets a longer pause between
+/// reports as a recovery.
 const URGENT_PERIOD_S: u64 = 2;
-/// A smaller share of errors waits for the usual period.
+/// The share of errors from which counts are reported early. A smaller share waits for `PERIOD_S`.
 const URGENT_ERRORS_PERCENT_MIN: u64 = 1;
-/// A caller reports all its calls for this long after a failure, so that their share is known.
+/// After a failed call, a caller also reports its successful calls for this long, so that the share
+/// of failures can be computed.
 const AFTER_FAILURE_S: u64 = 60;
 
 /// The calls that one listener gets from one source for one destination.
@@ -25,7 +28,8 @@ pub(crate) struct Counters {
     requests: AtomicU64,
     errors: AtomicU64,
     denied: AtomicU64,
-    /// This and the next two are reset by each report.
+    /// Errors that the caller's proxy counts too. Unlike the totals above, `late_errors`,
+    /// `latencies` and `cause` are reset by each report.
     late_errors: AtomicU64,
     latencies: [AtomicU32; Latencies::BUCKETS as usize],
     cause: LastCause,
@@ -53,19 +57,20 @@ impl Default for Counters {
 
 impl Counters {
     pub fn add_request(&self, is_allowed: bool) {
-        if is_allowed {
+        let counter = if is_allowed {
             &self.requests
         } else {
             &self.denied
-        }
-        .fetch_add(1, Relaxed);
+        };
+        counter.fetch_add(1, Relaxed);
     }
 
     pub fn add_error(&self) {
         self.errors.fetch_add(1, Relaxed);
     }
 
-    /// Says of an error that the proxy of its caller counts it too.
+    /// Marks an error as one that the caller's proxy also counts, so that the leader counts it
+    /// once.
     pub fn add_late_error(&self) {
         self.late_errors.fetch_add(1, Relaxed);
     }
@@ -97,7 +102,7 @@ impl Counters {
     }
 }
 
-/// The reports about the calls of one source.
+/// The counters of calls from one source, and what has been reported about them.
 #[derive(Default)]
 pub(crate) struct Incoming {
     pub counters: Arc<Counters>,
@@ -106,8 +111,8 @@ pub(crate) struct Incoming {
 }
 
 impl Incoming {
-    /// The calls since the last report, if one is due in this second. The first call, the first
-    /// error and the first denial are due at once.
+    /// Returns the calls since the last report, if a report is due in this second. The first call,
+    /// the first error and the first denial are reported at once.
     pub fn report(&mut self, second: u64, source: &str) -> Option<ReceivedCalls> {
         let now = self.counters.read();
         let before = self.reported;
@@ -119,27 +124,32 @@ impl Incoming {
         };
         // Denials are as urgent as errors while no call is allowed.
         let denied = if calls.requests == 0 { calls.denied } else { 0 };
-        let news = News {
+        let tally = Tally {
             calls: calls.requests + denied,
             errors: calls.errors + denied,
         };
         let is_first = |count: fn(Counts) -> u64| count(before) == 0 && count(now) > 0;
-        let is_due = is_first(|counts| counts.requests)
+        let has_first_event = is_first(|counts| counts.requests)
             || is_first(|counts| counts.errors)
-            || is_first(|counts| counts.denied)
-            || self.pace.is_urgent(second, news)
-            || second.is_multiple_of(PERIOD_S) && now != before
-            || second.is_multiple_of(REMINDER_S) && now != Counts::default();
-        is_due.then(|| {
-            self.reported = now;
-            self.pace.note_report(second, news);
-            ReceivedCalls {
-                source: source.to_owned(),
-                calls,
-                late_errors: self.counters.late_errors.swap(0, Relaxed),
-                latencies: self.counters.take_latencies(),
-                cause: self.counters.cause.replace(None),
-            }
+            || is_first(|counts| counts.denied);
+        let is_period_due = second.is_multiple_of(PERIOD_S) && now != before;
+        let is_reminder_due = second.is_multiple_of(REMINDER_S) && now != Counts::default();
+        let is_due = has_first_event
+            || self.pace.is_urgent(second, tally)
+            || is_period_due
+            || is_reminder_due;
+        if !is_due {
+            return None;
+        }
+
+        self.reported = now;
+        self.pace.note_report(second, tally);
+        Some(ReceivedCalls {
+            source: source.to_owned(),
+            calls,
+            late_errors: self.counters.late_errors.swap(0, Relaxed),
+            latencies: self.counters.take_latencies(),
+            cause: self.counters.cause.replace(None),
         })
     }
 }
@@ -171,18 +181,18 @@ impl SentCounters {
     pub fn add_failure(&self, cause: FailureCause) {
         self.cause.replace(Some(cause));
         let was_sent = matches!(cause, FailureCause::Timeout | FailureCause::Broken);
-        if was_sent {
+        let counter = if was_sent {
             &self.unanswered
         } else {
             &self.unreached
-        }
-        .fetch_add(1, Relaxed);
+        };
+        counter.fetch_add(1, Relaxed);
     }
 
-    fn read(&self) -> News {
+    fn read(&self) -> Tally {
         let failures = self.unreached.load(Relaxed) + self.unanswered.load(Relaxed);
         let errors = failures + self.error_responses.load(Relaxed);
-        News {
+        Tally {
             calls: self.answered.load(Relaxed) + errors,
             errors,
         }
@@ -203,71 +213,77 @@ impl SentCounters {
     }
 }
 
-/// The reports about the calls to one target. While none fails, the destination says it all.
+/// The counters of calls to one target, and when to report them. While no call fails, nothing is
+/// reported, because the destination's proxy reports the same calls.
 #[derive(Default)]
 pub(crate) struct Outgoing {
     pub counters: Arc<SentCounters>,
     pace: Pace,
-    /// The second from which successes go unreported again.
+    /// The second from which successful calls are no longer reported.
     quiet_from: u64,
 }
 
 impl Outgoing {
-    /// The calls since the last report, without their destination, if one is due in this second.
+    /// Returns the calls since the last report, if a report is due in this second. The destination
+    /// is left empty.
     pub fn report(&mut self, second: u64) -> Option<SentCalls> {
-        let news = self.counters.read();
-        let is_period = second.is_multiple_of(PERIOD_S) && news.calls > 0;
-        if !is_period && !self.pace.is_urgent(second, news) {
+        let tally = self.counters.read();
+        let is_period = second.is_multiple_of(PERIOD_S) && tally.calls > 0;
+        if !is_period && !self.pace.is_urgent(second, tally) {
             return None;
         }
         let sent = self.counters.take();
         let errors = sent.error_responses + sent.unreached + sent.unanswered;
-        let news = News {
+        let tally = Tally {
             calls: sent.calls,
             errors,
         };
-        self.pace.note_report(second, news);
-        if news.errors > 0 {
+        self.pace.note_report(second, tally);
+        if tally.errors > 0 {
             self.quiet_from = second + AFTER_FAILURE_S;
         }
         (second < self.quiet_from).then_some(sent)
     }
 
-    /// True once its target has left the plan, and its last failure is reported.
+    /// Returns true once the target has left the plan, and its last failure has been reported.
     pub fn has_ended(&self) -> bool {
         Arc::strong_count(&self.counters) == 1 && self.counters.read().errors == 0
     }
 }
 
-/// What a report would say.
+/// The numbers of calls and errors since the last report.
 #[derive(Clone, Copy)]
-struct News {
+struct Tally {
     calls: u64,
     errors: u64,
 }
 
-impl News {
+impl Tally {
     fn is_bad(self) -> bool {
         self.errors > 0 && self.errors * 100 >= self.calls * URGENT_ERRORS_PERCENT_MIN
     }
 }
 
-/// Failing calls, and the first calls after them, are reported early.
+/// Decides when a report is sent early: while calls fail, and for the first calls after that.
 #[derive(Default)]
 struct Pace {
-    /// The first second in which the next early report may go.
+    /// The first second in which the next early report may be sent.
     next_second: u64,
     was_bad: bool,
 }
 
 impl Pace {
-    fn is_urgent(&self, second: u64, news: News) -> bool {
-        second >= self.next_second && (news.is_bad() || self.was_bad && news.calls > 0)
+    fn is_urgent(&self, second: u64, tally: Tally) -> bool {
+        if second < self.next_second {
+            return false;
+        }
+        let may_have_recovered = self.was_bad && tally.calls > 0;
+        tally.is_bad() || may_have_recovered
     }
 
-    fn note_report(&mut self, second: u64, news: News) {
+    fn note_report(&mut self, second: u64, tally: Tally) {
         self.next_second = second + URGENT_PERIOD_S;
-        self.was_bad = news.is_bad();
+        self.was_bad = tally.is_bad();
     }
 }
 

@@ -11,13 +11,14 @@ use tribune_base::clock::wall_ms;
 use tribune_mesh_model::entry::HeaderEdits;
 use tribune_mesh_rules::request::template::{self, AddressPart, Endpoint, Part, Variable};
 
-/// In the order in which they apply.
+/// A list of changes to headers, in the order in which they are applied.
 #[derive(Clone)]
 pub(crate) struct HeaderChanges(Vec<Change>);
 
 #[derive(Clone)]
 enum Change {
     Fixed(HeaderChange),
+    /// Adds a header whose value contains variables, which are filled in for each request.
     Fill(HeaderName, Vec<Part>),
 }
 
@@ -25,7 +26,7 @@ enum Change {
 #[derive(Clone, Copy)]
 pub(crate) struct Sender {
     pub addresses: Addresses,
-    /// The client, or the one that a trusted proxy names.
+    /// The IP address of the client, or of the original client that a trusted proxy reports.
     pub origin: IpAddr,
 }
 
@@ -42,23 +43,20 @@ impl HeaderChanges {
         HeaderChanges(all)
     }
 
-    /// The changes with their variables filled in; none if they have no variable.
+    /// Returns the changes with their variables filled in, or `None` if they contain no variable.
     pub fn filled(&self, head: &Parts, sender: Sender) -> Option<HeaderChanges> {
-        self.0
+        let has_variables = self
+            .0
             .iter()
-            .find(|change| matches!(change, Change::Fill(..)))?;
-        let fill = |change: &Change| {
-            let Change::Fill(name, parts) = change else {
-                return Some(change.clone());
-            };
-            let bytes = parts.iter().flat_map(|part| match part {
-                Part::Variable(variable, _) => value_of(variable, head, sender),
-                Part::Text(text) | Part::OfEnvoy(text) | Part::Unknown(text) => text.clone().into(),
-            });
-            let value = Vec::from_iter(bytes).try_into().ok()?;
-            Some(Change::Fixed(HeaderChange::Append(name.clone(), value)))
-        };
-        Some(HeaderChanges(self.0.iter().filter_map(fill).collect()))
+            .any(|change| matches!(change, Change::Fill(..)));
+        if !has_variables {
+            return None;
+        }
+        let filled = self
+            .0
+            .iter()
+            .filter_map(|change| change.filled(head, sender));
+        Some(HeaderChanges(filled.collect()))
     }
 
     pub fn apply(&self, headers: &mut HeaderMap) {
@@ -76,6 +74,22 @@ impl Change {
             [Part::Text(text)] => Change::Fixed(HeaderChange::Append(name, text.parse().ok()?)),
             parts => Change::Fill(name, parts.to_vec()),
         })
+    }
+
+    /// Fills in the variables. Returns `None` if the result is not a valid header value.
+    fn filled(&self, head: &Parts, sender: Sender) -> Option<Change> {
+        let Change::Fill(name, parts) = self else {
+            return Some(self.clone());
+        };
+        let bytes: Vec<u8> = parts
+            .iter()
+            .flat_map(|part| match part {
+                Part::Variable(variable, _) => value_of(variable, head, sender),
+                Part::Text(text) | Part::OfEnvoy(text) | Part::Unknown(text) => text.clone().into(),
+            })
+            .collect();
+        let value = bytes.try_into().ok()?;
+        Some(Change::Fixed(HeaderChange::Append(name.clone(), value)))
     }
 }
 
@@ -103,7 +117,8 @@ fn value_of(variable: &Variable, head: &Parts, sender: Sender) -> Vec<u8> {
 }
 
 impl Sender {
-    /// A proxy names no port.
+    /// Returns the address of one end of the connection. An origin that a trusted proxy reports has
+    /// port 0, because proxies pass on only the IP address.
     fn address(self, endpoint: Endpoint) -> SocketAddr {
         let Addresses { client, local } = self.addresses;
         let address = match endpoint {
@@ -130,7 +145,10 @@ fn header(head: &Parts, name: &str) -> Option<Vec<u8>> {
         .iter()
         .map(HeaderValue::as_bytes)
         .collect();
-    (!values.is_empty()).then(|| values.join(&b','))
+    if values.is_empty() {
+        return None;
+    }
+    Some(values.join(&b','))
 }
 
 fn time_text(format: &str, wall_ms: u64) -> String {

@@ -1,7 +1,7 @@
-//! Cleans a request before any rule sees it, as the entry `mesh` asks.
+//! Normalizes a request before any rule sees it, as the `mesh` configuration entry specifies.
 //!
-//! Invariant: the application gets the path that the rules have seen, and only the proxy names the
-//! caller.
+//! Invariant: the application gets the same path that the rules have seen, and only the proxy can
+//! set the header that identifies the caller.
 
 use std::borrow::Cow;
 
@@ -53,7 +53,7 @@ impl Hygiene {
         }
     }
 
-    /// For a request from another service.
+    /// Cleans a request from another service, and sets the header that identifies `caller`.
     pub fn apply(&self, head: &mut Parts, caller: &HeaderValue) -> Result<(), Refusal> {
         let refused = |what| {
             Err(Refusal::new(
@@ -61,12 +61,13 @@ impl Hygiene {
                 format!("the mesh rejects {what}"),
             ))
         };
-        if self.underscores != Treatment::Keep
-            && remove_all(&mut head.headers, |name| name.contains('_'))
-            && self.underscores == Treatment::Reject
-        {
-            return refused("headers with underscores");
+        if self.underscores != Treatment::Keep {
+            let had_underscores = remove_all(&mut head.headers, |name| name.contains('_'));
+            if had_underscores && self.underscores == Treatment::Reject {
+                return refused("headers with underscores");
+            }
         }
+
         remove_identity(&mut head.headers);
         if self.names_caller {
             head.headers.insert(
@@ -74,6 +75,7 @@ impl Hygiene {
                 caller.clone(),
             );
         }
+
         if self.escaped_slashes != Treatment::Keep
             && let Some(path) = path::with_slashes(head.uri.path())
         {
@@ -107,11 +109,11 @@ fn location_of(head: &Parts) -> String {
         .uri
         .path_and_query()
         .map_or("", |target| target.as_str());
-    // A client would read what follows a second slash as the name of another host.
+    // Keep only one leading slash: a client would read `//name` as the address of another host.
     format!("/{}", target.trim_start_matches('/'))
 }
 
-/// Sends a client to the path and the query of this request.
+/// Builds a redirect to the path and the query of this request.
 fn redirect_to(head: &Parts) -> Refusal {
     match HeaderValue::try_from(location_of(head)) {
         Ok(location) => {
@@ -122,12 +124,13 @@ fn redirect_to(head: &Parts) -> Refusal {
     }
 }
 
-/// Removes what a client says of its certificate, in any spelling.
+/// Removes the `x-forwarded-client-cert` header in every spelling, so that a client cannot claim an
+/// identity.
 pub(crate) fn remove_identity(headers: &mut HeaderMap) {
     remove_all(headers, |name| is_spelling_of(name, CLIENT_CERTIFICATE));
 }
 
-/// False if there was none.
+/// Removes all headers with an unwanted name. Returns true if there were any.
 fn remove_all(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) -> bool {
     let names: Vec<_> = headers
         .keys()

@@ -1,7 +1,8 @@
 //! The proxy of the mesh: a sidecar, an ingress gateway or a terminating gateway. It carries out a
 //! plan with the load balancer, and adds mutual TLS and intentions. See ADR 30.
 //!
-//! Invariant: a connection needs nothing but what the proxy already has. It asks nobody.
+//! Invariant: the proxy handles a connection with the data that it already has, without asking its
+//! agent or a server.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -52,30 +53,32 @@ use self::tls::Identity;
 
 /// How often the proxy retries a port, and looks for something to report.
 const TICK: Duration = Duration::from_secs(1);
-/// How often a gateway checks its files.
+/// The number of ticks between two checks of a gateway's TLS files for changes.
 const FILE_CHECK_TICKS: u64 = 3;
-/// How often the version of the plan is reported again.
+/// The number of ticks after which the proxy reports the version of its plan again.
 const REMINDER_TICKS: u64 = 60;
-/// Reports that wait for the agent: one for each service of the largest gateway.
+/// The capacity of the queue of reports to the agent, enough for one report for each service of the
+/// largest gateway.
 const REPORTS_MAX: usize = 16_384;
 
 /// Sends a report to the agent.
 pub type Reporter = dyn Fn(Report) -> Task + Send + Sync;
 
 pub struct Options {
-    /// The id of its registration, or the name of its service.
+    /// The id of the proxy's registration or, if it has none, the name of its service.
     pub id: String,
-    /// For each listener.
+    /// The number of threads for each listener.
     pub threads: usize,
-    /// True within an agent, whose files are not for the writers of registrations.
+    /// True if the proxy runs inside an agent. It then opens no log file that its plan names,
+    /// because whoever can write a registration must not gain access to the agent's files.
     pub is_in_agent: bool,
-    /// For the listeners of an ingress gateway that have TLS.
+    /// The certificates for the TLS listeners of an ingress gateway.
     pub public_tls: Option<PublicTls>,
     pub traces: Option<TraceSettings>,
 }
 
-/// Serves until `updates` ends, and then completes its requests. Within an agent, it also ends
-/// with the last connection after its service is deregistered.
+/// Runs the proxy until `updates` ends, and then lets open requests finish. Inside an agent, the
+/// proxy also stops once its service is deregistered and its last connection has closed.
 pub fn run(options: Options, mut updates: mpsc::Receiver<Update>, reporter: Box<Reporter>) -> Task {
     let (reports, mut waiting) = mpsc::channel(REPORTS_MAX);
     let reporter = Arc::<Reporter>::from(reporter);
@@ -96,7 +99,7 @@ pub fn run(options: Options, mut updates: mpsc::Receiver<Update>, reporter: Box<
         options,
         reports,
         reporter,
-        sign_of_life: JoinSet::new(),
+        heartbeat: JoinSet::new(),
         plan: Plan::default(),
         identities: SortedMap::new(),
         backends: Backends::default(),
@@ -111,16 +114,20 @@ pub fn run(options: Options, mut updates: mpsc::Receiver<Update>, reporter: Box<
         while !sidecar.has_ended() {
             tokio::select! {
                 update = updates.recv() => match update {
-                    Some(update) => sidecar.take(update),
+                    Some(update) => sidecar.handle_update(update),
                     None => break,
                 },
                 _ = ticks.tick() => sidecar.tick(),
                 () = &mut reporting => break,
             }
         }
-        for ending in sidecar.ports.into_iter().map(end).collect::<Vec<_>>() {
-            ending.await;
+
+        // Close all ports first, and only then wait for their requests to finish.
+        let closing_ports: Vec<Task> = sidecar.ports.into_iter().map(close_port).collect();
+        for closing in closing_ports {
+            closing.await;
         }
+
         let recorder = sidecar.monitor.recorder.clone();
         let log = sidecar.access_log;
         let flush = move || {
@@ -134,11 +141,12 @@ struct Sidecar {
     options: Options,
     reports: mpsc::Sender<Report>,
     reporter: Arc<Reporter>,
-    /// It passes the queue of `reports`, which may wait for the servers.
-    sign_of_life: JoinSet<()>,
+    /// The task that sends the latest heartbeat. Heartbeats bypass the `reports` queue, which may
+    /// be held up by the servers.
+    heartbeat: JoinSet<()>,
     monitor: Arc<Monitor>,
     plan: Plan,
-    /// By service.
+    /// The proxy's certificates and keys, by service name.
     identities: SortedMap<String, Arc<Identity>>,
     backends: Backends,
     ports: Vec<Port>,
@@ -149,20 +157,20 @@ struct Sidecar {
 struct Port {
     address: String,
     listener: Arc<Listener>,
-    /// None while the port cannot be opened.
+    /// The balancer that serves the port, or `None` while the port cannot be opened.
     proxy: Option<Proxy>,
-    /// Why that is.
+    /// The reason why the port cannot be opened.
     fault: Option<String>,
-    /// True once it is closed. Its connections go on.
+    /// True once the port has stopped accepting connections. Its open connections continue.
     is_draining: bool,
 }
 
 impl Sidecar {
-    fn take(&mut self, update: Update) {
+    fn handle_update(&mut self, update: Update) {
         let proxy = &self.options.id;
         match update {
-            Update::Plan(plan) => self.take_plan(self.plan.followed_by(*plan)),
-            Update::Certificate(new) => self.take_certificate(new),
+            Update::Plan(plan) => self.set_plan(self.plan.followed_by(*plan)),
+            Update::Certificate(new) => self.set_certificate(new),
             Update::Instances(instances) => self.backends.follow(instances),
             Update::Unavailable(source) => self.backends.give_up(source),
             Update::Problem(why) => tracing::warn!(
@@ -190,7 +198,7 @@ impl Sidecar {
             && self.ports.iter().all(Port::has_drained)
     }
 
-    fn take_plan(&mut self, plan: Plan) {
+    fn set_plan(&mut self, plan: Plan) {
         let proxy = &self.options.id;
         for why in plan
             .warnings
@@ -203,9 +211,9 @@ impl Sidecar {
                 "a part of the proxy's configuration is not in use"
             );
         }
-        let shows_files = |plan: &Plan| plan.listeners.iter().any(|of| of.role == Role::TlsIngress);
-        let is_news = self.plan.version == 0 || shows_files(&self.plan);
-        if self.options.public_tls.is_some() && is_news && !shows_files(&plan) {
+
+        let had_no_warning = self.plan.version == 0 || has_tls_ingress(&self.plan);
+        if self.options.public_tls.is_some() && had_no_warning && !has_tls_ingress(&plan) {
             tracing::warn!(
                 proxy,
                 "the certificate files are not in use: they need an ingress-gateway entry with \
@@ -223,15 +231,16 @@ impl Sidecar {
         if let (Some(tracer), [service]) = (tracer, &*plan.identities) {
             tracer.set_default_name(service);
         }
+
         self.identities
             .retain(|service, _| plan.identities.contains(service));
         self.plan = plan;
         self.apply();
         self.report_version();
-        self.give_sign_of_life();
+        self.send_heartbeat();
     }
 
-    fn take_certificate(&mut self, new: Certificate) {
+    fn set_certificate(&mut self, new: Certificate) {
         match Identity::renew(self.identities.get(&new.service), &new) {
             Ok(Some(identity)) => {
                 self.identities.insert(new.service, identity);
@@ -247,40 +256,43 @@ impl Sidecar {
         }
     }
 
-    /// No port opens before the first certificate. Connections stay, unless they are now denied.
+    /// Brings the backends and the ports in line with the plan. No port opens before the first
+    /// certificate has arrived. Open connections stay, unless an intention now denies them.
     fn apply(&mut self) {
         if self.options.is_in_agent && self.plan.is_draining {
-            // Nobody else would ever end this proxy.
-            self.plan
-                .listeners
-                .iter_mut()
-                .for_each(|listener| listener.is_draining = true);
+            // A proxy inside the agent closes all of its ports, because nobody else would ever stop
+            // it.
+            for listener in &mut self.plan.listeners {
+                listener.is_draining = true;
+            }
         }
-        let own = self.identities.values().next();
-        if own.is_none() && self.ports.is_empty() {
+        let identity = self.identities.values().next();
+        if identity.is_none() && self.ports.is_empty() {
             return;
         }
+
         let earlier_fault = self.fault();
         self.backends.fault = None;
-        let backends = self.backends.replace(&self.plan, own, &self.monitor);
+        let backends = self.backends.replace(&self.plan, identity, &self.monitor);
         self.monitor.show(
             self.backends.all.clone(),
             self.identities.values().cloned().collect(),
         );
+
         let mut earlier = std::mem::take(&mut self.ports);
         earlier.retain(|port| !port.has_drained());
         for planned in &self.plan.listeners {
-            let Plan { http, .. } = &self.plan;
+            let http = &self.plan.http;
             let public = self.options.public_tls.as_ref();
             let log = self.access_log.clone();
             let sites = Sites::new(planned, http, &self.identities, public, &backends, log);
-            if let Some(why) = &sites.fault {
+            if let Some(fault) = &sites.fault {
                 self.monitor.warn(
                     "cannot use a route: change its match",
                     &planned.address,
-                    why,
+                    fault,
                 );
-                self.backends.fault.get_or_insert_with(|| why.clone());
+                self.backends.fault.get_or_insert_with(|| fault.clone());
             }
             let sites = Arc::new(sites);
             let mut needs_port = !planned.is_draining;
@@ -302,8 +314,9 @@ impl Sidecar {
             }
         }
         for port in earlier {
-            tokio::spawn(end(port));
+            tokio::spawn(close_port(port));
         }
+
         self.open_ports();
         if self.fault() != earlier_fault {
             self.report_version();
@@ -326,7 +339,7 @@ impl Sidecar {
             let start =
                 |socket| Proxy::start(rules(&self.plan, listener), &socket, self.options.threads);
             let socket = match address.parse() {
-                // At `::` it serves IPv4 too, whatever the default of the system is.
+                // A socket on `::` also serves IPv4, regardless of the system's default.
                 Ok(address @ SocketAddr::V6(_)) => tribune_os::net::sockets::listen(address),
                 _ => tribune_os::net::sockets::listen_at(&**address),
             };
@@ -345,11 +358,13 @@ impl Sidecar {
                         .try_send(Report::Listening(self.options.id.clone()));
                 }
                 Err(error) => {
-                    let why = &error.to_string();
+                    let reason = &error.to_string();
                     self.monitor
-                        .warn("cannot listen: the proxy will retry", address, why);
+                        .warn("cannot listen: the proxy will retry", address, reason);
                     let purpose = listener.purpose();
-                    *fault = Some(format!("{NOTE_CANNOT_LISTEN} {address} ({purpose}): {why}"));
+                    *fault = Some(format!(
+                        "{NOTE_CANNOT_LISTEN} {address} ({purpose}): {reason}"
+                    ));
                 }
             }
         }
@@ -363,11 +378,12 @@ impl Sidecar {
             .or_else(|| self.backends.fault.clone())
     }
 
-    /// Gives up the last one, if the agent has not taken that yet.
-    fn give_sign_of_life(&mut self) {
+    /// Tells the agent that the proxy is alive. This cancels the previous heartbeat if the agent
+    /// has not accepted it yet.
+    fn send_heartbeat(&mut self) {
         if !self.options.is_in_agent && self.plan.version != 0 {
-            self.sign_of_life = JoinSet::new();
-            self.sign_of_life
+            self.heartbeat = JoinSet::new();
+            self.heartbeat
                 .spawn((self.reporter)(Report::Alive(self.plan.version)));
         }
     }
@@ -376,7 +392,7 @@ impl Sidecar {
         let report = match (self.plan.version, self.fault()) {
             (0, _) => return,
             (version, None) => Report::Applied(version),
-            (version, Some(why)) => Report::AppliedInPart(version, why),
+            (version, Some(fault)) => Report::AppliedInPart(version, fault),
         };
         let _ = self.reports.try_send(report);
     }
@@ -392,7 +408,7 @@ impl Sidecar {
             self.report_version();
         }
         if self.ticks.is_multiple_of(ALIVE_INTERVAL_S) {
-            self.give_sign_of_life();
+            self.send_heartbeat();
         }
         for report in self.monitor.tick() {
             let _ = self.reports.try_send(report);
@@ -427,8 +443,16 @@ fn rules(plan: &Plan, listener: &Arc<Listener>) -> Rules {
     Rules::of_router(listener.clone(), plan.limits, plan.trusted_proxies.clone())
 }
 
-/// Closes the port at once. The task ends with the last request.
-fn end(port: Port) -> Task {
-    port.proxy.iter().for_each(Proxy::stop_accepting);
+fn has_tls_ingress(plan: &Plan) -> bool {
+    plan.listeners
+        .iter()
+        .any(|listener| listener.role == Role::TlsIngress)
+}
+
+/// Stops accepting connections at once. The returned task completes after the port's last request.
+fn close_port(port: Port) -> Task {
+    if let Some(proxy) = &port.proxy {
+        proxy.stop_accepting();
+    }
     boxed(async { drop(spawn_blocking(move || drop(port)).await) })
 }

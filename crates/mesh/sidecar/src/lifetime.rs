@@ -26,11 +26,12 @@ const USE_TIME_MIN: Duration = Duration::from_millis(500);
 /// Many connections end at the same moment, so the log gets at most one line in this time.
 const WARNING_INTERVAL_S: i64 = 10;
 
-/// What the handshake of one connection has relied on.
+/// The certificates that the TLS handshake of one connection has relied on.
 pub(crate) struct Handshake<'a> {
     pub own: &'a OwnCertificate,
     pub peer_chain: &'a [CertificateDer<'static>],
-    /// None if the peer is verified only in the handshake.
+    /// The roots against which the peer is verified again later, or `None` if it is verified only
+    /// during the handshake.
     pub trust: Option<PeerTrust>,
 }
 
@@ -41,12 +42,13 @@ pub(crate) struct PeerTrust {
 }
 
 impl Handshake<'_> {
-    /// `wall_ms` is the end of the handshake, in milliseconds since 1970. From then on the
-    /// monotonic clock counts, so a clock that is set closes no connection.
+    /// Computes the connection's lifetime. `wall_ms` is when the handshake ended, in milliseconds
+    /// since 1970. From then on the monotonic clock counts, so setting the wall clock closes no
+    /// connection.
     pub fn lifetime(self, wall_ms: u64) -> Lifetime {
         let mut own = self.own.0.subscribe();
-        let shown = own.borrow_and_update().clone();
-        let own_leaf = shown.as_ref().and_then(|key| key.cert.first());
+        let own_key = own.borrow_and_update().clone();
+        let own_leaf = own_key.as_ref().and_then(|key| key.cert.first());
         let leaves = self.peer_chain.first().into_iter().chain(own_leaf);
         let expiry_ms = leaves.map(expiry_ms).min().unwrap_or_default();
         let time_left = Duration::from_millis(expiry_ms.saturating_sub(wall_ms));
@@ -82,7 +84,8 @@ pub(crate) fn already_over() -> Lifetime {
     }
 }
 
-/// A certificate is valid up to the end of its last second. One that cannot be read has expired.
+/// Returns when a certificate expires, which is at the end of its last valid second. A certificate
+/// that cannot be parsed counts as expired.
 ///
 /// Source: RFC 5280, section 4.1.2.5.
 fn expiry_ms(certificate: &CertificateDer<'_>) -> u64 {
@@ -116,7 +119,8 @@ async fn loss_of_trust(trust: Option<PeerTrust>, peer_chain: &[CertificateDer<'s
 fn warn_of_end(peer_chain: &[CertificateDer<'_>], why: &str) {
     static LAST_INTERVAL: AtomicI64 = AtomicI64::new(0);
     let interval = now_s() / WARNING_INTERVAL_S;
-    if LAST_INTERVAL.swap(interval, Relaxed) == interval {
+    let last_interval = LAST_INTERVAL.swap(interval, Relaxed);
+    if last_interval == interval {
         return;
     }
     let info = peer_chain

@@ -31,30 +31,34 @@ use crate::session::{Connection, Peer};
 use crate::tls::{APPLICATION_PROBE, Identity, identity_of, is_hang_up};
 use crate::traces::{TracedSession, is_traced};
 
-/// Anybody can ask for a probe of the application, so its result holds for this long.
+/// How long the result of probing the application is cached, since anybody can trigger a probe.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(5);
-/// Less than `why connection` waits for the handshake.
+/// The timeout for probing the application. It is shorter than the time for which `tribune why
+/// connection` waits for the TLS handshake.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct Listener {
     pub sites: watch::Sender<Arc<Sites>>,
     pub monitor: Arc<Monitor>,
-    /// Each connection holds a copy.
+    /// Each open connection holds a clone, so the reference count is the number of connections plus
+    /// one.
     pub connections: Arc<()>,
     /// When the application was last tried, and whether it accepted the connection.
     last_probe: Mutex<Option<(Instant, bool)>>,
 }
 
+/// What one listener serves under the current plan.
 pub(crate) struct Sites {
     pub role: Role,
     connections_max: u64,
-    /// The address of a sidecar's application, on the listener for its callers.
+    /// The address of a sidecar's application. Only the inbound listener has it.
     application: Option<String>,
     all: Vec<Arc<Site>>,
-    /// Why a route is missing, if any is.
+    /// The reason why a route of the plan had to be left out, if any was.
     pub fault: Option<String>,
 }
 
+/// One service on a listener, which a caller selects by its TLS server name.
 pub(crate) struct Site {
     pub service: String,
     pub server_name: String,
@@ -63,7 +67,7 @@ pub(crate) struct Site {
     pub routes: Vec<Route>,
     pub hygiene: Hygiene,
     pub access_log: Option<Arc<AccessLog>>,
-    /// None without a certificate for the service.
+    /// The TLS settings, or `None` if the proxy has no certificate for the service.
     tls: Option<Arc<ServerConfig>>,
     identity: Option<Arc<Identity>>,
 }
@@ -84,45 +88,52 @@ impl Sites {
             ..
         } = *planned;
         let is_mutual = role == Role::Inbound;
-        let open = [Rule::for_all("", true)];
+        let allow_all = [Rule::for_all("", true)];
         let mut fault = None;
-        let site = |site: &plan::Site| {
-            let routes = site.routes.iter().map(|route| Route::new(route, backends));
-            let routes =
-                routes.filter_map(|route| route.map_err(|why| fault = Some(why.to_string())).ok());
+        let mut all = Vec::with_capacity(planned.sites.len());
+        for site in &planned.sites {
+            let mut routes = Vec::new();
+            for route in &site.routes {
+                match Route::new(route, backends) {
+                    Ok(route) => routes.push(route),
+                    Err(error) => fault = Some(error.to_string()),
+                }
+            }
+
             let identity = identities.get(&site.service);
             let mut tls =
                 identity.and_then(|identity| identity.server(is_mutual, needs_tls13).ok());
             if let (Role::TlsIngress, Some(public), Some(tls)) = (role, public_tls, &mut tls) {
                 public.add_to(tls);
             }
-            if let Some(tls) = tls.as_mut().filter(|_| site.offers_http2(role)) {
+            if let Some(tls) = &mut tls
+                && site.offers_http2(role)
+            {
                 tls.alpn_protocols = tribune_balancer::proxy::http_protocols();
             }
-            Arc::new(Site {
+
+            all.push(Arc::new(Site {
                 service: site.service.clone(),
                 server_name: site.server_name.clone(),
                 is_http: site.protocol.is_http(),
-                policy: Policy::new(if is_mutual { &site.intentions } else { &open }),
-                routes: routes.collect(),
+                policy: Policy::new(if is_mutual {
+                    &site.intentions
+                } else {
+                    &allow_all
+                }),
+                routes,
                 hygiene: Hygiene::new(http),
                 access_log: access_log.clone(),
                 tls: tls.map(Arc::new),
                 identity: identity.cloned(),
-            })
+            }));
+        }
+
+        let application = if is_mutual {
+            application_address(planned, backends)
+        } else {
+            None
         };
-        let all = planned.sites.iter().map(site).collect();
-        let routes = planned
-            .sites
-            .iter()
-            .filter(|_| is_mutual)
-            .flat_map(|site| &site.routes);
-        let application = (routes
-            .flat_map(|route| &route.splits)
-            .flat_map(|split| &split.targets))
-        .filter_map(|position| Some(&backends.get(*position)?.as_ref()?.target.source))
-        .find(|source| source.kind == SourceKind::Address)
-        .map(|source| source.name.clone());
         Sites {
             role,
             connections_max,
@@ -132,7 +143,8 @@ impl Sites {
         }
     }
 
-    /// A caller that names nothing reaches the only service there is.
+    /// Returns the site for a TLS server name. A caller that sends no server name gets the first
+    /// site, provided that all sites belong to the same service.
     pub fn find(&self, server_name: &str) -> Option<&Arc<Site>> {
         let is_only = |first: &&Arc<Site>| {
             server_name.is_empty() && self.all.iter().all(|site| site.service == first.service)
@@ -143,10 +155,24 @@ impl Sites {
             .or(self.all.first().filter(is_only))
     }
 
-    /// Any site of a service. All of them have the same intentions.
+    /// Returns any site of a service. All sites of one service have the same intentions.
     pub fn of_service(&self, service: &str) -> Option<&Arc<Site>> {
         self.all.iter().find(|site| site.service == service)
     }
+}
+
+/// Returns the first target of a listener's routes that is a fixed address rather than a service.
+fn application_address(
+    planned: &plan::Listener,
+    backends: &[Option<Arc<Planned>>],
+) -> Option<String> {
+    let routes = planned.sites.iter().flat_map(|site| &site.routes);
+    let splits = routes.flat_map(|route| &route.splits);
+    splits
+        .flat_map(|split| &split.targets)
+        .filter_map(|position| Some(&backends.get(*position)?.as_ref()?.target.source))
+        .find(|source| source.kind == SourceKind::Address)
+        .map(|source| source.name.clone())
 }
 
 impl Listener {
@@ -159,7 +185,7 @@ impl Listener {
         })
     }
 
-    /// Counts a TCP connection for which there is no room.
+    /// Counts a TCP connection that is refused because the listener is at its connection limit.
     fn count_at_limit(&self, site: &Site, caller: &str) {
         let counters = self.monitor.counters(Role::Inbound, &site.service, caller);
         let is_allowed = site.policy.of(caller).allows_connection(false);
@@ -170,7 +196,7 @@ impl Listener {
         }
     }
 
-    /// What the log calls it.
+    /// Describes the listener for log lines and fault reports.
     pub fn purpose(&self) -> String {
         let sites = self.sites.borrow();
         match (sites.role, sites.all.first()) {
@@ -223,14 +249,15 @@ impl Router for Listener {
     ) -> Option<Rc<dyn Session>> {
         let sites = self.sites.borrow().clone();
         let ip = addresses.client.ip().to_canonical();
-        let refuse = |why: &str| {
+        let refuse = |reason: &str| {
             self.monitor
-                .warn("refused a connection", &ip.to_string(), why);
+                .warn("refused a connection", &ip.to_string(), reason);
             None
         };
         let tls = match tls {
             Ok(tls) => tls,
-            // A health check and `why connection` connect, and hang up.
+            // Health checks and `tribune why connection` connect and hang up, which is not worth a
+            // warning.
             Err(error) if is_hang_up(&error) => return None,
             Err(error) if error.to_string().contains("no certificates") => {
                 return refuse("the caller has no certificate");
@@ -241,7 +268,7 @@ impl Router for Listener {
         if (sites.role == Role::Inbound) != caller.is_some() {
             return None;
         }
-        // Only an address of this machine can be bound.
+        // The client is on this machine if its address can be bound, because only local ones can.
         if sites.role == Role::ExposedCheck && UdpSocket::bind((ip, 0)).is_err() {
             return refuse("the path of a check is open only to this machine");
         }
@@ -249,12 +276,17 @@ impl Router for Listener {
             tls.and_then(ServerConnection::server_name)
                 .unwrap_or_default(),
         )?;
-        if (1..Arc::strong_count(&self.connections) as u64).contains(&sites.connections_max) {
-            if let Some(caller) = caller.filter(|_| !site.is_http) {
+        let open_connections = Arc::strong_count(&self.connections) as u64 - 1;
+        let has_limit = sites.connections_max > 0;
+        if has_limit && open_connections >= sites.connections_max {
+            if !site.is_http
+                && let Some(caller) = caller
+            {
                 self.count_at_limit(site, &caller.service);
             }
             return refuse("the service has reached MaxInboundConnections");
         }
+
         let role = sites.role;
         let peer = Peer {
             addresses,

@@ -18,16 +18,18 @@ use crate::counters::{Counters, Incoming, Outgoing, PERIOD_S, REMINDER_S, SentCo
 use crate::listener::role_name;
 use crate::tls::{Expected, Identity};
 
-/// Further callers are counted together, under a wildcard.
+/// How many pairs of source and destination are counted separately. Further callers are counted
+/// together, under the source `*`.
 const PAIRS_MAX: usize = 4096;
-/// With all their latencies, so many pairs stay below the limits of a request to the agent.
+/// The most pairs in one report. This many stay within the size limit of a request to the agent,
+/// even with all their latencies.
 const REPORTED_PAIRS_MAX: usize = 100;
-/// The most warnings of each kind in a period.
+/// The most warnings with the same message that are logged per period of `PERIOD_S`.
 const WARNINGS_MAX: usize = 20;
 
 pub(crate) struct Monitor {
     pub proxy: String,
-    /// None without traces.
+    /// Records the spans of requests, or is `None` if tracing is off.
     pub recorder: Option<Arc<Recorder>>,
     state: Mutex<State>,
 }
@@ -46,14 +48,14 @@ struct State {
 struct PairKey {
     listener: &'static str,
     destination: String,
-    /// Empty for callers without a certificate.
+    /// The calling service, or an empty string for callers without a certificate.
     source: String,
 }
 
 /// A target in the mesh that the proxy calls.
 struct Callee {
     source: String,
-    /// It has the name of the destination, which a prepared query decides.
+    /// Holds the name of the destination, which can change if the target is a prepared query.
     expected: Arc<Expected>,
     datacenter: String,
     calls: Outgoing,
@@ -72,7 +74,7 @@ impl Monitor {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Names what the metrics describe.
+    /// Sets the backends and the certificates that the metrics describe.
     pub fn show(&self, backends: Vec<Arc<Planned>>, identities: Vec<Arc<Identity>>) {
         let mut state = self.state();
         state.backends = backends;
@@ -93,9 +95,14 @@ impl Monitor {
         if !has_room && !source.is_empty() {
             WILDCARD.clone_into(&mut key.source);
         }
-        // Beyond the limit, only the services of plans add pairs.
+        // Above `PAIRS_MAX`, only new destinations add pairs, and those come from plans. Even these
+        // are limited: beyond twice the limit, calls go to counters that nobody reads.
         let is_counted = state.pairs.len() < 2 * PAIRS_MAX || state.pairs.contains_key(&key);
-        let counters = is_counted.then(|| state.pairs.entry(key).or_default().counters.clone());
+        let counters = if is_counted {
+            state.pairs.entry(key).or_default().counters.clone()
+        } else {
+            Arc::default()
+        };
         drop(state);
         if !has_room {
             let why = format!("it counts at most {PAIRS_MAX} pairs of services");
@@ -105,7 +112,7 @@ impl Monitor {
                 &why,
             );
         }
-        counters.unwrap_or_default()
+        counters
     }
 
     /// Counts the calls to a target of the plan, for as long as somebody holds the counters.
@@ -128,18 +135,22 @@ impl Monitor {
         counters
     }
 
-    fn is_news(&self, what: &str, details: &[&str]) -> bool {
+    /// Decides whether to log a warning, and remembers it if so. Within one period, a warning is
+    /// not repeated, and each message is logged at most `WARNINGS_MAX` times.
+    fn admit_warning(&self, message: &str, details: &[&str]) -> bool {
         let warned = &mut self.state().warned;
-        warned
+        let count = warned
             .iter()
-            .filter(|known| known.starts_with(what))
-            .count()
-            < WARNINGS_MAX
-            && warned.insert(format!("{what}{details:?}"))
+            .filter(|known| known.starts_with(message))
+            .count();
+        if count >= WARNINGS_MAX {
+            return false;
+        }
+        warned.insert(format!("{message}{details:?}"))
     }
 
     pub fn warn(&self, what: &str, subject: &str, why: &str) {
-        if self.is_news(what, &[subject, why]) {
+        if self.admit_warning(what, &[subject, why]) {
             tracing::warn!(proxy = self.proxy, subject, why, "{what}");
         }
     }
@@ -149,12 +160,12 @@ impl Monitor {
             source,
             destination,
         } = call;
-        if self.is_news(what, &[source, destination, intention]) {
+        if self.admit_warning(what, &[source, destination, intention]) {
             tracing::warn!(source, destination, intention, "{what}");
         }
     }
 
-    /// To be called each second.
+    /// Returns the reports that are due. Call this once per second.
     pub fn tick(&self) -> Vec<Report> {
         let state = &mut *self.state();
         state.seconds += 1;
@@ -172,6 +183,7 @@ impl Monitor {
                     .push(calls);
             }
         }
+
         for Callee {
             source,
             expected,
@@ -183,7 +195,8 @@ impl Monitor {
                 continue;
             };
             let destination = expected.service.borrow().clone();
-            // The id of a prepared query that has never been answered lets anybody run it.
+            // Until a prepared query has been answered, its destination may be the query's id. That
+            // id must not be reported, because anybody who knows it can run the query.
             if !is_uuid(&destination) {
                 let sent = &mut by_service.entry(source.clone()).or_default().sent;
                 sent.push(SentCalls {
@@ -194,38 +207,31 @@ impl Monitor {
             }
         }
         state.callees.retain(|callee| !callee.calls.has_ended());
+
         if state.seconds.is_multiple_of(PERIOD_S) {
             state.warned.clear();
         }
         if state.seconds.is_multiple_of(REMINDER_S) {
-            state
-                .identities
-                .iter()
-                .for_each(|identity| warn_of_expiry(identity));
+            for identity in &state.identities {
+                warn_of_expiry(identity);
+            }
         }
+
         let named = by_service
             .into_iter()
             .map(|(service, calls)| CallReport { service, ..calls });
         named.flat_map(reports).collect()
     }
 
-    /// In the text format of Prometheus.
+    /// Returns the proxy's metrics in the Prometheus text format.
     pub fn metrics(&self) -> String {
         let state = self.state();
         let mut metrics = Metrics::default();
-        for (
-            PairKey {
-                listener,
-                destination,
-                source,
-            },
-            pair,
-        ) in &state.pairs
-        {
+        for (key, pair) in &state.pairs {
             let labels = [
-                ("listener", *listener),
-                ("source", source),
-                ("destination", destination),
+                ("listener", key.listener),
+                ("source", &key.source),
+                ("destination", &key.destination),
             ];
             let counts = pair.counters.read();
             metrics.add("requests_total", &labels, counts.requests);
@@ -257,9 +263,11 @@ impl Monitor {
     }
 }
 
-/// Counts alone keep the form that agents and servers of all versions take at the first attempt.
+/// Turns the calls of one service into reports of limited size. Plain counts use the older
+/// `Report::Calls`, which agents and servers of all versions accept at the first attempt.
 fn reports(mut rest: CallReport) -> Vec<Report> {
-    let is_plain = |own: &ReceivedCalls| own.latencies.is_empty() && own.calls.errors == 0;
+    let is_plain =
+        |received: &ReceivedCalls| received.latencies.is_empty() && received.calls.errors == 0;
     if rest.sent.is_empty() && rest.received.iter().all(is_plain) {
         let counts = rest.counts();
         return vec![Report::Calls(rest.service, counts)];
@@ -300,20 +308,12 @@ struct Metrics(SortedMap<&'static str, SortedMap<String, u64>>);
 
 impl Metrics {
     fn add(&mut self, name: &'static str, labels: &[(&str, &str)], value: u64) {
-        let escaped = |text: &str| {
-            text.replace('\\', r"\\")
-                .replace('"', "\\\"")
-                .replace('\n', r"\n")
-        };
-        let labels = labels
+        let labels: Vec<String> = labels
             .iter()
-            .map(|(label, text)| format!("{label}=\"{}\"", escaped(text)));
-        *self
-            .0
-            .entry(name)
-            .or_default()
-            .entry(Vec::from_iter(labels).join(","))
-            .or_default() += value;
+            .map(|(label, text)| format!("{label}=\"{}\"", escape_label_value(text)))
+            .collect();
+        let series = self.0.entry(name).or_default();
+        *series.entry(labels.join(",")).or_default() += value;
     }
 
     fn to_text(&self) -> String {
@@ -331,6 +331,12 @@ impl Metrics {
         }
         lines.join("\n")
     }
+}
+
+fn escape_label_value(text: &str) -> String {
+    text.replace('\\', r"\\")
+        .replace('"', "\\\"")
+        .replace('\n', r"\n")
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Decides whether one call has failed, and which end reports that.
 //!
 //! Invariant: a proxy counts a call as failed at most once. If the proxies at both ends count it,
-//! that of the destination says so, and the leader counts it once.
+//! the destination's proxy reports that fact, and the leader counts the failure once.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -14,13 +14,15 @@ use tribune_state::connect::FailureCause;
 
 use crate::counters::{Counters, SentCounters};
 
-/// A client that gives up sooner has changed its mind, as one that hedges its requests does.
+/// A client that disconnects after waiting this long counts as a timeout. One that disconnects
+/// sooner has merely cancelled its request, as clients with hedged requests do.
 const PATIENCE_MIN: Duration = Duration::from_millis(500);
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 #[derive(Default)]
 pub(crate) struct CallOutcome {
-    /// For a call into the mesh, until it is counted there.
+    /// The counters of the target, for a call into the mesh. They are taken out when the call is
+    /// counted, so that it is counted only once.
     sent: Cell<Option<Arc<SentCounters>>>,
     is_for_application: bool,
     has_client_left: Cell<bool>,
@@ -36,7 +38,7 @@ impl CallOutcome {
         }
     }
 
-    /// The target has given no response, or only the start of one.
+    /// Records that the target gave no response or, if `has_head` is true, only the start of one.
     pub fn fail(&self, counters: &Counters, failure: Failure, has_head: bool) {
         let cause = match failure {
             Failure::NoInstance => FailureCause::NoInstance,
@@ -49,20 +51,24 @@ impl CallOutcome {
         if let Some(sent) = self.sent.take() {
             sent.add_failure(cause);
         }
-        // The caller's proxy sees the response break too.
-        if has_head && !self.has_error.replace(true) {
-            counters.add_error();
-            counters.add_late_error();
+        // If a response breaks after its head, the caller's proxy sees and counts that too.
+        if has_head {
+            let was_counted = self.has_error.replace(true);
+            if !was_counted {
+                counters.add_error();
+                counters.add_late_error();
+            }
         }
         counters.note_cause(cause);
     }
 
-    /// The response is an error.
+    /// Records a response that reports an error.
     pub fn count_error(&self, counters: &Counters) {
         if let Some(sent) = self.sent.take() {
             sent.add_error_response();
         }
-        if self.has_error.replace(true) {
+        let was_counted = self.has_error.replace(true);
+        if was_counted {
             return;
         }
         counters.add_error();
@@ -72,8 +78,9 @@ impl CallOutcome {
         }
     }
 
-    /// The proxy of the destination has broken off a TCP connection before its first byte. That is
-    /// its error response: it counts the error too, if it knows the caller.
+    /// Records that the destination's proxy closed a TCP connection before sending a byte. That is
+    /// the TCP form of an error response: the other proxy counts the error too, if it knows the
+    /// caller.
     pub fn reject(&self, counters: &Counters) {
         if let Some(sent) = self.sent.take() {
             sent.add_rejection();
@@ -81,18 +88,20 @@ impl CallOutcome {
         }
     }
 
-    /// The client has given up before the head of the response. Only the proxy next to it knows how
-    /// long it has waited.
+    /// Records that the client gave up before the head of the response arrived. Only the client's
+    /// own proxy knows how long the client has waited, so that proxy decides whether it was a
+    /// timeout.
     pub fn leave(&self, waited: Duration) {
-        if !self.has_client_left.replace(true)
-            && waited >= PATIENCE_MIN
-            && let Some(sent) = self.sent.take()
-        {
+        let had_left = self.has_client_left.replace(true);
+        if had_left || waited < PATIENCE_MIN {
+            return;
+        }
+        if let Some(sent) = self.sent.take() {
             sent.add_failure(FailureCause::Timeout);
         }
     }
 
-    /// Nothing more can go wrong that the caller's proxy has to report.
+    /// Counts the call as answered, unless it has already been counted as a failure.
     pub fn finish(&self) {
         if let Some(sent) = self.sent.take() {
             sent.add_answered();
@@ -100,8 +109,9 @@ impl CallOutcome {
     }
 }
 
-/// True for the codes that blame the server: unknown, deadline exceeded, internal, unavailable and
-/// data loss. Unimplemented is like 404, and clients probe for optional methods.
+/// Returns true if the gRPC status blames the server: unknown, deadline exceeded, internal,
+/// unavailable or data loss. Unimplemented does not count: it is like HTTP's 404, and clients cause
+/// it when they probe for optional methods.
 ///
 /// Source: gRPC documentation, "Status codes and their use in gRPC".
 pub(crate) fn has_grpc_error(headers: &HeaderMap) -> bool {

@@ -1,6 +1,8 @@
-//! TLS from a terminating gateway to the instances behind it, with the files of its entry.
+//! TLS from a terminating gateway to the instances behind it, using the certificate files that its
+//! configuration entry lists.
 //!
-//! Invariant: each handshake verifies the instance's chain and time. None is resumed.
+//! Invariant: each handshake verifies the instance's certificate chain and validity period. No TLS
+//! session is resumed.
 //! Source: Consul 2.1 documentation, "Terminating gateway configuration entry reference".
 
 use std::path::PathBuf;
@@ -31,8 +33,11 @@ pub(crate) enum FilesError {
     Key(#[from] rustls::Error),
 }
 
-/// None if the target has no CA. Without a server name, an instance must have a certificate for its
-/// host name. One that is registered by its IP address may have any certificate from the CA.
+/// Loads the TLS files of a target. Returns `None` if the target has no CA file, and so uses no
+/// TLS.
+///
+/// If the target has no server name, an instance must have a certificate for its host name. An
+/// instance that is registered by its IP address may then have any certificate from the CA.
 pub(crate) fn load(target: &Target) -> Result<Option<TargetTls>, FilesError> {
     let path = |given: &Option<String>| given.as_ref().map(PathBuf::from);
     let files = TlsFiles {
@@ -49,7 +54,7 @@ pub(crate) fn load(target: &Target) -> Result<Option<TargetTls>, FilesError> {
         CertificateDer::pem_slice_iter(&tls::read(ca_file)?)
             .flatten()
             .collect();
-    // The file may be half written.
+    // A CA file without certificates is an error, because the file may be only half written.
     if trusted.is_empty() {
         return Err(FilesError::NoRoots(ca_file.clone()));
     }
@@ -88,7 +93,8 @@ fn lifetime(own: &OwnCertificate, peer_chain: &[CertificateDer<'static>]) -> Lif
     .lifetime(wall_ms())
 }
 
-/// Accepts a certificate that one of these has issued, or that is one of them.
+/// Builds a verifier that accepts a certificate if it is in `trusted`, or was issued by one that
+/// is.
 fn verifier_without_sni(trusted: Vec<CertificateDer<'static>>) -> Arc<CheckVerifier> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted.iter().cloned());

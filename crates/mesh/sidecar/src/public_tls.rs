@@ -1,5 +1,6 @@
-//! The operator's own certificates on an ingress gateway. Only flags name their files, so whoever
-//! writes a registration or an entry cannot make a proxy read any.
+//! The operator's own certificates on an ingress gateway. Their files are set only by command-line
+//! flags, so that whoever writes a registration or a configuration entry cannot make a proxy read a
+//! file.
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ pub struct PublicTls {
     resumption: Resumption,
 }
 
-/// A name that no file covers keeps the certificate from the mesh's CA.
+/// Picks the operator's certificate for a server name. If no file covers the name, it falls back to
+/// the certificate from the mesh's CA.
 #[derive(Debug)]
 struct FilesFirst {
     store: Arc<CertificateStore>,
@@ -22,7 +24,7 @@ struct FilesFirst {
 
 impl PublicTls {
     /// # Errors
-    /// If the system gives no random bytes.
+    /// Fails if the system cannot provide random bytes.
     pub fn new(store: Arc<CertificateStore>) -> Result<PublicTls, rustls::Error> {
         Ok(PublicTls {
             store,
@@ -30,7 +32,8 @@ impl PublicTls {
         })
     }
 
-    /// Only for a listener that does not verify its clients.
+    /// Adds the operator's certificates to `config`, and enables session resumption. Use this only
+    /// for a listener that does not verify its clients.
     pub(crate) fn add_to(&self, config: &mut ServerConfig) {
         let store = self.store.clone();
         let of_mesh = config.cert_resolver.clone();

@@ -37,7 +37,7 @@ struct Split {
 /// Where a request or a connection goes.
 pub(crate) struct Chosen<'a> {
     pub planned: &'a Planned,
-    /// For its instance.
+    /// The hash with which the backend selects an instance, if its policy is to hash.
     pub key: u64,
     pub retries: Option<Arc<RetryPolicy>>,
     pub response_headers: Arc<HeaderChanges>,
@@ -61,17 +61,6 @@ impl Route {
                 service: route.service.clone(),
                 why,
             })?;
-        let split = |split: &plan::Split| Split {
-            weight: split.weight,
-            targets: split
-                .targets
-                .iter()
-                .filter_map(|at| backends.get(*at)?.clone())
-                .collect(),
-            request_headers: HeaderChanges::new(split.headers.iter().map(|rules| &rules.request)),
-            response_headers: HeaderChanges::new(split.headers.iter().map(|rules| &rules.response))
-                .into(),
-        };
         let retries = RetryPolicy {
             count: route
                 .retries
@@ -81,45 +70,72 @@ impl Route {
             statuses: route.retry_statuses.clone(),
             on_reset: route.retry_statuses.contains(&plan::RETRY_ON_RESET),
         };
+        let has_retries = route.retries > 0 || !retries.statuses.is_empty();
         Ok(Route {
             host: route.host.clone(),
             condition,
             prefix_rewrite: route.prefix_rewrite.clone(),
-            retries: (route.retries > 0 || !retries.statuses.is_empty()).then(|| retries.into()),
-            splits: route.splits.iter().map(split).collect(),
+            retries: has_retries.then(|| retries.into()),
+            splits: route
+                .splits
+                .iter()
+                .map(|split| Split::new(split, backends))
+                .collect(),
             is_probe: route.is_probe,
         })
     }
 
     fn matches(&self, head: &Parts, path: &str) -> bool {
-        let sent = || {
-            head.headers
+        if !self.host.is_empty() {
+            let sent_host = head
+                .headers
                 .get(HOST)
                 .and_then(|host| host.to_str().ok())
-                .unwrap_or_default()
-        };
-        (self.host.is_empty() || host::matches(&self.host, sent()))
-            && with_request(head, |request| {
-                self.condition.matches(&Request { path, ..*request }, false)
-            })
+                .unwrap_or_default();
+            if !host::matches(&self.host, sent_host) {
+                return false;
+            }
+        }
+        with_request(head, |request| {
+            self.condition.matches(&Request { path, ..*request }, false)
+        })
     }
 
     fn split(&self) -> Option<&Split> {
-        self.splits.get(by_weight(random(), || {
-            self.splits.iter().map(|split| split.weight)
-        })?)
+        let position = by_weight(random(), || self.splits.iter().map(|split| split.weight))?;
+        self.splits.get(position)
     }
 }
 
-/// Refuses a request whose route would be another one if its application merged slashes.
+impl Split {
+    fn new(split: &plan::Split, backends: &[Option<Arc<Planned>>]) -> Split {
+        Split {
+            weight: split.weight,
+            targets: split
+                .targets
+                .iter()
+                .filter_map(|position| backends.get(*position)?.clone())
+                .collect(),
+            request_headers: HeaderChanges::new(split.headers.iter().map(|rules| &rules.request)),
+            response_headers: HeaderChanges::new(split.headers.iter().map(|rules| &rules.response))
+                .into(),
+        }
+    }
+}
+
+/// Refuses a request that would match a different route if its application merged repeated slashes.
 pub(crate) fn check_slashes(routes: &[Route], head: &Parts) -> Result<(), Refusal> {
     let sent = head.uri.path();
     let route_of = |path: &str| routes.iter().position(|route| route.matches(head, path));
-    let is_clear = !sent.contains("//") || route_of(sent) == route_of(&path::merged(sent));
-    is_clear.then_some(()).ok_or_else(Refusal::ambiguous_path)
+    let is_ambiguous = sent.contains("//") && route_of(sent) != route_of(&path::merged(sent));
+    if is_ambiguous {
+        return Err(Refusal::ambiguous_path());
+    }
+    Ok(())
 }
 
-/// Makes a request ready for its backend. Without one, it decides for the whole connection.
+/// Chooses the backend of a request, and applies the route's changes to its path and headers. If
+/// `head` is `None`, the choice is for a whole TCP connection.
 pub(crate) fn choose<'a>(
     routes: &'a [Route],
     head: Option<&mut Parts>,
@@ -135,6 +151,7 @@ pub(crate) fn choose<'a>(
     if route.is_probe {
         return Err(Refusal::new(StatusCode::OK, "LIVE"));
     }
+
     let unusable = || {
         Refusal::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -149,6 +166,7 @@ pub(crate) fn choose<'a>(
             .min_by_key(|target| target.backend.rank())
             .ok_or_else(unusable)?,
     };
+
     let mut key = 0;
     let mut response_headers = split.response_headers.clone();
     if let Some(head) = head {
@@ -181,7 +199,8 @@ pub(crate) fn choose<'a>(
     })
 }
 
-/// A request without any of the fields goes to any instance.
+/// Hashes the fields of a request that the policies list. A request without any of these fields
+/// gets a random key, and so goes to any instance.
 fn hash_key(policies: &[HashPolicy], request: &Request<'_>, client: IpAddr) -> u64 {
     let mut key = None;
     for policy in policies {
@@ -192,9 +211,9 @@ fn hash_key(policies: &[HashPolicy], request: &Request<'_>, client: IpAddr) -> u
             Some(HashField::Cookie) => cookie(request, name),
             None => Some(client.to_string()),
         };
-        key = value
-            .map(|value| hash_of(value.as_bytes(), key.unwrap_or(0)))
-            .or(key);
+        if let Some(value) = value {
+            key = Some(hash_of(value.as_bytes(), key.unwrap_or(0)));
+        }
         if key.is_some() && policy.terminal {
             break;
         }
@@ -202,7 +221,8 @@ fn hash_key(policies: &[HashPolicy], request: &Request<'_>, client: IpAddr) -> u
     key.unwrap_or_else(random)
 }
 
-/// With HTTP/2, each cookie may have a header of its own.
+/// Returns the value of a cookie. All `cookie` headers are searched, because HTTP/2 may send each
+/// cookie in a separate header.
 fn cookie(request: &Request<'_>, name: &str) -> Option<String> {
     let headers = (request.header)("cookie");
     let mut pairs = headers.iter().flat_map(|header| header.split(';'));

@@ -1,7 +1,7 @@
 //! One connection to the proxy, and its requests.
 //!
-//! Invariant: each request is decided by the newest plan, and so is each one that is still open.
-//! A new plan ends only the requests and the connections that it denies.
+//! Invariant: the newest plan decides on each new request, and also on each request that is still
+//! open. A new plan ends only the requests and the connections that it denies.
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;
@@ -35,7 +35,8 @@ pub(crate) struct Connection {
     monitor: Arc<Monitor>,
     changes: RefCell<watch::Receiver<Arc<Sites>>>,
     current: RefCell<Current>,
-    /// These two stay as they were when it was accepted.
+    /// The listener's role when the connection was accepted. Later plans change neither `role` nor
+    /// `is_http`.
     role: Role,
     is_http: bool,
     addresses: Addresses,
@@ -43,9 +44,10 @@ pub(crate) struct Connection {
     caller: String,
     caller_header: Option<HeaderValue>,
     counters: Arc<Counters>,
-    /// True once it has carried something.
+    /// True once the intentions have allowed this connection, or a request on it.
     was_allowed: Cell<bool>,
     open: RefCell<Vec<Weak<OpenExchange>>>,
+    /// Counts this connection towards the listener's limit until it is dropped.
     _counted: Arc<()>,
 }
 
@@ -68,20 +70,21 @@ enum Verdict {
 /// The other end of a connection.
 pub(crate) struct Peer {
     pub addresses: Addresses,
-    /// None without a certificate.
+    /// The identity in the peer's certificate, or `None` if it has presented none.
     pub identity: Option<ServiceIdentity>,
 }
 
 struct OpenExchange {
     connection: Rc<Connection>,
     response_headers: Arc<HeaderChanges>,
-    /// Kept for the access log, and wherever later intentions may have to decide on it.
+    /// The head of the request. It is kept only if the access log needs it, or if a later change of
+    /// intentions may have to decide on the request again.
     head: Option<Parts>,
     is_revoked: Cell<bool>,
-    /// The task that serves its stream.
+    /// Wakes the task that serves the request's stream when the request is revoked.
     waker: Cell<Option<Waker>>,
     began: Instant,
-    /// None until there is a response.
+    /// The status of the response, or `None` until there is one.
     status: Cell<Option<StatusCode>>,
     outcome: CallOutcome,
 }
@@ -127,7 +130,8 @@ impl Connection {
         }
     }
 
-    /// What these sites say about the connection. If they lack its service, all calls are denied.
+    /// Looks up the connection's site and intention in a new set of sites. If its service is no
+    /// longer among them, all calls are denied.
     fn current_under(&self, sites: &Sites) -> Current {
         let earlier = self.current.borrow().site.clone();
         let denied = Current {
@@ -138,7 +142,8 @@ impl Connection {
         if sites.role != self.role {
             return denied;
         }
-        // A caller in the mesh has verified the certificate of one service, and reaches no other.
+        // A caller in the mesh has verified the certificate of one service, so its connection must
+        // never be moved to a site of another service.
         let may_serve =
             |site: &&Arc<Site>| self.role != Role::Inbound || site.service == earlier.service;
         if let Some(site) = sites.find(&earlier.server_name).filter(may_serve) {
@@ -200,18 +205,19 @@ impl Connection {
         if let Some((head, caller)) = head.as_deref_mut().zip(self.caller_header.as_ref()) {
             site.hygiene.apply(head, caller)?;
         }
-        let is_allowed = match head.as_deref_mut().filter(|_| decision.reads_requests()) {
-            Some(head) => site
-                .hygiene
-                .normalize_path(head)
-                .map(|()| allows(decision, head))?,
-            None => decision.allows_connection(false),
+        let is_allowed = match head.as_deref_mut() {
+            Some(head) if decision.reads_requests() => {
+                site.hygiene.normalize_path(head)?;
+                allows(decision, head)
+            }
+            _ => decision.allows_connection(false),
         };
         self.counters.add_request(is_allowed);
         if is_allowed {
             self.was_allowed.set(true);
             return Ok(());
         }
+
         let what = if self.is_http {
             "denied a request"
         } else {
@@ -286,16 +292,16 @@ impl Session for Connection {
             let text = "the gateway no longer serves this subset of the service";
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
         }
-        if let Some(head) = request
-            .as_deref_mut()
-            .filter(|_| self.role != Role::Inbound && self.role != Role::Upstream)
-        {
+
+        let is_from_outside_mesh = self.role != Role::Inbound && self.role != Role::Upstream;
+        if is_from_outside_mesh && let Some(head) = request.as_deref_mut() {
             remove_identity(&mut head.headers);
             if self.names_client() {
                 site.hygiene.normalize_path(head)?;
                 check_slashes(&site.routes, head)?;
             }
         }
+
         let keeps_head = self.role == Role::Inbound || site.access_log.is_some();
         let head = if keeps_head {
             request.as_deref().cloned()
@@ -316,7 +322,8 @@ impl Session for Connection {
             key,
             retries,
             response_headers,
-        } = chosen.inspect_err(|why| self.log(head.as_ref(), Some(why.status), began))?;
+        } = chosen.inspect_err(|refusal| self.log(head.as_ref(), Some(refusal.status), began))?;
+
         let is_for_application = planned.target.source.kind == SourceKind::Address;
         let exchange = Rc::new(OpenExchange {
             connection: self.clone(),
@@ -329,7 +336,8 @@ impl Session for Connection {
             outcome: CallOutcome::new(planned.sent.clone(), is_for_application),
         });
         let mut open = self.open.borrow_mut();
-        // Only before it would grow, since a connection may have a thousand.
+        // Finished requests are removed from the list only when it would otherwise grow, because a
+        // connection may have a thousand open requests.
         if open.len() == open.capacity() {
             open.retain(|earlier| earlier.strong_count() > 0);
         }
@@ -432,7 +440,8 @@ impl Drop for OpenExchange {
         if self.connection.is_http && self.status.get().is_none() {
             let waited = self.began.elapsed();
             self.outcome.leave(waited);
-            // The slowest requests are those whose callers give up.
+            // Abandoned requests count towards the latency too, because they tend to be the
+            // slowest.
             if self.connection.role == Role::Inbound {
                 self.connection.counters.add_latency(waited);
             }

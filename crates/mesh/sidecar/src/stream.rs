@@ -1,5 +1,5 @@
-//! The link from a proxy's own process to its agent: one stream of updates, which it opens again
-//! whenever that ends.
+//! The link from a proxy's own process to its agent: one stream of updates, which the proxy reopens
+//! whenever it ends.
 
 use std::time::Duration;
 
@@ -15,20 +15,22 @@ use tribune_mesh_model::stream::{HEARTBEAT_INTERVAL, Report, Update};
 use crate::Reporter;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Room for the instances of a service with tens of thousands of them.
+/// The size limit of one update, which is enough for a service with tens of thousands of instances.
 const LINE_BYTES_MAX: usize = 256 << 20;
-/// An agent that has lost its data gets this long to learn of its services again.
+/// How long the agent may report the proxy as unknown before the proxy counts as deregistered. An
+/// agent that has lost its data needs time to get its services registered again.
 const UNREGISTERED_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// How a proxy names itself to its agent.
+/// How a proxy identifies itself to its agent.
 pub enum ProxyName {
-    /// The id of its registration.
+    /// The id of the proxy's registration.
     Registered(String),
-    /// It has none, so this is its service as JSON.
+    /// The proxy's service definition as JSON, for a proxy without a registration.
     Described(String),
 }
 
-/// Passes the updates for a proxy on. Returns only if the agent refuses it before the first update.
+/// Passes the updates from the agent on to a proxy, and reconnects whenever the stream ends. The
+/// task returns only if the agent refuses the proxy before the first stream has opened.
 pub fn follow(client: Client, name: ProxyName, updates: mpsc::Sender<Update>) -> Task<Error> {
     boxed(async move {
         let mut has_started = false;
@@ -37,7 +39,8 @@ pub fn follow(client: Client, name: ProxyName, updates: mpsc::Sender<Update>) ->
         loop {
             let why = match open(&client, &name, has_started).await {
                 Ok(download) => {
-                    if !std::mem::take(&mut last_error).is_empty() {
+                    if !last_error.is_empty() {
+                        last_error.clear();
                         tracing::info!("the proxy is connected to its agent again");
                     }
                     has_started = true;
@@ -48,16 +51,19 @@ pub fn follow(client: Client, name: ProxyName, updates: mpsc::Sender<Update>) ->
                     return error;
                 }
                 Err(error) => {
-                    let since = unknown_since.unwrap_or_else(Instant::now);
-                    unknown_since = (error.status() == Some(404)).then_some(since);
+                    if error.status() == Some(404) {
+                        unknown_since.get_or_insert_with(Instant::now);
+                    } else {
+                        unknown_since = None;
+                    }
                     error.to_string()
                 }
             };
-            if unknown_since
-                .take_if(|since| since.elapsed() >= UNREGISTERED_TIME_MAX)
-                .is_some()
-            {
-                // Without a receiver, the process is ending.
+
+            if unknown_since.is_some_and(|since| since.elapsed() >= UNREGISTERED_TIME_MAX) {
+                unknown_since = None;
+                // Sending fails only if the receiver is gone, which means that the process is
+                // exiting.
                 let _ = updates.send(Update::Unregistered).await;
             }
             if why != last_error {
@@ -80,10 +86,13 @@ async fn open(client: &Client, name: &ProxyName, is_running: bool) -> Result<Dow
     };
     let format = FORMAT.to_string();
     let mut params = vec![proxy, ("format", &format)];
-    params.extend(is_running.then_some(("running", "true")));
+    if is_running {
+        params.push(("running", "true"));
+    }
     let is_unknown = |error: &Error| error.to_string().contains(&unknown_local_service(proxy.1));
     match raw::stream(client, ROUTE, &params).await {
-        // The gRPC port of an agent that knows only the first format refuses the others.
+        // The gRPC port of an older agent, which knows only the first plan format, refuses any
+        // other format with a 404. So try again without the format.
         Err(error) if error.status() == Some(404) && !is_unknown(&error) => {
             raw::stream(client, ROUTE, &[proxy]).await
         }
@@ -91,7 +100,7 @@ async fn open(client: &Client, name: &ProxyName, is_running: bool) -> Result<Dow
     }
 }
 
-/// Returns why the stream has ended.
+/// Passes on the updates of one stream. Returns the reason why the stream has ended.
 async fn read(mut download: Download, updates: &mpsc::Sender<Update>) -> String {
     let mut line = Vec::new();
     while line.len() <= LINE_BYTES_MAX {
@@ -103,15 +112,14 @@ async fn read(mut download: Download, updates: &mpsc::Sender<Update>) -> String 
             if line == b"\n" {
                 line.clear();
             } else if line.ends_with(b"\n") {
-                let unknown = |_| {
+                let update = Update::from_line(&std::mem::take(&mut line)).unwrap_or_else(|_| {
                     Update::Problem(
                         "the agent has sent an unknown update: upgrade the proxy".to_owned(),
                     )
-                };
-                // Without a receiver, the process is ending.
-                let _ = updates
-                    .send(Update::from_line(&std::mem::take(&mut line)).unwrap_or_else(unknown))
-                    .await;
+                });
+                // Sending fails only if the receiver is gone, which means that the process is
+                // exiting.
+                let _ = updates.send(update).await;
             }
         }
     }
@@ -133,7 +141,7 @@ async fn send_report(client: &Client, report: Report) -> Result<(), Error> {
     const ROUTE: &str = "/v1/agent/connect/report";
     let sent = raw::send(client, "PUT", ROUTE, "", &json!(report)).await;
     match (sent, report) {
-        // An agent of an earlier version takes only the counts.
+        // An agent of an earlier version refuses `Report::Traffic`, so send it the plain counts.
         (Err(error), Report::Traffic(calls))
             if error.status() == Some(400) && !calls.received.is_empty() =>
         {

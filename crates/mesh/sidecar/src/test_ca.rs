@@ -23,7 +23,8 @@ impl TestCa {
         self.0.pem()
     }
 
-    /// The certificate of a service in dc1. `not_after_s` counts from 1970.
+    /// Issues a certificate for a service in dc1. `not_after_s` is its expiry in seconds since
+    /// 1970.
     pub fn sign(&self, service: &str, not_after_s: u64) -> Certificate {
         let key = KeyPair::generate().unwrap();
         let uri = format!("spiffe://{TRUST_DOMAIN}/ns/default/dc/dc1/svc/{service}");

@@ -1,6 +1,7 @@
-//! Mutual TLS between services. A renewal changes the next handshake.
+//! Mutual TLS between services. A renewed certificate takes effect with the next handshake.
 //!
-//! Invariant: each handshake verifies the peer's chain, time and trust domain. None is resumed.
+//! Invariant: each handshake verifies the peer's certificate chain, validity period and trust
+//! domain. No TLS session is resumed.
 
 use std::io;
 use std::sync::Arc;
@@ -27,11 +28,11 @@ use tribune_state::Secret;
 
 use crate::lifetime::{Handshake, PeerTrust};
 
-/// The limit for a trial connection.
+/// The timeout for the test connection of `Identity::probe`.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// A sidecar that is asked for this server name closes the connection, unless its application
-/// accepts one.
+/// The TLS server name with which a client asks a sidecar to probe its application. The sidecar
+/// closes the connection unless the application accepts a TCP connection.
 pub const APPLICATION_PROBE: &str = "application.probe.invalid";
 
 /// The certificate of one service, and the roots of its trust domain.
@@ -59,14 +60,14 @@ enum WrongPeer {
     OtherService(ServiceIdentity),
 }
 
-/// rustls shows its own errors in this form.
+/// rustls prints a custom error with `Debug`, so `Debug` shows the readable message.
 impl std::fmt::Debug for WrongPeer {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(out, "{self}")
     }
 }
 
-/// What a trial connection has shown.
+/// The result of a test connection to a proxy.
 pub enum Probe {
     Valid,
     /// The address cannot be reached from here.
@@ -77,7 +78,7 @@ pub enum Probe {
 }
 
 impl Identity {
-    /// One that only verifies others.
+    /// Creates an identity without a certificate of its own, which can only verify peers.
     pub fn trusting(trust_domain: &str, roots: &str) -> Identity {
         let roots = watch::Sender::new(root_store(roots));
         Identity {
@@ -88,7 +89,8 @@ impl Identity {
         }
     }
 
-    /// Puts a certificate into `old`, or returns a new identity if that does not fit.
+    /// Installs a new certificate in `old` and returns `None`. If there is no old identity, or it
+    /// belongs to another trust domain, returns a new identity instead.
     pub(crate) fn renew(
         old: Option<&Arc<Identity>>,
         new: &Certificate,
@@ -110,7 +112,7 @@ impl Identity {
         Ok(old.is_none().then_some(identity))
     }
 
-    /// Also ends the connections of the peers that these roots do not cover.
+    /// Replaces the trusted roots, which also ends the connections of peers that they do not cover.
     pub(crate) fn set_roots(&self, pem: &str) {
         let new = root_store(pem);
         if self.roots.borrow().roots != new.roots {
@@ -123,7 +125,7 @@ impl Identity {
         self.set_roots("");
     }
 
-    /// The handshake that has just ended with a peer in this role.
+    /// Describes a handshake that has just completed with a peer in the given role.
     pub(crate) fn handshake<'a>(
         &'a self,
         peer_chain: &'a [CertificateDer<'static>],
@@ -144,7 +146,8 @@ impl Identity {
         CertificateInfo::parse(self.own.0.borrow().as_ref()?.cert.first()?)
     }
 
-    /// Verifies a server if a service is expected, and else a client.
+    /// Builds a verifier for a server of the `expected` service or, if that is `None`, for any
+    /// client.
     fn verifier(self: &Arc<Self>, expected: Option<Arc<Expected>>) -> Arc<CheckVerifier> {
         let own = self.clone();
         CheckVerifier::new(Box::new(move |leaf, others, now| {
@@ -166,7 +169,7 @@ impl Identity {
         };
         chain::verify(leaf, others, &self.roots.borrow(), role, now)?;
         let refusal = self.check_peer(leaf, expected);
-        refusal.map_err(|why| Error::Other(rustls::OtherError(Arc::new(why))))
+        refusal.map_err(|error| Error::Other(rustls::OtherError(Arc::new(error))))
     }
 
     fn check_peer(
@@ -175,16 +178,19 @@ impl Identity {
         expected: Option<&Expected>,
     ) -> Result<(), WrongPeer> {
         let peer = identity_of(leaf).ok_or(WrongPeer::NoService)?;
-        let is_peer = |expected: &Expected| {
-            *expected.service.borrow() == peer.service
-                && ["", &peer.datacenter].contains(&&*expected.datacenter)
-        };
         if peer.trust_domain != self.trust_domain {
-            Err(WrongPeer::TrustDomain(peer.trust_domain))
-        } else if !expected.is_none_or(is_peer) {
-            Err(WrongPeer::OtherService(peer))
-        } else {
+            return Err(WrongPeer::TrustDomain(peer.trust_domain));
+        }
+        let Some(expected) = expected else {
+            return Ok(());
+        };
+        let is_expected_service = *expected.service.borrow() == peer.service;
+        let is_expected_datacenter =
+            expected.datacenter.is_empty() || expected.datacenter == peer.datacenter;
+        if is_expected_service && is_expected_datacenter {
             Ok(())
+        } else {
+            Err(WrongPeer::OtherService(peer))
         }
     }
 
@@ -241,7 +247,8 @@ pub(crate) struct TargetTls {
     pub lifetimes: LifetimeSource,
 }
 
-/// Uses a certificate for the next handshakes. Only a different one retires the open connections.
+/// Installs the certificate for future handshakes. Open connections are retired only if it differs
+/// from the current one.
 pub(crate) fn set_own_certificate(own: &OwnCertificate, key: CertifiedKey) {
     let is_known = own
         .0
@@ -271,14 +278,14 @@ pub(crate) fn certified_from_pem(chain: &str, key: &Secret<String>) -> Result<Ce
     let chain = CertificateDer::pem_slice_iter(chain.as_bytes())
         .flatten()
         .collect();
-    // The parser's own error may quote a line of the key.
+    // The parser's error is discarded, because it may quote a line of the private key.
     let key = PrivateKeyDer::from_pem_slice(key.expose().as_bytes())
         .map_err(|_| Error::General("the key is not in PEM form".to_owned()))?;
     certified(&(chain, key))
 }
 
-/// Hangs up once the server is verified. With TLS 1.3, that is before the server learns that this
-/// client has no certificate, so it logs nothing.
+/// Runs a TLS handshake until the server is verified, and then hangs up. With TLS 1.3, the server
+/// has not yet learned at that point that this client has no certificate, so it logs no warning.
 async fn begin_handshake(mut tls: ClientConnection, mut stream: TcpStream) -> io::Result<()> {
     while tls.is_handshaking() {
         let mut bytes = Vec::new();
@@ -306,7 +313,7 @@ pub(crate) fn is_hang_up(error: &std::io::Error) -> bool {
     matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe)
 }
 
-/// A certificate with several ids has none.
+/// Returns the service identity in a certificate, which must contain exactly one URI.
 pub(crate) fn identity_of(leaf: &CertificateDer<'_>) -> Option<ServiceIdentity> {
     let [uri] = &*CertificateInfo::parse(leaf)?.uris else {
         return None;

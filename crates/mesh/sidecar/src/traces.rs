@@ -1,5 +1,5 @@
-//! Adds a span for each HTTP request. It wraps a connection's session, so that a proxy without
-//! traces runs none of this.
+//! Records a tracing span for each HTTP request. The code wraps a connection's session, so a proxy
+//! without tracing runs none of it.
 
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -36,7 +36,8 @@ struct TracedExchange {
     record: Record,
 }
 
-/// For the sidecars within an agent. They do not share one `OTEL_SERVICE_NAME`.
+/// Returns the trace settings for sidecars inside an agent. `OTEL_SERVICE_NAME` is ignored, because
+/// these sidecars belong to different services.
 pub fn of_agent() -> Option<TraceSettings> {
     let settings = of_environment(&variable)?;
     Some(TraceSettings {
@@ -45,17 +46,22 @@ pub fn of_agent() -> Option<TraceSettings> {
     })
 }
 
-/// The variables may be meant for the application. So they count only with `TRIBUNE_PROXY_TRACES`,
-/// and a fault in them does not stop a proxy.
+/// Reads the trace settings from the `OTEL_` environment variables. These may be meant for the
+/// application, so they apply only if `TRIBUNE_PROXY_TRACES` is true, and an invalid one causes a
+/// warning instead of stopping the proxy.
 pub fn of_environment(lookup: &dyn Fn(&str) -> Option<String>) -> Option<TraceSettings> {
-    lookup("TRIBUNE_PROXY_TRACES").filter(|flag| flag.trim().eq_ignore_ascii_case("true"))?;
+    let flag = lookup("TRIBUNE_PROXY_TRACES")?;
+    if !flag.trim().eq_ignore_ascii_case("true") {
+        return None;
+    }
     traces_of_environment(lookup, None).inspect_err(warn).ok()?
 }
 
-/// The variables supply all but the endpoint.
+/// Returns the settings for sending spans to `endpoint`. All other settings come from the
+/// environment.
 ///
 /// # Errors
-/// If the endpoint or a variable is invalid.
+/// Fails if the endpoint or an environment variable is invalid.
 pub fn of_endpoint(
     endpoint: &str,
     lookup: &dyn Fn(&str) -> Option<String>,
@@ -118,7 +124,8 @@ impl Session for TracedSession {
     ) -> Result<Choice, Refusal> {
         let client = Client {
             address: origin,
-            // Only a trusted proxy can name another client.
+            // At an ingress gateway, a peer is trusted only if it has reported another client as
+            // the origin, which only a trusted proxy can do.
             is_trusted: !self.role.is_ingress() || origin != self.client,
             is_tls: matches!(self.role, Role::Inbound | Role::TlsIngress),
         };

@@ -1,6 +1,6 @@
-//! Sets each field of each entry, and of a proxy's registration, in a small mesh. The field must
-//! change what both proxies are sent, or cause a warning. `testdata/idle-fields.txt` lists the
-//! others.
+//! Tests that no setting is silently ignored. It sets each field of each configuration entry, and
+//! of a proxy's registration, in a small mesh. The field must either change what Tribune's proxy
+//! and Envoy are sent, or cause a warning. `testdata/idle-fields.txt` lists the exceptions.
 
 use std::time::Duration;
 
@@ -24,11 +24,11 @@ use crate::{Inputs, ResourceType, of_proxy};
 #[derive(Deserialize)]
 struct Fixture {
     mesh: Value,
-    /// Each sets values at some pointers.
+    /// Variants of the mesh. Each one maps JSON pointers to the values to set there.
     changes: Vec<Map<String, Value>>,
 }
 
-/// A field, as a pointer into the mesh, with the values to try.
+/// The JSON pointer of a field in the mesh, with the values to try for it.
 type Case = (String, Vec<Value>);
 
 fn values_of(shape: &Shape) -> Vec<Value> {
@@ -117,16 +117,18 @@ struct Outcome {
     for_envoy: String,
 }
 
-/// None if an entry is refused.
+/// Computes the warnings and configurations of a mesh. Returns `None` if one of its entries is
+/// invalid.
 fn outcome(mesh: &Value) -> Option<Outcome> {
     let mut outcome = Outcome::default();
     let mut entries = EntryTables::default();
     for (kind, fields) in mesh["entries"].as_object().unwrap() {
         let (entry, unknown_keys) = Entry::decode_as(kind, fields).ok()?;
         let row = entry.to_row();
-        validation::validate(&entry, &row)
-            .ok()
-            .filter(|()| unknown_keys.is_empty())?;
+        validation::validate(&entry, &row).ok()?;
+        if !unknown_keys.is_empty() {
+            return None;
+        }
         outcome.warnings.extend(warnings::for_writer(&entry));
         entries.put(row);
     }
@@ -188,22 +190,23 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
     let file = bootstrap::for_proxy(&link, &proxy, &options, &mut Findings::default());
     outcome.for_envoy += &match file {
         Ok(file) => serde_json::to_string(&file).unwrap(),
-        Err(why) => why.to_string(),
+        Err(error) => error.to_string(),
     };
 }
 
-/// Some fields have an effect only next to others, and some exclude each other. So a field is tried
-/// in the mesh with each change of its own entry or proxy, and without each of its neighbours.
+/// Returns the meshes in which a field is tried. Some fields have an effect only together with
+/// others, and some exclude each other. So the list contains the plain mesh, each variant that
+/// changes the field's entry or proxy, and the mesh without each of the field's sibling fields.
 fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value> {
-    let owner = String::from_iter(pointer.split_inclusive('/').take(3));
+    let owner: String = pointer.split_inclusive('/').take(3).collect();
     let changed = changes
         .iter()
         .filter(|change| change.keys().any(|key| key.starts_with(&owner)));
     let changed = changed.map(|change| {
         let mut mesh = mesh.clone();
-        change
-            .iter()
-            .for_each(|(pointer, value)| set(&mut mesh, pointer, value));
+        for (pointer, value) in change {
+            set(&mut mesh, pointer, value);
+        }
         mesh
     });
     let parent = pointer.trim_end_matches("/0").rsplit_once('/').unwrap().0;
@@ -228,7 +231,7 @@ fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value
         .collect()
 }
 
-/// Who ignores the field in silence, if anybody does.
+/// Returns which proxy silently ignores the field, or `None` if it affects both.
 fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Option<&'static str> {
     let mut is_accepted = false;
     let mut moves_own_proxy = false;
@@ -244,11 +247,11 @@ fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Opti
             let added = || {
                 new.warnings
                     .iter()
-                    .filter(|why| !old.warnings.contains(why))
+                    .filter(|warning| !old.warnings.contains(warning))
             };
             moves_own_proxy |= new.for_own_proxy != old.for_own_proxy || added().count() > 0;
             moves_envoy |= new.for_envoy != old.for_envoy
-                || added().any(|why| !why.starts_with(warnings::ONLY_ENVOY));
+                || added().any(|warning| !warning.starts_with(warnings::ONLY_ENVOY));
             if moves_own_proxy && moves_envoy {
                 return None;
             }

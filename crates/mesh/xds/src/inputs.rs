@@ -20,7 +20,7 @@ const RESTART_TIME_MAX: Duration = Duration::from_secs(30);
 pub struct Inputs {
     pub(crate) plan: Option<Box<Plan>>,
     pub(crate) certificates: Vec<Certificate>,
-    /// None until the first certificate, or until it is known that there will be none.
+    /// The mesh's trust domain. It is `None` until the first certificate or a revocation arrives.
     trust_domain: Option<String>,
     /// The time from the signing of the newest certificate to its expiry. None until the first one.
     pub(crate) certificate_life: Option<Duration>,
@@ -36,6 +36,8 @@ pub(crate) struct Pool {
     /// The name in their certificates.
     pub service: String,
     pub selection: Selection,
+    /// While this is set, the pool has no usable instance, but that may only be because agents are
+    /// restarting. Until this time, a client keeps the instances that it already has.
     doubtful_until: Option<Duration>,
 }
 
@@ -47,7 +49,7 @@ impl Inputs {
         }
     }
 
-    /// Applies an update, and returns what an operator should know of it.
+    /// Applies an update, and returns the new warnings that an operator should see.
     pub fn take(&mut self, update: Update, now: Duration) -> Vec<String> {
         match update {
             Update::Plan(mut plan) => {
@@ -63,7 +65,7 @@ impl Inputs {
                 let known = self.plan.take().unwrap_or_default().warnings;
                 let warnings = self.plan.insert(plan).warnings.iter();
                 return warnings
-                    .filter(|why| !known.contains(why) && !why.starts_with(ONLY_ENVOY))
+                    .filter(|warning| !known.contains(warning) && !warning.starts_with(ONLY_ENVOY))
                     .cloned()
                     .collect();
             }
@@ -79,11 +81,12 @@ impl Inputs {
                 self.trust_domain.get_or_insert(trust_domain);
                 return vec![REVOKED_WARNING.to_owned()];
             }
-            // Envoy is sent nothing without a plan.
+            // A feed sends this update only while it has no plan, and Envoy is sent nothing without
+            // a plan.
             Update::Unregistered => {}
             Update::Instances(instances) => self.add_pool(&instances.source).follow(instances, now),
             Update::Unavailable(source) => _ = self.add_pool(&source),
-            Update::Problem(why) => return vec![why],
+            Update::Problem(problem) => return vec![problem],
         }
         Vec::new()
     }
@@ -94,13 +97,13 @@ impl Inputs {
         self.certificate_life = Some(life);
     }
 
-    /// Why calls may fail although the client has its configuration.
+    /// Returns the reasons why calls may fail although the client has its configuration.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         let of_plan = self
             .plan
             .iter()
             .flat_map(|plan| &plan.warnings)
-            .filter(|why| !why.starts_with(ONLY_ENVOY));
+            .filter(|warning| !warning.starts_with(ONLY_ENVOY));
         let empty = self
             .pools
             .iter()
@@ -109,21 +112,10 @@ impl Inputs {
         of_token
             .into_iter()
             .chain(of_plan.cloned())
-            .chain(empty.map(
-                |Pool {
-                     source, selection, ..
-                 }| {
-                    let what = if selection.is_known {
-                        "has no healthy instance that the token may read"
-                    } else {
-                        "cannot be read"
-                    };
-                    format!("{:?} in {} {what}", source.name, source.datacenter)
-                },
-            ))
+            .chain(empty.map(Pool::warning_when_empty))
     }
 
-    /// 0 without a plan.
+    /// Returns the version of the newest plan, or 0 if there is none yet.
     pub fn plan_version(&self) -> u64 {
         self.plan.as_ref().map_or(0, |plan| plan.version)
     }
@@ -133,7 +125,8 @@ impl Inputs {
         self.pools.iter().filter_map(Pool::deadline).min()
     }
 
-    /// Gives up the instances whose agents have been away for too long. True if there are any.
+    /// Drops the instances whose agents have been away for too long, and ends the grace period
+    /// after a restart. Returns true if any deadline had passed.
     pub fn expire(&mut self, now: Duration) -> bool {
         let is_due = self.deadline().is_some_and(|at| at <= now);
         for pool in self
@@ -147,7 +140,8 @@ impl Inputs {
         is_due
     }
 
-    /// None while a proxy waits for its first certificate.
+    /// Returns the trust domain, or `None` while a proxy waits for its first certificate. It is
+    /// empty for a plan that needs no certificate.
     pub(crate) fn trust_domain(&self) -> Option<&str> {
         let needs_none = self
             .plan
@@ -174,8 +168,21 @@ impl Inputs {
 }
 
 impl Pool {
+    /// Returns true if the instances are unknown, or may be missing only because of a restart.
     pub fn is_doubtful(&self) -> bool {
         !self.selection.is_known || self.doubtful_until.is_some()
+    }
+
+    fn warning_when_empty(&self) -> String {
+        let problem = if self.selection.is_known {
+            "has no healthy instance that the token may read"
+        } else {
+            "cannot be read"
+        };
+        format!(
+            "{:?} in {} {problem}",
+            self.source.name, self.source.datacenter
+        )
     }
 
     fn deadline(&self) -> Option<Duration> {
@@ -199,10 +206,11 @@ impl Pool {
             .follow(&rows, &left.into_iter().collect_set(), now);
         let may_return = rows.is_empty() || rows.iter().any(Instance::is_unchecked);
         let is_doubtful = self.is_doubtful() && may_return && selection.targets().next().is_none();
-        self.doubtful_until = self
-            .doubtful_until
-            .or(Some(now + RESTART_TIME_MAX))
-            .filter(|_| is_doubtful);
+        if is_doubtful {
+            self.doubtful_until.get_or_insert(now + RESTART_TIME_MAX);
+        } else {
+            self.doubtful_until = None;
+        }
         self.service = service;
         self.selection = selection;
     }

@@ -1,5 +1,5 @@
 //! xDS for Envoy and gRPC: turns the plans of the mesh into resources, and decides what each client
-//! gets next. The agent carries the bytes. See ADR 31.
+//! gets next. The agent does the network IO. See ADR 31.
 //!
 //! Invariant: every result is a function of its arguments. There is no clock, randomness or IO.
 

@@ -8,7 +8,8 @@ use tribune_sorted::SortedMap;
 
 use crate::messages::{Any, Assignment, Cluster, Listener, RouteTable, Secret};
 
-/// The name of a sidecar's inbound listener begins with this, and that of inbound routes ends so.
+/// The prefix of the name of a sidecar's inbound listener, and the suffix of the names of inbound
+/// route tables.
 pub(crate) const INBOUND: &str = "public_listener";
 
 /// The resources of one type, by name.
@@ -21,11 +22,13 @@ pub struct Snapshot {
     endpoints: Resources,
     listeners: Resources,
     routes: Resources,
-    /// True while a missing resource may still come. Nothing is removed from a client then.
+    /// True while missing resources may still arrive. Nothing is removed from a client during that
+    /// time.
     pub is_loading: bool,
-    /// True if the client must keep the resources that this lacks.
+    /// True if the client must keep the resources that are missing from this snapshot.
     pub(crate) is_partial: bool,
-    /// The exceptions: it has all listeners whose names begin with one of these.
+    /// Even a partial snapshot contains all listeners whose names start with one of these prefixes,
+    /// so a missing one may be removed from the client.
     pub(crate) listener_prefixes: Vec<String>,
 }
 
@@ -55,7 +58,7 @@ impl Snapshot {
         }
     }
 
-    /// True if a resource that it lacks does not exist.
+    /// Returns true if the snapshot is complete, so that a resource that it lacks does not exist.
     pub(crate) fn is_whole(&self) -> bool {
         !self.is_loading && !self.is_partial
     }
@@ -84,7 +87,7 @@ impl Snapshot {
         }
     }
 
-    /// The clusters to which its routes lead.
+    /// Returns the names of the clusters to which the snapshot's routes lead.
     pub fn routed_clusters(&self) -> impl Iterator<Item = &String> {
         self.of(ResourceType::Routes)
             .values()
@@ -94,18 +97,20 @@ impl Snapshot {
 
 pub(crate) struct Resource {
     pub body: Any,
-    /// A hash of the body, so it is the same after the agent restarts.
+    /// A hash of the body, so that the version stays the same when the agent restarts.
     pub version: String,
-    /// The client gets this only when these are ready for traffic.
+    /// The clusters that must be ready for traffic before the client is sent this resource.
     pub clusters: Vec<String>,
-    /// True if it stands in for what the agent does not know yet. A client keeps what it has.
+    /// True if the resource stands in for one that the agent does not know yet. A client that
+    /// already has the real resource keeps it.
     pub is_placeholder: bool,
     /// True for a cluster whose endpoints are a resource of their own.
     pub needs_endpoints: bool,
     /// A simpler version for a client that rejects this one, so that a deny still arrives.
     pub fallback: Option<Arc<Resource>>,
-    /// The same version in other bytes, for every second try. Envoy accepts the bytes of a secret
-    /// that it has just rejected, without another look at its files.
+    /// An equivalent resource with different bytes, which is sent on every second retry. If Envoy
+    /// gets the same bytes for a secret that it has just rejected, it accepts them without reading
+    /// the secret's files again.
     pub respelled: Option<Arc<Resource>>,
 }
 
@@ -143,7 +148,7 @@ pub enum ResourceType {
 }
 
 impl ResourceType {
-    /// In the order in which they are sent.
+    /// All resource types, in the order in which they are sent to a client.
     pub const ALL: [ResourceType; 5] = [
         Self::Secrets,
         Self::Clusters,
@@ -170,12 +175,13 @@ impl ResourceType {
         format!("{self:?}").to_lowercase()
     }
 
-    /// True if Envoy may have waited for these before it opens a listener.
+    /// Returns true if Envoy may wait for resources of this type before it opens a listener's port.
     pub fn may_open_ports(self) -> bool {
         matches!(self, Self::Listeners | Self::Routes | Self::Secrets)
     }
 
-    /// True if the server adds and removes these. The others live while something refers to them.
+    /// Returns true if the xDS server decides which resources of this type a client has. Resources
+    /// of the other types exist only while another resource refers to them.
     pub(crate) fn is_root(self) -> bool {
         matches!(self, Self::Clusters | Self::Listeners)
     }

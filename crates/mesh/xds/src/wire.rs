@@ -1,4 +1,4 @@
-//! The requests and responses of both variants of the protocol, in gRPC's frames.
+//! Encodes and decodes the gRPC frames of both xDS variants: delta, and state of the world.
 //!
 //! Source: Envoy 1.39 documentation, "xDS REST and gRPC protocol"; gRPC, "gRPC over HTTP2".
 
@@ -10,9 +10,10 @@ use prost::Message;
 use crate::messages::{self, DeltaRequest, DiscoveryRequest, StructValue, message};
 use crate::snapshot::{Resource, ResourceType};
 
-/// Envoy's first request lists its extensions in 50 kB. The rest is room for names.
+/// The size limit of a request. Envoy's first request needs 50 kB to list its extensions, and the
+/// rest is for resource names.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
-/// A longer name or message of a client is cut.
+/// Names and error messages from a client are shortened to this length.
 const TEXT_CHARS_MAX: usize = 1000;
 const FRAME_HEADER_BYTES: usize = 5;
 
@@ -36,10 +37,10 @@ impl Protocol {
         self == Protocol::StateOfTheWorld && kind.is_root()
     }
 
-    /// Takes the first request out of the received bytes, once it is complete.
+    /// Removes the first request from the received bytes. Returns `None` until it is complete.
     ///
     /// # Errors
-    /// If it is too long, compressed or malformed.
+    /// Fails if the request is too long, compressed or malformed.
     pub fn take_request(self, received: &mut BytesMut) -> Result<Option<Request>, RequestError> {
         let Some(&[flags, ref length @ ..]) = received.first_chunk::<FRAME_HEADER_BYTES>() else {
             return Ok(None);
@@ -60,7 +61,8 @@ impl Protocol {
         };
         received.advance(end);
         if received.len() < end {
-            // A stream keeps no room for requests that it has taken.
+            // Copy the rest into a new buffer, so that an idle stream does not keep the memory of a
+            // large request.
             *received = BytesMut::from(&**received);
         }
         Ok(Some(request))
@@ -114,13 +116,9 @@ impl Protocol {
 }
 
 pub(crate) fn frame(body: &[u8]) -> Bytes {
-    [
-        &[0][..],
-        &u32::try_from(body.len()).unwrap_or(u32::MAX).to_be_bytes(),
-        body,
-    ]
-    .concat()
-    .into()
+    let not_compressed = [0];
+    let length = u32::try_from(body.len()).unwrap_or(u32::MAX).to_be_bytes();
+    [&not_compressed[..], &length, body].concat().into()
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -139,14 +137,15 @@ pub enum RequestError {
 
 #[derive(Default)]
 pub struct Request {
-    /// Only the first request needs one.
+    /// The client's description of itself, which only the first request of a stream must contain.
     pub node: Option<Node>,
-    /// None for a type that the agent does not serve.
+    /// The resource type of the request, or `None` if the agent does not serve that type.
     pub(crate) kind: Option<ResourceType>,
-    /// Of the response that this accepts or rejects.
+    /// The nonce of the response that this request accepts or rejects.
     pub(crate) nonce: String,
     pub(crate) rejection: Option<String>,
-    /// The new names; all names in the state of the world.
+    /// The resource names to add to the subscription. In the state-of-the-world protocol, this is
+    /// the complete list.
     pub(crate) subscribe: Vec<String>,
     pub(crate) unsubscribe: Vec<String>,
     /// The names and versions that the client has from an earlier stream.
@@ -180,12 +179,17 @@ impl From<DeltaRequest> for Request {
 
 impl From<DiscoveryRequest> for Request {
     fn from(sent: DiscoveryRequest) -> Request {
-        let known = sent
-            .resource_names
-            .iter()
-            .filter(|_| !sent.version_info.is_empty());
+        // A client that reports a version has these resources from an earlier stream.
+        let known = if sent.version_info.is_empty() {
+            Vec::new()
+        } else {
+            sent.resource_names
+                .iter()
+                .map(|name| (name.clone(), String::new()))
+                .collect()
+        };
         Request {
-            known: known.map(|name| (name.clone(), String::new())).collect(),
+            known,
             node: sent.node.map(Node::from),
             kind: ResourceType::of_url(&sent.type_url),
             nonce: sent.response_nonce,
@@ -203,18 +207,20 @@ pub struct Response {
     pub(crate) removed: Vec<String>,
 }
 
-/// What a client says of itself.
+/// An xDS client's description of itself.
 #[derive(Default)]
 pub struct Node {
     pub id: String,
-    /// Such as `envoy` or `gRPC Go`.
+    /// The client's user agent, such as `envoy` or `gRPC Go`.
     pub program: String,
     pub zone: String,
-    /// gRPC's bootstrap file has no other place for a token.
+    /// The ACL token from the node's metadata. gRPC's bootstrap file has no other place for a
+    /// token.
     pub token: String,
-    /// The clusters that an Envoy outside the mesh wants; empty for all.
+    /// The services whose clusters an Envoy outside the mesh wants. An empty list means all
+    /// services.
     pub services: Vec<String>,
-    /// True if its bootstrap is from `connect envoy`.
+    /// True if the client's bootstrap file was generated by `connect envoy`.
     pub is_proxy: bool,
 }
 
@@ -254,12 +260,13 @@ fn shortened(text: &str) -> String {
     text.trim_end().chars().take(TEXT_CHARS_MAX).collect()
 }
 
-/// Envoy begins with the name of a resource, may print all of it, and ends with the reason.
+/// Shortens a client's error message by cutting out its middle. Envoy starts with the name of the
+/// rejected resource, may print the whole resource, and ends with the reason.
 fn abridged(text: &str) -> String {
     let mut line = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if line.len() > TEXT_CHARS_MAX {
-        let [start, end] = [TEXT_CHARS_MAX / 4, line.len() - TEXT_CHARS_MAX / 2]
-            .map(|at| line.floor_char_boundary(at));
+        let start = line.floor_char_boundary(TEXT_CHARS_MAX / 4);
+        let end = line.floor_char_boundary(line.len() - TEXT_CHARS_MAX / 2);
         line.replace_range(start..end, " ... ");
     }
     line

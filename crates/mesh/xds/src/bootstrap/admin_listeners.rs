@@ -1,4 +1,5 @@
-//! The listeners that each open one path of Envoy's admin port. They work without the agent.
+//! Static listeners that each expose one path of Envoy's admin port. They are part of the bootstrap
+//! file, so they work without the agent.
 
 use std::net::SocketAddr;
 
@@ -11,11 +12,11 @@ use crate::messages;
 const ADMIN_CLUSTER: &str = "self_admin";
 const BACKEND_CLUSTER: &str = "prometheus_backend";
 
-/// One path that a setting may open.
-struct Opening<'a> {
+/// One path of the admin port that a setting can expose on a listener.
+struct AdminPath<'a> {
     name: &'static str,
     setting: &'static str,
-    /// Empty if it stays closed.
+    /// The address to listen on, or empty if the path is not exposed.
     address: &'a str,
     path: PathMatch,
     action: RouteAction,
@@ -27,10 +28,10 @@ pub(super) fn add(
     mut admin: SocketAddr,
     options: &ProxyOptions<'_>,
 ) -> Result<(), BootstrapError> {
-    let mut add_cluster = |name, place: String| {
+    let mut add_cluster = |name, address: String| {
         resources
             .clusters
-            .push(OwnOrUsers::Own(link::cluster(name, &place)));
+            .push(OwnOrUsers::Own(link::cluster(name, &address)));
     };
     if !options.metrics_backend_port.is_empty() {
         add_cluster(
@@ -38,9 +39,9 @@ pub(super) fn add(
             format!("127.0.0.1:{}", options.metrics_backend_port),
         );
     }
-    let wanted = openings(config, options)
+    let wanted = admin_paths(config, options)
         .into_iter()
-        .filter(|opening| !opening.address.is_empty());
+        .filter(|admin_path| !admin_path.address.is_empty());
     let listeners = wanted.map(listener).collect::<Result<Vec<_>, _>>()?;
     if admin.ip().is_unspecified() {
         admin.set_ip([127, 0, 0, 1].into());
@@ -52,7 +53,7 @@ pub(super) fn add(
     Ok(())
 }
 
-fn openings<'a>(config: &'a ProxyConfig, options: &ProxyOptions<'a>) -> [Opening<'a>; 3] {
+fn admin_paths<'a>(config: &'a ProxyConfig, options: &ProxyOptions<'a>) -> [AdminPath<'a>; 3] {
     let has_backend = !options.metrics_backend_port.is_empty();
     let metrics = if has_backend {
         BACKEND_CLUSTER
@@ -60,7 +61,7 @@ fn openings<'a>(config: &'a ProxyConfig, options: &ProxyOptions<'a>) -> [Opening
         ADMIN_CLUSTER
     };
     [
-        Opening {
+        AdminPath {
             name: "envoy_prometheus_metrics",
             setting: "envoy_prometheus_bind_addr",
             address: &config.prometheus_address,
@@ -70,7 +71,7 @@ fn openings<'a>(config: &'a ProxyConfig, options: &ProxyOptions<'a>) -> [Opening
                 prefix_rewrite: "/stats/prometheus",
             },
         },
-        Opening {
+        AdminPath {
             name: "envoy_metrics",
             setting: "envoy_stats_bind_addr",
             address: &config.stats_address,
@@ -80,7 +81,7 @@ fn openings<'a>(config: &'a ProxyConfig, options: &ProxyOptions<'a>) -> [Opening
                 prefix_rewrite: "/stats",
             },
         },
-        Opening {
+        AdminPath {
             name: "envoy_ready",
             setting: "-envoy-ready-bind-address",
             address: options.ready_address,
@@ -93,14 +94,14 @@ fn openings<'a>(config: &'a ProxyConfig, options: &ProxyOptions<'a>) -> [Opening
     ]
 }
 
-fn listener(opening: Opening<'_>) -> Result<Listener, BootstrapError> {
-    let Opening {
+fn listener(admin_path: AdminPath<'_>) -> Result<Listener, BootstrapError> {
+    let AdminPath {
         name,
         setting,
         address,
         path,
         action,
-    } = opening;
+    } = admin_path;
     let host = VirtualHost {
         name,
         domains: ["*"],

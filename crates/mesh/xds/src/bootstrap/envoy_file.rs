@@ -18,7 +18,7 @@ pub struct EnvoyBootstrap {
     pub(super) telemetry: Option<Telemetry>,
 }
 
-/// What a proxy that takes Envoy's place needs of that file.
+/// The parts of an Envoy bootstrap file that Tribune's proxy reads when it runs in place of Envoy.
 #[derive(Deserialize)]
 pub(super) struct LinkParts {
     pub node: Node,
@@ -36,7 +36,8 @@ pub(super) struct AdsOnly {
     pub ads_config: AdsConfig,
 }
 
-/// A user can add any part that Envoy knows, as JSON in a proxy's `Config`.
+/// A part of the file that Tribune generates (`Own`), or that a user supplies as JSON in a proxy's
+/// `Config` (`Users`). A user's part can be anything that Envoy accepts.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 pub(super) enum OwnOrUsers<T> {
@@ -81,7 +82,7 @@ pub(super) struct Path {
     pub path: String,
 }
 
-/// How a client introduces itself. gRPC's file has the same form.
+/// How an xDS client introduces itself. gRPC's bootstrap file uses the same form.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Node {
     pub id: String,

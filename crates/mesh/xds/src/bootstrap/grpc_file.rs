@@ -48,9 +48,13 @@ pub fn for_grpc(link: &AgentLink, node: DirectNode<'_>) -> GrpcBootstrap {
         channel_creds: [credentials],
         server_features: ["xds_v3"],
     };
-    let token = (!link.token.is_empty()).then(|| NodeMetadata::Grpc {
-        token: link.token.clone(),
-    });
+    let token = if link.token.is_empty() {
+        None
+    } else {
+        Some(NodeMetadata::Grpc {
+            token: link.token.clone(),
+        })
+    };
     GrpcBootstrap {
         xds_servers: [server],
         node: node.with_metadata(token),

@@ -1,4 +1,4 @@
-//! The way from a client to the gRPC port of its agent, as Envoy's bootstrap file spells it.
+//! How a client connects to its agent's gRPC port, and how Envoy's bootstrap file expresses that.
 
 use std::net::IpAddr;
 
@@ -14,12 +14,12 @@ const AGENT_CLUSTER: &str = "local_agent";
 pub struct AgentLink {
     /// A host and a port, or `unix://` and a path.
     pub address: String,
-    /// Empty for the agent's default token.
+    /// The ACL token, or an empty string to use the agent's default token.
     pub token: String,
     pub tls: Option<LinkTls>,
 }
 
-/// An empty field is not set.
+/// The TLS settings of the connection to the agent. An empty string means that a field is not set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkTls {
     /// Envoy gets the CA's certificates inline, since its container may lack the file.
@@ -30,7 +30,7 @@ pub struct LinkTls {
     pub server_name: String,
 }
 
-/// What a bootstrap of `connect envoy` says of its proxy.
+/// The proxy id and the agent connection, as read back from a bootstrap file of `connect envoy`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct BootstrappedProxy {
     pub id: String,
@@ -46,14 +46,16 @@ pub enum ForeignBootstrap {
 }
 
 impl BootstrappedProxy {
+    /// Parses the output of `connect envoy -bootstrap`.
+    ///
     /// # Errors
-    /// If the text is something else.
+    /// Fails if the text is not JSON, or is not such a bootstrap file.
     pub fn parse(text: &str) -> Result<BootstrappedProxy, ForeignBootstrap> {
-        let file: LinkParts = serde_json::from_slice(text.as_bytes()).map_err(|why| {
-            if why.is_data() {
+        let file: LinkParts = serde_json::from_slice(text.as_bytes()).map_err(|error| {
+            if error.is_data() {
                 ForeignBootstrap::OtherContent
             } else {
-                ForeignBootstrap::NotJson(why)
+                ForeignBootstrap::NotJson(error)
             }
         })?;
         let cluster =
@@ -158,26 +160,34 @@ impl From<&LinkTls> for UpstreamTls {
                 exact: tls.server_name.clone(),
             },
         };
-        let names = (!tls.server_name.is_empty()).then(|| ["DNS", "IP_ADDRESS"].map(name));
-        let own = (!tls.cert_file.is_empty()).then(|| TlsCertificate {
-            certificate_chain: FileName {
-                filename: tls.cert_file.clone(),
-            },
-            private_key: FileName {
-                filename: tls.key_file.clone(),
-            },
-        });
+        let mut expected_names = Vec::new();
+        if !tls.server_name.is_empty() {
+            expected_names.push(name("DNS"));
+            expected_names.push(name("IP_ADDRESS"));
+        }
+        let mut tls_certificates = Vec::new();
+        if !tls.cert_file.is_empty() {
+            tls_certificates.push(TlsCertificate {
+                certificate_chain: FileName {
+                    filename: tls.cert_file.clone(),
+                },
+                private_key: FileName {
+                    filename: tls.key_file.clone(),
+                },
+            });
+        }
+
         let common_tls_context = CommonTls {
             validation_context: Validation {
                 trusted_ca: InlineText {
                     inline_string: tls.ca_pem.clone(),
                 },
-                match_typed_subject_alt_names: names.into_iter().flatten().collect(),
+                match_typed_subject_alt_names: expected_names,
             },
             tls_params: TlsParameters {
                 tls_maximum_protocol_version: "TLSv1_3",
             },
-            tls_certificates: own.into_iter().collect(),
+            tls_certificates,
         };
         UpstreamTls {
             sni: tls.server_name.clone(),
@@ -193,7 +203,7 @@ impl From<UpstreamTls> for LinkTls {
             common_tls_context: context,
         }: UpstreamTls,
     ) -> LinkTls {
-        let own = context
+        let certificate = context
             .tls_certificates
             .into_iter()
             .next()
@@ -201,18 +211,19 @@ impl From<UpstreamTls> for LinkTls {
         LinkTls {
             ca_pem: context.validation_context.trusted_ca.inline_string,
             ca_file: String::new(),
-            cert_file: own.certificate_chain.filename,
-            key_file: own.private_key.filename,
+            cert_file: certificate.certificate_chain.filename,
+            key_file: certificate.private_key.filename,
             server_name: sni,
         }
     }
 }
 
-pub(super) fn cluster(name: &str, place: &str) -> Cluster {
-    let is_fixed = place.starts_with("unix://") || split_address(place).0.parse::<IpAddr>().is_ok();
+pub(super) fn cluster(name: &str, target: &str) -> Cluster {
+    let is_fixed =
+        target.starts_with("unix://") || split_address(target).0.parse::<IpAddr>().is_ok();
     let endpoint = LbEndpoint {
         endpoint: Addressed {
-            address: address(place),
+            address: address(target),
         },
     };
     Cluster {
@@ -231,14 +242,15 @@ pub(super) fn cluster(name: &str, place: &str) -> Cluster {
 }
 
 pub(super) fn address(text: &str) -> Address {
-    match (text.strip_prefix("unix://"), split_address(text)) {
-        (Some(path), _) => Address::Pipe(Path {
+    if let Some(path) = text.strip_prefix("unix://") {
+        return Address::Pipe(Path {
             path: path.to_owned(),
-        }),
-        (None, (host, port_value)) => Address::SocketAddress {
-            address: host.to_owned(),
-            port_value,
-        },
+        });
+    }
+    let (host, port_value) = split_address(text);
+    Address::SocketAddress {
+        address: host.to_owned(),
+        port_value,
     }
 }
 

@@ -20,10 +20,12 @@ pub use self::grpc_file::{GrpcBootstrap, for_grpc};
 pub use self::link::{AgentLink, BootstrappedProxy, ForeignBootstrap, LinkTls};
 use crate::messages::{FileLog, split_address};
 
-/// Envoy's default of 100 is too small for a SPIFFE ID.
+/// The size limit of a compiled regular expression. Envoy's default of 100 is too small for the
+/// expressions that match SPIFFE IDs.
 const REGEX_SIZE_MAX: u32 = 1 << 20;
 
-/// The configuration comes from the agent. Envoy is not ready before, however long that takes.
+/// Tells Envoy to get its resources from the agent. A timeout of zero makes Envoy wait for them
+/// indefinitely before it reports itself ready.
 const FROM_AGENT: ConfigSource = ConfigSource {
     ads: NoSettings {},
     resource_api_version: "V3",
@@ -42,10 +44,11 @@ pub enum BootstrapError {
 pub struct ProxyOptions<'a> {
     pub datacenter: &'a str,
     pub admin: &'a str,
-    /// Empty for none, as are the next two.
+    /// The path of the admin port's access log, or empty for no log.
     pub admin_log: &'a str,
+    /// The address at which Envoy's `/ready` endpoint is exposed, or empty for none.
     pub ready_address: &'a str,
-    /// The local port that serves the metrics instead of Envoy.
+    /// The local port that serves the metrics instead of Envoy, or empty for none.
     pub metrics_backend_port: &'a str,
     pub metrics_path: &'a str,
     pub has_deprecated_tags: bool,
@@ -57,7 +60,7 @@ pub struct ProxyOptions<'a> {
 #[derive(Clone, Copy)]
 pub struct DirectNode<'a> {
     pub id: &'a str,
-    /// It prefers the instances there.
+    /// The client's zone, whose instances it prefers.
     pub zone: &'a str,
 }
 
@@ -75,11 +78,11 @@ impl DirectNode<'_> {
     }
 }
 
-/// For an Envoy outside the mesh, which has its own listeners. It gets the clusters of these
-/// services, or of all.
+/// Builds the bootstrap file of an Envoy outside the mesh, which defines its own listeners. That
+/// Envoy gets the clusters of `services`, or of all services if the list is empty.
 ///
 /// # Errors
-/// If `admin` is not an address.
+/// Fails if `admin` is not a valid address.
 pub fn for_edge(
     link: &AgentLink,
     node: DirectNode<'_>,
@@ -92,11 +95,11 @@ pub fn for_edge(
     Ok(for_envoy(link, node, admin_address(admin)?))
 }
 
-/// For a sidecar or a gateway whose registration has its defaults. `findings` gets the settings
-/// that cannot be used.
+/// Builds the bootstrap file of a sidecar or a gateway. The central defaults must already be merged
+/// into its registration. Settings that cannot be used are added to `findings`.
 ///
 /// # Errors
-/// If an option or a setting of the proxy is invalid.
+/// Fails if an option or a setting of the proxy is invalid.
 pub fn for_proxy(
     link: &AgentLink,
     proxy: &Registration,
@@ -126,6 +129,7 @@ pub fn for_proxy(
             .access_log
             .push(Extension::new("admin", FileLog::TYPE_URL, path));
     }
+
     let resources = &mut file.static_resources;
     admin_listeners::add(resources, &config, admin, options)?;
     let clusters = embedded(
@@ -148,7 +152,8 @@ pub fn for_proxy(
 }
 
 fn for_envoy(link: &AgentLink, node: Node, admin: SocketAddr) -> EnvoyBootstrap {
-    // A repeated header counts as one, so a second value cannot get a request past a rule.
+    // Envoy is told to match a repeated header as one joined value, so that a second value cannot
+    // get a request past a rule.
     let static_layer = RuntimeFlags {
         regex_size_max: REGEX_SIZE_MAX,
         routes_split_headers: false,
@@ -179,13 +184,14 @@ fn for_envoy(link: &AgentLink, node: Node, admin: SocketAddr) -> EnvoyBootstrap 
     }
 }
 
-/// Reads a setting with JSON objects, separated by commas.
+/// Parses a setting that contains JSON objects separated by commas.
 fn embedded(key: &'static str, text: &str) -> Result<Vec<Opaque>, BootstrapError> {
     serde_json::from_slice(format!("[{text}]").as_bytes())
-        .map_err(|why| BootstrapError::Json(key, why))
+        .map_err(|error| BootstrapError::Json(key, error))
 }
 
-/// The admin port has no authentication, so it is local unless a host is given.
+/// Parses the address of the admin port. A bare port binds to localhost, because the admin port has
+/// no authentication.
 fn admin_address(text: &str) -> Result<SocketAddr, BootstrapError> {
     let port = text.trim_start_matches(':').parse::<u16>();
     port.map(|port| ([127, 0, 0, 1], port).into())
@@ -199,10 +205,10 @@ fn listen_address(key: &'static str, text: &str) -> Result<SocketAddr, Bootstrap
         "localhost" => Some([127, 0, 0, 1].into()),
         host => host.parse().ok(),
     };
-    let ip = ip.filter(|_| port > 0 || text.ends_with(":0"));
-    Ok((
-        ip.ok_or_else(|| BootstrapError::Address(key, text.to_owned()))?,
-        port,
-    )
-        .into())
+    // `split_address` also returns port 0 for a missing or invalid port.
+    let has_port = port > 0 || text.ends_with(":0");
+    match ip {
+        Some(ip) if has_port => Ok(SocketAddr::new(ip, port)),
+        _ => Err(BootstrapError::Address(key, text.to_owned())),
+    }
 }

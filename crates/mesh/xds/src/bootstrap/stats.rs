@@ -10,6 +10,7 @@ use tribune_mesh_model::settings::ProxyConfig;
 use super::envoy_file::{Addressed, Extension, OwnOrUsers, StatsConfig, StatsTag, Telemetry};
 use super::{BootstrapError, ProxyOptions, embedded, link, listen_address};
 
+/// A template for the regular expressions that extract labels from the name of a cluster's metric.
 /// `<LABEL:` opens the group with the value of a label, and `>` closes it.
 const CLUSTER: &str = concat!(
     r"^cluster\.(<full_target:(?:<custom_hash:[^.]+>~)?<target:(?:<service_subset:[^.~]+>\.)?",
@@ -21,21 +22,22 @@ const UPSTREAM: &str = concat!(
     r"(<service:[^.]+>\.<namespace:default>\.<partition:default>\.<datacenter:[^.]+>\.)",
 );
 
-/// For a proxy that stands for this service.
+/// Builds the metrics and tracing settings for the proxy of `service`.
 pub(super) fn telemetry(
     service: &str,
     config: &ProxyConfig,
     options: &ProxyOptions<'_>,
 ) -> Result<Telemetry, BootstrapError> {
     let stats_config = match embedded("envoy_stats_config_json", &config.stats_config_json)?.pop() {
-        Some(of_user) => OwnOrUsers::Users(of_user),
+        Some(user_config) => OwnOrUsers::Users(user_config),
         None => OwnOrUsers::Own(labels(service, config, options)),
     };
-    let of_user = embedded(
+
+    let user_sinks = embedded(
         "envoy_extra_stats_sinks_json",
         &config.extra_stats_sinks_json,
     )?;
-    let mut stats_sinks: Vec<_> = of_user.into_iter().map(OwnOrUsers::Users).collect();
+    let mut stats_sinks: Vec<_> = user_sinks.into_iter().map(OwnOrUsers::Users).collect();
     for (key, url, kind) in [
         ("envoy_statsd_url", &config.statsd_url, "StatsdSink"),
         (
@@ -58,6 +60,7 @@ pub(super) fn telemetry(
             Addressed { address },
         )));
     }
+
     let flush_ms = config.stats_flush_interval.to_std().as_millis();
     Ok(Telemetry {
         stats_config,
@@ -69,18 +72,19 @@ pub(super) fn telemetry(
 }
 
 fn labels(service: &str, config: &ProxyConfig, options: &ProxyOptions<'_>) -> StatsConfig {
-    let of_user = config
+    let user_tags = config
         .stats_tags
         .iter()
         .map(|tag| tag.split_once('=').unwrap_or((tag, "1")));
-    let fixed = of_user.chain([
+    let fixed = user_tags.chain([
         ("local_cluster", service),
         ("consul.source.service", service),
         ("consul.source.namespace", "default"),
         ("consul.source.partition", "default"),
         ("consul.source.datacenter", options.datacenter),
     ]);
-    // Envoy refuses a label that is empty or comes twice. The user's comes first, and wins.
+    // Envoy refuses a label that is empty or appears twice. Of two labels with the same name, the
+    // user's comes first and is kept.
     let fixed = fixed.filter(|(label, value)| !label.is_empty() && !value.is_empty());
     let mut stats_tags: Vec<_> = fixed
         .map(|(label, value)| StatsTag {
@@ -102,7 +106,8 @@ fn labels(service: &str, config: &ProxyConfig, options: &ProxyOptions<'_>) -> St
     }
 }
 
-/// Envoy removes the first group from a metric's name, and takes the second as the value.
+/// Builds one tag for each label in a regex template. Envoy removes the regex's first group from
+/// the metric's name, and takes the second group as the label's value.
 fn extracted(prefix: &str, template: &str) -> impl Iterator<Item = StatsTag> {
     let labels = || {
         template
@@ -125,10 +130,12 @@ fn extracted(prefix: &str, template: &str) -> impl Iterator<Item = StatsTag> {
     })
 }
 
-/// A URL may be `$NAME`, or contain `${HOST_IP}`.
+/// Expands environment variables in the URL of a metrics sink, which may be `$NAME` or contain
+/// `${HOST_IP}`.
 fn sink_url(url: &str, variable: &dyn Fn(&str) -> Option<String>) -> String {
     match url.strip_prefix('$') {
-        // Errors quote the URL, and another variable may hold a secret.
+        // The variable is used only if its value is a sink URL. Error messages quote the URL, and
+        // an arbitrary variable may hold a secret.
         Some(name) => variable(name)
             .filter(|value| value.starts_with("udp://") || value.starts_with("unix://"))
             .unwrap_or(url.to_owned()),

@@ -6,10 +6,11 @@ use tribune_api::duration::GoDuration;
 
 pub(crate) use self::generated::*;
 
-/// The key of a cluster's options for HTTP.
+/// The key under which a cluster's `typed_extension_protocol_options` holds its HTTP options.
 pub(crate) const HTTP_OPTIONS: &str = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
 
-/// A message with these fields, each converted with `into`, and defaults for the others.
+/// Builds a message from the listed fields, each converted with `into`, and defaults for the
+/// others.
 macro_rules! message {
     ($name:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
         let mut built = <crate::messages::$name>::default();
@@ -21,7 +22,7 @@ macro_rules! message {
 }
 pub(crate) use message;
 
-/// Lets a message travel in an `Any`.
+/// Gives a message type a `TYPE_URL`, and a `packed` method that wraps it in a protobuf `Any`.
 macro_rules! packed {
     ($name:ident, $full_name:literal) => {
         impl $name {
@@ -39,7 +40,7 @@ macro_rules! packed {
 }
 use packed;
 
-/// The stream on which the client already is.
+/// Returns the config source that tells a client to fetch a resource over its existing ADS stream.
 pub(crate) fn ads() -> ConfigSource {
     message!(ConfigSource {
         ads: Ads {},
@@ -47,22 +48,30 @@ pub(crate) fn ads() -> ConfigSource {
     })
 }
 
-/// None unless it is positive. Envoy rejects centuries, so it is at most ten years.
+/// Converts a duration to protobuf, or returns `None` if it is not positive. The result is capped
+/// at ten years, because Envoy rejects durations of centuries.
 pub(crate) fn duration(GoDuration(nanos): GoDuration) -> Option<Duration> {
     const SECOND: i64 = 1_000_000_000;
-    let rest = i32::try_from(nanos % SECOND).ok().filter(|_| nanos > 0)?;
+    if nanos <= 0 {
+        return None;
+    }
+    let rest = i32::try_from(nanos % SECOND).ok()?;
     Some(Duration {
         seconds: (nanos / SECOND).min(tribune_mesh_model::plan::DURATION_S_MAX),
         nanos: rest,
     })
 }
 
-/// None for 0, which leaves the default.
+/// Converts a count to `u32`, saturating. Returns `None` for 0, so that the client uses its
+/// default.
 pub(crate) fn count(number: u64) -> Option<u32> {
-    (number > 0).then(|| number.try_into().unwrap_or(u32::MAX))
+    if number == 0 {
+        return None;
+    }
+    Some(number.try_into().unwrap_or(u32::MAX))
 }
 
-/// The host, without brackets, and the port, which is 0 if it is invalid.
+/// Splits an address into its host, without brackets, and its port. A missing or invalid port is 0.
 pub(crate) fn split_address(text: &str) -> (&str, u16) {
     let (host, port) = text.rsplit_once(':').unwrap_or((text, ""));
     (host.trim_matches(['[', ']']), port.parse().unwrap_or(0))
@@ -78,7 +87,7 @@ pub(crate) fn address(text: &str) -> Address {
     })
 }
 
-/// It must match the whole string.
+/// Builds a matcher from a regular expression, which must match the whole string.
 pub(crate) fn regex(regex: String) -> StringMatcher {
     message!(StringMatcher {
         safe_regex: RegexMatcher { regex }

@@ -18,7 +18,8 @@ const HEADER_FIELDS: [(&str, &str); 7] = [
         "%RESP(X-ENVOY-UPSTREAM-SERVICE-TIME)%",
     ),
 ];
-/// Each of these has the value of Envoy's variable with its name.
+/// The fields of the default format whose value is the Envoy variable of the same name in upper
+/// case.
 const VARIABLE_FIELDS: &str = "start_time duration protocol route_name bytes_received bytes_sent \
     response_code response_code_details response_flags connection_termination_details \
     requested_server_name downstream_local_address downstream_remote_address \
@@ -28,8 +29,10 @@ const VARIABLE_FIELDS: &str = "start_time duration protocol route_name bytes_rec
 pub(super) fn of(plan: &Plan) -> Vec<AccessLog> {
     let log_format = match plan.envoy.log_text_format.trim_end() {
         "" => {
-            let of_user = serde_json::from_slice(plan.envoy.log_json_format.as_bytes());
-            let json_format = of_user.map_or_else(|_| default_format(), |fields| object(&fields));
+            let json_format = match serde_json::from_slice(plan.envoy.log_json_format.as_bytes()) {
+                Ok(user_fields) => object(&user_fields),
+                Err(_) => default_format(),
+            };
             message!(LogFormat { json_format })
         }
         line => message!(LogFormat {
@@ -66,7 +69,7 @@ fn default_format() -> Struct {
     }
 }
 
-/// A user's format is JSON of any form.
+/// Converts a user's JSON log format, which can have any structure, to a protobuf `Struct`.
 fn object(fields: &Map<String, Value>) -> Struct {
     let fields = fields.iter().map(|(key, json)| {
         message!(StructField {

@@ -13,14 +13,16 @@ use crate::messages::{
     duration, message,
 };
 
-/// Envoy allows only three retries at a time, too few for the moment in which an instance dies.
+/// The limit of concurrent retries. Envoy's default of three is too low for the moment when an
+/// instance dies.
 const CONCURRENT_RETRIES_MAX: u32 = 1024;
-/// grpc-java before 1.70 reads a larger number as negative.
+/// The value that stands for no limit. grpc-java before 1.70 reads a larger number as negative.
 const UNLIMITED: u32 = i32::MAX.unsigned_abs();
-/// Envoy's default for a hash ring.
+/// Envoy's default for the minimum size of a hash ring.
 const RING_SIZE: u64 = 1024;
 
-/// After `reuse_time`, a connection takes no further request.
+/// Builds the cluster of a target for Envoy. A connection that is older than `reuse_time` gets no
+/// further requests.
 pub(super) fn for_envoy(
     name: &str,
     target: &Target,
@@ -56,7 +58,9 @@ pub(super) fn for_envoy(
             .typed_extension_protocol_options
             .push(http_options(target, reuse_time));
     }
-    cluster.outlier_detection = (!is_local).then(|| outlier_detection(&target.passive_check));
+    if !is_local {
+        cluster.outlier_detection = Some(outlier_detection(&target.passive_check));
+    }
     cluster
 }
 
@@ -85,8 +89,9 @@ fn http_options(target: &Target, reuse_time: Option<Duration>) -> ProtocolOption
     })
 }
 
-/// For the calls that a proxy has taken from others. No setting reaches such a cluster, and the
-/// listener limits them with `MaxInboundConnections`.
+/// Returns circuit breakers that never trip, for clusters that carry a proxy's inbound calls. No
+/// setting could raise the limits of such a cluster, and the listener already enforces
+/// `MaxInboundConnections`.
 pub(super) fn without_limits() -> CircuitBreakers {
     let unlimited = Some(UNLIMITED.into());
     circuit_breakers(&UpstreamLimits {
@@ -97,10 +102,12 @@ pub(super) fn without_limits() -> CircuitBreakers {
     })
 }
 
-/// Only round robin and the ring hash work in all of gRPC's languages.
+/// Builds the cluster of a target for gRPC. It uses round robin or the ring hash, the only policies
+/// that gRPC supports in all languages.
 pub(super) fn for_grpc(name: &str, target: &Target, endpoints: &Endpoints) -> Cluster {
     let mut cluster = discovered(name, target);
-    // By default, gRPC fails all calls beyond 1,024. With a plain address it has no limit.
+    // With xDS, gRPC by default fails all calls beyond 1,024 concurrent ones. Lift that limit,
+    // since a channel to a plain address has none.
     let unlimited = message!(Thresholds {
         max_requests: UNLIMITED
     });
@@ -117,7 +124,8 @@ pub(super) fn for_grpc(name: &str, target: &Target, endpoints: &Endpoints) -> Cl
     cluster
 }
 
-/// The first of these clusters that has a healthy instance gets the traffic.
+/// Builds an aggregate cluster, which sends traffic to the first of `clusters` with a healthy
+/// instance.
 pub(super) fn failover(name: &str, clusters: Vec<String>) -> Cluster {
     let typed_config = Aggregate { clusters }.packed();
     message!(Cluster {
@@ -175,7 +183,8 @@ fn list_instances(cluster: &mut Cluster, kind: DiscoveryType, endpoints: &Endpoi
     cluster.load_assignment = Some(endpoints.assignment(&cluster.name));
 }
 
-/// A missing limit leaves Envoy's default of 1,024, as in Consul.
+/// Converts the limits of an upstream. A missing limit leaves Envoy's default of 1,024, as in
+/// Consul.
 fn circuit_breakers(limits: &UpstreamLimits) -> CircuitBreakers {
     let limit = |given: Option<i64>| count(given?.try_into().ok()?);
     let thresholds = message!(Thresholds {

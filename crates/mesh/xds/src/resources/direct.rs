@@ -1,5 +1,5 @@
-//! The resources of one service, for gRPC or an Envoy outside the mesh. All have the service's
-//! name.
+//! The resources of one service, for gRPC or an Envoy outside the mesh. Each resource is named
+//! after the service.
 
 use super::endpoints::{Endpoints, join_localities};
 use super::{cluster, listener, route};
@@ -10,7 +10,7 @@ use crate::snapshot::{Resource, Snapshot};
 /// A client that calls instances without a sidecar.
 pub struct DirectClient {
     pub is_grpc: bool,
-    /// It prefers the instances there.
+    /// The client's zone, whose instances it prefers.
     pub zone: String,
 }
 
@@ -25,18 +25,19 @@ pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapsho
     let targets: Vec<_> = direct
         .own_targets
         .iter()
-        .filter_map(|at| plan.targets.get(*at))
+        .filter_map(|position| plan.targets.get(*position))
         .collect();
     let pools: Vec<_> = targets
         .iter()
         .filter_map(|target| inputs.pool(&target.source))
         .collect();
-    let Some(first) = targets
-        .first()
-        .filter(|first| inputs.pool(&first.source).is_some())
-    else {
+    let Some(first) = targets.first() else {
         return Snapshot::loading();
     };
+    if inputs.pool(&first.source).is_none() {
+        return Snapshot::loading();
+    }
+
     let mut endpoints = Endpoints::of_direct(&pools, &client.zone);
     let cluster = if client.is_grpc {
         cluster::for_grpc(name, first, &endpoints)
@@ -44,6 +45,7 @@ pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapsho
         cluster::for_envoy(name, first, &endpoints, None)
     };
     snapshot.add(name, cluster.into());
+
     endpoints.drop_host_names();
     let is_placeholder = endpoints.is_empty() && pools.iter().copied().any(Pool::is_doubtful);
     let mut assignment = endpoints.assignment(name);
@@ -57,13 +59,10 @@ pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapsho
             ..assignment.packed().into()
         },
     );
+
     let (mut table, clusters) = route::table(name, &direct.routes, plan, &mut |split| {
-        Some(
-            plan.targets
-                .get(*split.targets.first()?)?
-                .server_name
-                .clone(),
-        )
+        let target = plan.targets.get(*split.targets.first()?)?;
+        Some(target.server_name.clone())
     });
     if client.is_grpc {
         route::adapt_to_grpc(&mut table);

@@ -10,18 +10,21 @@ use tribune_sorted::SortedMap;
 use crate::inputs::Pool;
 use crate::messages::{Assignment, HealthStatus, address, count, message, split_address};
 
-/// In percent. With this, a priority keeps all traffic while it has one healthy instance in 1,000.
+/// Envoy's overprovisioning factor, in percent. With this value, a priority level keeps all traffic
+/// as long as one of 1,000 of its instances is healthy.
 const OVERPROVISIONING: u32 = 100_000;
-/// The weights of a priority must add up to less than 2^32.
+/// The largest weight of one instance. The weights of a priority level must add up to less than
+/// 2^32.
 const WEIGHT_MAX: u32 = 65_535;
 
-/// The best rank comes first.
+/// The instances of a cluster, sorted with the best rank first.
 pub(super) struct Endpoints(Vec<(Rank, Instance)>);
 
-/// An instance gets traffic while none has a lower rank.
+/// The priority of an instance. An instance gets traffic only while no other has a lower rank.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// Envoy prefers even a later cluster of a failover to it.
+    /// True if the instance is reported as degraded. Envoy then prefers even a later cluster of a
+    /// failover to this instance.
     is_degraded: bool,
     is_agent_away: bool,
     failover: usize,
@@ -34,26 +37,25 @@ impl Endpoints {
     pub fn fixed(address: &str) -> Endpoints {
         let address = address.replace("localhost:", "127.0.0.1:");
         let has_port = split_address(&address).1 > 0;
-        Endpoints(Vec::from_iter(has_port.then(|| {
-            (
-                Rank::default(),
-                Instance {
-                    address,
-                    ..Instance::default()
-                },
-            )
-        })))
+        if !has_port {
+            return Endpoints(Vec::new());
+        }
+        let instance = Instance {
+            address,
+            ..Instance::default()
+        };
+        Endpoints(vec![(Rank::default(), instance)])
     }
 
     pub fn of_proxy(pool: Option<&Pool>) -> Endpoints {
         let mut all = Endpoints::of_direct(pool.as_slice(), "");
-        all.0
-            .iter_mut()
-            .for_each(|(rank, _)| rank.is_degraded = rank.is_agent_away);
+        for (rank, _) in &mut all.0 {
+            rank.is_degraded = rank.is_agent_away;
+        }
         all
     }
 
-    /// The pools are in the order of failover.
+    /// Ranks the instances of `pools`, which must be in failover order, for a client in `zone`.
     pub fn of_direct(pools: &[&Pool], zone: &str) -> Endpoints {
         let mut all = Vec::new();
         let mut addresses = BTreeSet::new();
@@ -102,7 +104,8 @@ impl Endpoints {
         Endpoints(self.0.iter().take(1).cloned().collect())
     }
 
-    /// gRPC obeys the weights of localities but not of endpoints, so each weight has a locality.
+    /// Builds the endpoints resource. gRPC obeys the weights of localities but not those of
+    /// endpoints, so each distinct weight gets its own locality.
     pub fn assignment(&self, cluster_name: &str) -> Assignment {
         let mut endpoints = Vec::new();
         for (priority, equals) in (0_u32..).zip(self.0.chunk_by(|one, next| one.0 == next.0)) {
@@ -126,24 +129,19 @@ impl Endpoints {
                     load_balancing_weight: weight
                 }));
             }
-            endpoints.extend(
-                groups
-                    .into_iter()
-                    .map(|((region, zone, weight), lb_endpoints)| {
-                        message!(EndpointGroup {
-                            locality: message!(Locality {
-                                region,
-                                zone,
-                                sub_zone: format!("weight-{weight}")
-                            }),
-                            load_balancing_weight: count(
-                                u64::from(weight) * lb_endpoints.len() as u64
-                            ),
-                            lb_endpoints,
-                            priority,
-                        })
+            for ((region, zone, weight), lb_endpoints) in groups {
+                let total_weight = u64::from(weight) * lb_endpoints.len() as u64;
+                endpoints.push(message!(EndpointGroup {
+                    locality: message!(Locality {
+                        region,
+                        zone,
+                        sub_zone: format!("weight-{weight}")
                     }),
-            );
+                    load_balancing_weight: count(total_weight),
+                    lb_endpoints,
+                    priority,
+                }));
+            }
         }
         let policy = message!(AssignmentPolicy {
             overprovisioning_factor: OVERPROVISIONING
@@ -156,8 +154,8 @@ impl Endpoints {
     }
 }
 
-/// For a hash ring, gRPC multiplies the weight of an endpoint with that of its locality. So each
-/// priority becomes one locality.
+/// Merges the localities of each priority level into one. For a hash ring, gRPC multiplies the
+/// weight of an endpoint by that of its locality, so the weights would otherwise count twice.
 pub(super) fn join_localities(assignment: &mut Assignment) {
     assignment.endpoints.dedup_by(|next, first| {
         let is_equal = next.priority == first.priority;

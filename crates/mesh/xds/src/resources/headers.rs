@@ -5,17 +5,17 @@ use tribune_mesh_rules::request::template;
 
 use crate::messages::{HeaderOption, message};
 
-/// Envoy removes headers first, and then adds.
+/// Changes to headers in Envoy's form. Envoy applies all removals first, and then all additions.
 #[derive(Default)]
 pub(super) struct HeaderChanges {
     pub removed: Vec<String>,
     pub added: Vec<HeaderOption>,
-    /// Envoy has a setting of its own for this header.
+    /// The new value of the `Host` header, for which Envoy has a separate setting.
     pub host: String,
 }
 
 impl HeaderChanges {
-    /// The combined effect of these edits, in their order.
+    /// Combines several layers of edits, which apply in the given order.
     pub fn of<'a>(layers: impl Iterator<Item = &'a HeaderEdits>) -> HeaderChanges {
         let mut all = HeaderChanges::default();
         for edits in layers {
@@ -56,7 +56,8 @@ impl HeaderChanges {
     }
 }
 
-/// Envoy rejects all routes if one changes any other header.
+/// Returns true if Envoy allows a route to change this header. It rejects the whole route table if
+/// a route changes `host`, a pseudo-header or a header with an invalid name.
 fn is_plain(name: &str) -> bool {
     !["", "host"].contains(&name)
         && name

@@ -1,5 +1,5 @@
-//! Sorts the routes of a table by their hosts, so that Envoy matches them as the built-in proxy
-//! does: in any case, with or without a port and a last dot.
+//! Groups the routes of a table by host, so that Envoy matches hosts as the built-in proxy does:
+//! ignoring case, and with or without a port or a trailing dot.
 
 use regex_syntax::escape;
 
@@ -7,10 +7,11 @@ use crate::messages::{Route, VirtualHost, message, regex};
 
 const ANY_HOST: &str = "*";
 
-/// Each route comes with the pattern of its host, the most specific first. The table must ignore
-/// ports.
+/// Groups routes into virtual hosts. Each route comes with its host pattern, the most specific
+/// first. The caller must set `ignore_port_in_host_matching` on the route table.
 pub(super) fn virtual_hosts(routes: Vec<(&str, Route)>) -> Vec<VirtualHost> {
-    // Envoy's own lookup knows only one wildcard in a name, and a port would need another.
+    // Envoy's virtual hosts allow only one wildcard in a name, and a port would need a second one.
+    // So if any pattern has a port, each route matches its host with a regular expression instead.
     if routes.iter().any(|(pattern, _)| pattern.contains(':')) {
         let routes: Vec<_> = routes.into_iter().map(with_host_condition).collect();
         return vec![message!(VirtualHost {
@@ -40,10 +41,12 @@ pub(super) fn virtual_hosts(routes: Vec<(&str, Route)>) -> Vec<VirtualHost> {
         .iter_mut()
         .filter(|host| !host.name.ends_with(['*', '.']))
     {
-        // Envoy rejects a table that has a name twice.
+        // A host matches with a trailing dot too, unless another virtual host has that name:
+        // Envoy rejects a table with a duplicate domain.
         let with_dot = format!("{}.", host.name);
-        host.domains
-            .extend((!names.contains(&with_dot)).then_some(with_dot));
+        if !names.contains(&with_dot) {
+            host.domains.push(with_dot);
+        }
     }
     hosts
 }
@@ -55,7 +58,9 @@ fn with_host_condition((pattern, mut route): (&str, Route)) -> Route {
         .collect::<Vec<_>>()
         .join(".*");
     let string_match = regex(format!(r"(?i:{literal})\.*(?::[0-9]*)?"));
-    if let Some(condition) = route.r#match.as_mut().filter(|_| !pattern.is_empty()) {
+    if !pattern.is_empty()
+        && let Some(condition) = &mut route.r#match
+    {
         condition.headers.push(message!(HeaderMatcher {
             name: ":authority",
             string_match

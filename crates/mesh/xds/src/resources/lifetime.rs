@@ -9,14 +9,15 @@ use tribune_mesh_model::plan::Role;
 
 use crate::messages::{self, HttpManager, duration};
 
-/// The default `LeafCertTTL`. It counts for a proxy that gets no certificate from its agent.
+/// The default of `LeafCertTTL`, which is assumed for a proxy that gets no certificate from its
+/// agent.
 const DEFAULT_CERTIFICATE_LIFE: Duration = Duration::from_secs(72 * 3600);
-/// A certificate that is renewed in time has at least a tenth of its life left at every handshake.
-/// So a TCP connection that ends by then does not outlive it.
+/// A stream may last a tenth of a certificate's lifetime. A certificate that is renewed in time has
+/// at least that much left at every handshake, so the stream does not outlive it.
 const STREAM_DIVISOR: u32 = 10;
-/// An HTTP connection takes requests for half of that time.
+/// An HTTP connection accepts new requests for half as long as a stream may last.
 const REUSE_DIVISOR: u32 = 2 * STREAM_DIVISOR;
-/// Envoy refuses limits near zero.
+/// The shortest certificate lifetime that is assumed, because Envoy refuses limits near zero.
 const CERTIFICATE_LIFE_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy)]
@@ -44,7 +45,7 @@ impl Lifetimes {
 
     /// Limits the connections and the requests of a listener.
     pub fn limit(self, manager: &mut HttpManager, role: Role) {
-        // No certificate takes part in these calls.
+        // Exposed paths and metrics are served without TLS, so no certificate limits them.
         if matches!(role, Role::ExposedPath | Role::ExposedCheck | Role::Metrics) {
             return;
         }

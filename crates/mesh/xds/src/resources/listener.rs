@@ -21,7 +21,8 @@ use crate::snapshot::{INBOUND, Resource, Snapshot};
 
 const HTTP_RBAC: &str = "envoy.filters.http.rbac";
 const EXPOSED: &str = "exposed_path_";
-/// An instance may have died a moment ago.
+/// How often a TCP proxy tries to connect. One attempt is not enough, because the chosen instance
+/// may have died a moment ago.
 const CONNECT_ATTEMPTS: u32 = 3;
 
 /// Adds the clusters of a split, and returns the name of the one that gets its traffic.
@@ -38,12 +39,14 @@ impl Listeners<'_> {
     pub fn add(&self, planned: &Listener, snapshot: &mut Snapshot, add_split: AddSplit<'_>) {
         let name = format!("{}:{}", label(planned), planned.address);
         let mut listener = self.build(&name, planned, snapshot, add_split);
-        // Its open connections still need their routes and clusters.
+        // A draining listener is left out. It was still built above, because its open connections
+        // need the routes and clusters that `build` adds to the snapshot.
         if planned.is_draining {
             return;
         }
         if !self.access_log.is_empty() {
-            // Envoy may be unable to open the file.
+            // Envoy rejects the listener if it cannot open the log file, so prepare a fallback
+            // without the access log.
             let without_log = Listeners {
                 access_log: &[],
                 ..*self
@@ -57,7 +60,8 @@ impl Listeners<'_> {
         snapshot.add(&name, listener);
     }
 
-    /// Adds its routes and clusters to the snapshot.
+    /// Builds the resource of a listener, and adds the listener's routes and clusters to the
+    /// snapshot.
     fn build(
         &self,
         name: &str,
@@ -81,7 +85,7 @@ impl Listeners<'_> {
         if let Some(socket) = listener
             .address
             .as_mut()
-            .and_then(|own| own.socket_address.as_mut())
+            .and_then(|address| address.socket_address.as_mut())
         {
             socket.ipv4_compat = self
                 .plan
@@ -89,36 +93,46 @@ impl Listeners<'_> {
                 .addresses_for_both_families
                 .contains(&planned.address);
         }
-        // Otherwise two sidecars could share a port, and calls would get either identity.
-        listener.enable_reuse_port = (planned.role == Role::Upstream).then_some(false);
+        if planned.role == Role::Upstream {
+            // With `SO_REUSEPORT`, two sidecars could share an upstream port, and a call could get
+            // the identity of either.
+            listener.enable_reuse_port = Some(false);
+        }
+
         let mut clusters = Vec::new();
-        let mut of_trusted = None;
+        let mut trusted_chain = None;
         for site in &planned.sites {
             let is_inbound = planned.role == Role::Inbound;
             let routes = site.server_name.clone() + if is_inbound { INBOUND } else { name };
-            // After a change from HTTP to TCP, the open connections still ask for their routes.
+            // An inbound TCP site gets a route table too: after its protocol changes from HTTP to
+            // TCP, the open HTTP connections still ask for their routes.
             if site.protocol.is_http() || is_inbound {
-                let table = self.routes(&routes, (planned.role, site), &mut |split| {
+                let table = self.routes(&routes, planned.role, site, &mut |split| {
                     add_split(site, split, snapshot)
                 });
                 snapshot.add(&routes, table);
             }
             let filters = if site.protocol.is_http() {
                 let manager = self.manager(planned, site, &routes);
-                of_trusted = self.trusted_chain(planned, site, &manager);
+                trusted_chain = self.trusted_chain(planned, site, &manager);
                 vec![filter("http_connection_manager", manager.packed())]
             } else {
                 let split = site.routes.first().and_then(|route| route.splits.first());
                 let Some(cluster) = split.and_then(|split| add_split(site, split, snapshot)) else {
                     continue;
                 };
-                self.tcp_filters(planned, site, clusters.push_mut(cluster))
+                let filters = self.tcp_filters(planned, site, &cluster);
+                clusters.push(cluster);
+                filters
             };
             listener
                 .filter_chains
                 .push(self.chain(planned, site, filters));
         }
-        listener.filter_chains.extend(of_trusted);
+        if let Some(chain) = trusted_chain {
+            listener.filter_chains.push(chain);
+        }
+
         if is_terminating(planned) {
             let name = "envoy.filters.listener.tls_inspector";
             let typed_config = TlsInspector {}.packed();
@@ -127,9 +141,11 @@ impl Listeners<'_> {
                 .push(message!(ListenerFilter { name, typed_config }));
         }
         listener.default_filter_chain = match listener.filter_chains.first() {
-            // The port must be open for its health check. A chain without filters hangs up.
+            // Even without a site, the port must be open for its health check. A chain without
+            // filters closes each connection.
             None => Some(FilterChain::default()),
-            // A caller that names nothing reaches the only service there is.
+            // If a terminating gateway has only one service, a caller without a server name gets
+            // it.
             Some(first) if is_terminating(planned) && self.plan.identities.len() == 1 => {
                 Some(FilterChain {
                     filter_chain_match: None,
@@ -156,9 +172,11 @@ impl Listeners<'_> {
             Some(message!(ChainMatch {
                 source_type: ConnectionSourceType::SameIpOrLoopback
             }))
-        } else {
+        } else if is_terminating(planned) {
             let server_names = [format!("{}{}", site.server_name, self.trust_domain)];
-            is_terminating(planned).then(|| message!(ChainMatch { server_names }))
+            Some(message!(ChainMatch { server_names }))
+        } else {
+            None
         };
         let transport_socket = tls::of_listener(planned, site, self.trust_domain);
         FilterChain {
@@ -168,7 +186,8 @@ impl Listeners<'_> {
         }
     }
 
-    /// With one trusted hop, Envoy keeps `X-Forwarded-Proto`, and takes the client's address from
+    /// Builds an ingress gateway's filter chain for connections from trusted proxies. With one
+    /// trusted hop, Envoy keeps `X-Forwarded-Proto`, and takes the client's address from
     /// `X-Forwarded-For`.
     fn trusted_chain(
         &self,
@@ -220,24 +239,21 @@ impl Listeners<'_> {
             max_downstream_connection_duration: self.lifetimes.for_streams(),
             hash_policy: self.tcp_hash_policy(site),
         });
-        let intentions = (planned.role == Role::Inbound).then(|| {
+        let mut filters = Vec::new();
+        if planned.role == Role::Inbound {
             let rules = rbac::rules(site, self.trust_domain);
-            filter(
-                "rbac",
-                message!(NetworkRbac {
-                    rules,
-                    stat_prefix: "connect_authz"
-                })
-                .packed(),
-            )
-        });
-        intentions
-            .into_iter()
-            .chain([filter("tcp_proxy", proxy.packed())])
-            .collect()
+            let intentions = message!(NetworkRbac {
+                rules,
+                stat_prefix: "connect_authz"
+            });
+            filters.push(filter("rbac", intentions.packed()));
+        }
+        filters.push(filter("tcp_proxy", proxy.packed()));
+        filters
     }
 
-    /// The client's address is all that can be hashed of a TCP connection.
+    /// Hashes on the client's address if any target has a hash policy. A TCP connection offers
+    /// nothing else to hash.
     fn tcp_hash_policy(&self, site: &Site) -> Vec<TcpHashPolicy> {
         let splits = site.routes.iter().flat_map(|route| &route.splits);
         let mut targets = splits.flat_map(|split| self.plan.targets_of(split));
@@ -252,7 +268,8 @@ impl Listeners<'_> {
     fn routes(
         &self,
         name: &str,
-        (role, site): (Role, &Site),
+        role: Role,
+        site: &Site,
         cluster_of: route::ClusterOf<'_>,
     ) -> Resource {
         let (mut table, clusters) = route::table(name, &site.routes, self.plan, cluster_of);
@@ -262,13 +279,21 @@ impl Listeners<'_> {
         if role.is_ingress() && !self.merges_slashes() {
             route::refuse_hidden_routes(&mut table);
         }
-        let guarded = |site: &Site| {
-            let mut table = table.clone();
-            for host in table
-                .virtual_hosts
-                .iter_mut()
-                .filter(|_| role == Role::Inbound)
-            {
+        let fallback = rbac::without_expressions(site)
+            .map(|safe| self.with_intentions(&table, role, &safe).into());
+        Resource {
+            clusters,
+            fallback,
+            ..self.with_intentions(&table, role, site)
+        }
+    }
+
+    /// Packs a copy of a route table. For an inbound listener, the copy also gets the site's
+    /// intentions and the local idle timeout.
+    fn with_intentions(&self, table: &messages::RouteTable, role: Role, site: &Site) -> Resource {
+        let mut table = table.clone();
+        if role == Role::Inbound {
+            for host in &mut table.virtual_hosts {
                 let rbac = message!(HttpRbac {
                     rules: rbac::rules(site, self.trust_domain)
                 });
@@ -285,23 +310,17 @@ impl Listeners<'_> {
                     action.idle_timeout = self.local_idle_timeout(role);
                 }
             }
-            Resource::from(table.packed())
-        };
-        let fallback = rbac::without_expressions(site).map(|safe| guarded(&safe).into());
-        Resource {
-            clusters,
-            fallback,
-            ..guarded(site)
         }
+        Resource::from(table.packed())
     }
 
-    /// 0 turns Envoy's default off.
+    /// Returns the configured idle timeout of an inbound listener. A value of 0 is passed on,
+    /// because it turns Envoy's default timeout off.
     fn local_idle_timeout(&self, role: Role) -> Option<messages::Duration> {
-        let time_ms = self
-            .plan
-            .envoy
-            .local_idle_timeout_ms
-            .filter(|_| role == Role::Inbound)?;
+        if role != Role::Inbound {
+            return None;
+        }
+        let time_ms = self.plan.envoy.local_idle_timeout_ms?;
         Some(duration(Duration::from_millis(time_ms).into()).unwrap_or_default())
     }
 
@@ -343,9 +362,11 @@ impl Listeners<'_> {
         manager
     }
 
-    /// Prepares the requests of other services for their intentions.
+    /// Adds the RBAC filter to an inbound listener, and normalizes requests before intentions see
+    /// them.
     fn guard(&self, manager: &mut HttpManager) {
-        // This denies every request, unless the routes have other rules.
+        // An empty set of rules denies every request. The route table overrides it with the
+        // intentions.
         let typed_config = message!(HttpRbac {
             rules: Rbac::default()
         })
@@ -389,7 +410,7 @@ fn escaped_slashes(action: Option<EscapedSlashesAction>) -> PathWithEscapedSlash
     }
 }
 
-/// One that only routes.
+/// Builds an HTTP connection manager whose only filter is the router.
 pub(super) fn http_manager(stat_prefix: &str, route_config_name: &str) -> HttpManager {
     let router = message!(HttpFilter {
         name: "envoy.filters.http.router",
@@ -413,6 +434,7 @@ fn filter(name: &str, typed_config: Any) -> Filter {
     })
 }
 
+/// Returns true for the listener of a terminating gateway, whose sites all have a TLS server name.
 fn is_terminating(listener: &Listener) -> bool {
     listener
         .sites
@@ -420,14 +442,14 @@ fn is_terminating(listener: &Listener) -> bool {
         .all(|site| !site.server_name.is_empty())
 }
 
-/// The start of a listener's name.
-/// The starts of the names of the listeners that a partial plan replaces, or closes. One at an
-/// earlier port would miss every later deny.
+/// Returns the name prefixes of the listeners that a partial plan replaces or closes. An inbound
+/// listener that stayed open on an earlier port would miss every later deny.
 pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     let labels = plan.listeners.iter().map(label).chain([INBOUND.to_owned()]);
     let mut prefixes: Vec<_> = labels.map(|label| label + ":").collect();
     if plan.is_draining {
-        // Only a sidecar has listeners that stay open, and it has an identity in such a plan.
+        // Only a sidecar has listeners that stay open while it drains, and only a sidecar has an
+        // identity in a partial plan. For any other proxy, the empty prefix matches all listeners.
         prefixes.push(if plan.identities.is_empty() {
             String::new()
         } else {
@@ -437,11 +459,14 @@ pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     prefixes
 }
 
+/// Returns the part of a listener's name that precedes its address.
 fn label(listener: &Listener) -> String {
-    match (
-        listener.role,
-        listener.sites.first().filter(|_| !is_terminating(listener)),
-    ) {
+    let site = if is_terminating(listener) {
+        None
+    } else {
+        listener.sites.first()
+    };
+    match (listener.role, site) {
         (_, None) => "default".to_owned(),
         (Role::Inbound, _) => INBOUND.to_owned(),
         (Role::Upstream, Some(site)) => site.service.clone(),
@@ -453,7 +478,7 @@ fn label(listener: &Listener) -> String {
                 .map_or("", |route| &route.condition.path_exact);
             format!(
                 "{EXPOSED}{}",
-                path.replace(|sign: char| !sign.is_ascii_alphanumeric(), "")
+                path.replace(|character: char| !character.is_ascii_alphanumeric(), "")
             )
         }
     }

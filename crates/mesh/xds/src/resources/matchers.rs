@@ -5,7 +5,7 @@ use tribune_mesh_model::condition::{NamedCondition, RequestCondition, TextCondit
 
 use crate::messages::{HeaderMatcher, StringMatcher, message, regex};
 
-/// None if any text matches.
+/// Converts a condition on a string. Returns `None` if the condition accepts any string.
 pub(super) fn text(condition: &TextCondition) -> Option<StringMatcher> {
     let ignore_case = condition.ignores_case;
     Some(match &condition.test {
@@ -27,7 +27,8 @@ pub(super) fn text(condition: &TextCondition) -> Option<StringMatcher> {
     })
 }
 
-/// The conditions on the headers, and on the method.
+/// Converts the conditions on headers and on the method, which Envoy matches as the `:method`
+/// header.
 pub(super) fn headers(condition: &RequestCondition) -> Vec<HeaderMatcher> {
     let header = |NamedCondition { name, value }: &NamedCondition| {
         let string_match = text(value);
@@ -44,11 +45,12 @@ pub(super) fn headers(condition: &RequestCondition) -> Vec<HeaderMatcher> {
         .map(|method| escape(method))
         .collect::<Vec<_>>()
         .join("|");
-    let method = (!methods.is_empty()).then(|| {
-        message!(HeaderMatcher {
+    let mut matchers: Vec<HeaderMatcher> = condition.headers.iter().map(header).collect();
+    if !methods.is_empty() {
+        matchers.push(message!(HeaderMatcher {
             name: ":method",
             string_match: regex(methods)
-        })
-    });
-    condition.headers.iter().map(header).chain(method).collect()
+        }));
+    }
+    matchers
 }

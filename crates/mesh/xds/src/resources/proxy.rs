@@ -38,7 +38,8 @@ pub fn of_proxy(inputs: &Inputs) -> Snapshot {
         lifetimes,
         access_log: &access_log::of(plan),
     };
-    // The bootstrap has the listener for metrics, so that it works without the agent.
+    // The metrics listener is skipped. It is in the bootstrap file, so that it works without the
+    // agent.
     for listener in plan
         .listeners
         .iter()
@@ -88,14 +89,11 @@ impl Clusters<'_> {
         if members.len() < 2 {
             return members.pop();
         }
-        Some(add_cluster(
-            snapshot,
-            &failover_name(listener, &members)?,
-            &|name| Resource {
-                clusters: members.clone(),
-                ..cluster::failover(name, members.clone()).packed().into()
-            },
-        ))
+        let name = failover_name(listener, &members)?;
+        Some(add_cluster(snapshot, &name, &|name| Resource {
+            clusters: members.clone(),
+            ..cluster::failover(name, members.clone()).packed().into()
+        }))
     }
 
     fn add_target(&self, target: &Target, name: &str, snapshot: &mut Snapshot) -> String {
@@ -107,9 +105,9 @@ impl Clusters<'_> {
             Endpoints::of_proxy(pool)
         };
         let transport_socket = match (target.source.kind, self.plan.identities.first()) {
-            (SourceKind::Mesh | SourceKind::PreparedQuery, Some(own)) => {
+            (SourceKind::Mesh | SourceKind::PreparedQuery, Some(caller)) => {
                 let service = pool.map_or(&target.source.name, |pool| &pool.service);
-                Some(tls::to_mesh(target, own, service, self.trust_domain))
+                Some(tls::to_mesh(target, caller, service, self.trust_domain))
             }
             _ => tls::to_outside(target),
         };
@@ -136,7 +134,9 @@ impl Clusters<'_> {
                 ..cluster.into()
             }
         });
-        // Even with host names: Envoy may still wait for the endpoints of an earlier version.
+        // The endpoints resource is added even for a cluster that lists its host names inline,
+        // because Envoy may still be waiting for the endpoints of an earlier version of that
+        // cluster.
         if pool.is_some() {
             endpoints.drop_host_names();
             snapshot.add(
@@ -151,18 +151,20 @@ impl Clusters<'_> {
     }
 }
 
-/// Envoy drains the connections of a TCP listener that gets another cluster. So this name does not
-/// depend on the order of the members, which changes with their health, or on any other listener.
+/// Returns the name of a failover's aggregate cluster. Envoy drains the connections of a TCP
+/// listener whose cluster name changes. So the name depends neither on the order of the members,
+/// which changes with their health, nor on any other listener.
 fn failover_name(listener: &Listener, members: &[String]) -> Option<String> {
-    // Dots separate the parts of a name in Envoy's metrics.
+    // The address must lose its dots, because they separate the parts of a name in Envoy's metrics.
     let address = listener
         .address
-        .replace(|sign: char| !sign.is_ascii_alphanumeric(), "_");
+        .replace(|character: char| !character.is_ascii_alphanumeric(), "_");
     let member = members.iter().min()?;
     Some(format!("failover~{address}~{member}"))
 }
 
-/// Returns the cluster's name, which gets a prefix if another one with other settings has it.
+/// Adds the cluster that `named` builds, and returns its name. The name gets a numeric prefix if a
+/// cluster with different settings already has it.
 fn add_cluster(snapshot: &mut Snapshot, name: &str, named: &dyn Fn(&str) -> Resource) -> String {
     let mut unique = name.to_owned();
     let mut count = 0;

@@ -1,4 +1,5 @@
-//! Intentions as Envoy's RBAC. Its policies have no order, so each excludes what comes before it.
+//! Translates intentions into Envoy's RBAC policies. Intentions are ordered and policies are not,
+//! so each policy explicitly excludes what earlier intentions match.
 
 use std::collections::BTreeSet;
 
@@ -14,10 +15,12 @@ use super::spellings::{
 use super::{matchers, tls};
 use crate::messages::{Permission, Principal, Principals, Rbac, StringMatcher, message};
 
-/// More changes between allow and deny than a person writes for one caller.
+/// Up to this many runs of allow and deny permissions are translated as a flat list. That is more
+/// than a person writes for one caller.
 const FLAT_RUNS_MAX: usize = 16;
 
-/// Only what a policy matches is allowed.
+/// Translates the intentions of a site. Envoy allows only the calls that one of the policies
+/// matches.
 pub(super) fn rules(site: &Site, trust_domain: &str) -> Rbac {
     let caller = |service| {
         let principal_name = tls::identity(trust_domain, None, service);
@@ -28,14 +31,18 @@ pub(super) fn rules(site: &Site, trust_domain: &str) -> Rbac {
     let mut policies = Vec::new();
     let mut named = BTreeSet::new();
     for rule in &site.intentions {
-        let callers = match &*rule.source {
-            WILDCARD => all(named
-                .iter()
-                .map(|name| not(caller(Some(*name))))
-                .chain([caller(None)])
-                .collect()),
-            source if named.insert(source) => caller(Some(source)),
-            _ => continue,
+        let callers = if rule.source == WILDCARD {
+            let mut conditions: Vec<Principal> =
+                named.iter().map(|name| not(caller(Some(*name)))).collect();
+            conditions.push(caller(None));
+            all(conditions)
+        } else {
+            // Only the first rule for each source applies.
+            let is_first = named.insert(&*rule.source);
+            if !is_first {
+                continue;
+            }
+            caller(Some(&*rule.source))
         };
         if let Some(requests) = allowed_requests(rule, site.protocol.is_http()) {
             let principals = [all(vec![callers, requests])];
@@ -55,8 +62,8 @@ pub(super) fn rules(site: &Site, trust_domain: &str) -> Rbac {
     Rbac { policies }
 }
 
-/// Envoy's RE2 may refuse a regular expression that Tribune accepts. In this version of a site,
-/// each rule that has one denies. None if there is no such rule.
+/// Returns a fallback version of a site, in which each rule with a regular expression denies, or
+/// `None` if there is no such rule. Envoy's RE2 may refuse an expression that Tribune accepts.
 pub(super) fn without_expressions(site: &Site) -> Option<Site> {
     let mut safe = site.clone();
     for rule in &mut safe.intentions {
@@ -72,7 +79,8 @@ pub(super) fn without_expressions(site: &Site) -> Option<Site> {
     (safe != *site).then_some(safe)
 }
 
-/// None if the rule allows nothing, or cannot be applied.
+/// Returns a matcher for the requests that a rule allows, or `None` if the rule allows nothing or
+/// cannot be applied.
 fn allowed_requests(
     Rule {
         allows,
@@ -91,6 +99,7 @@ fn allowed_requests(
     {
         return None;
     }
+
     let mut not_denied = Vec::new();
     if conditions
         .iter()
@@ -98,7 +107,8 @@ fn allowed_requests(
     {
         not_denied.push(not(path(hidden_dots())));
     }
-    // A match on this header has no other readings.
+    // A deny on the `:path` header is not widened to other spellings of the path, so refuse all
+    // paths with a double slash, which could get past it.
     let denying = permissions
         .iter()
         .zip(&conditions)
@@ -109,38 +119,46 @@ fn allowed_requests(
     {
         not_denied.push(not(path(double_slash())));
     }
-    let of_run = |run: &[entry::Permission]| {
-        let denies = run.iter().any(entry::Permission::denies);
-        let forms = run.iter().flat_map(normal_forms);
+
+    let mut runs: Vec<Run> = permissions
+        .chunk_by(|one, next| one.denies() == next.denies())
+        .map(Run::of)
+        .collect();
+    if *allows {
+        runs.push(Run::Allow(None));
+    }
+    let allowed = allowed(&runs, not_denied);
+    if allowed.is_empty() {
+        return None;
+    }
+    Some(any(allowed))
+}
+
+/// Consecutive permissions with the same action, as a matcher for their requests.
+enum Run {
+    Deny(Principal),
+    /// Allows the matching requests, or all requests if the matcher is `None`.
+    Allow(Option<Principal>),
+}
+
+impl Run {
+    fn of(permissions: &[entry::Permission]) -> Run {
+        let denies = permissions.iter().any(entry::Permission::denies);
+        let forms = permissions.iter().flat_map(normal_forms);
         let matches = any(forms.map(|form| requests(&form, denies)).collect());
         if denies {
             Run::Deny(matches)
         } else {
             Run::Allow(Some(matches))
         }
-    };
-    let runs = permissions
-        .chunk_by(|one, next| one.denies() == next.denies())
-        .map(of_run);
-    let allowed = allowed(
-        &runs
-            .chain(allows.then_some(Run::Allow(None)))
-            .collect::<Vec<_>>(),
-        not_denied,
-    );
-    (!allowed.is_empty()).then(|| any(allowed))
+    }
 }
 
-/// Permissions in a row with the same action.
-enum Run {
-    Deny(Principal),
-    /// None for all requests.
-    Allow(Option<Principal>),
-}
-
-/// The requests that meet all `conditions`, and whose first matching run allows them.
+/// Returns alternative matchers for the requests that meet all `conditions`, and whose first
+/// matching run allows them.
 fn allowed(runs: &[Run], mut conditions: Vec<Principal>) -> Vec<Principal> {
-    // Each run that allows repeats those before it that deny, so a long list is taken by halves.
+    // Each allow run repeats all deny runs before it, which grows quadratically. So a long list is
+    // split in halves.
     if runs.len() > FLAT_RUNS_MAX {
         let (first, second) = runs.split_at(runs.len() / 2);
         let not_denied = first.iter().filter_map(|run| match run {
@@ -185,17 +203,19 @@ fn requests(condition: &RequestCondition, denies: bool) -> Principal {
             }
         })
     });
-    // `/[^/]+[.]css` must not allow `/admin;.css`.
+    // A pattern with a fixed ending must not allow a path with hidden separators. For example,
+    // `/[^/]+[.]css` must not allow `/admin;.css`, which an application may read as `/admin`.
     let pattern = match &condition.path.test {
         TextTest::Regex(pattern) => pattern.trim_end_matches(['$', ')', '?']),
         _ => "",
     };
     let is_open =
         denies || pattern.is_empty() || pattern.ends_with(".*") || pattern.ends_with(".+");
-    all(headers
-        .chain(paths)
-        .chain((!is_open).then(|| not(path(hidden_separators()))))
-        .collect())
+    let mut conditions: Vec<Principal> = headers.chain(paths).collect();
+    if !is_open {
+        conditions.push(not(path(hidden_separators())));
+    }
+    all(conditions)
 }
 
 fn path(path: StringMatcher) -> Principal {

@@ -12,15 +12,15 @@ use crate::messages::{
     RouteAction, RouteMatch, RouteTable, StreamLimit, WeightedClusters, count, duration, message,
 };
 
-/// No instance has seen such a request, so it is always retried.
+/// The failures that are always retried, because no instance has seen the request.
 const SAFE_RETRIES: [&str; 3] = ["connect-failure", "refused-stream", "reset-before-request"];
-/// A retry draws this often to find an instance that has not failed yet.
+/// How many times a retry picks an instance in order to find one that has not failed yet.
 const HOST_DRAWS_MAX: i64 = 5;
 
-/// The name of the cluster that gets the traffic of a split.
+/// A function that returns the name of the cluster that gets the traffic of a split.
 pub(super) type ClusterOf<'a> = &'a mut dyn FnMut(&Split) -> Option<String>;
 
-/// Returns the table, and the clusters that it uses.
+/// Builds a route table, and returns it with the names of the clusters that it uses.
 pub(super) fn table(
     name: &str,
     routes: &[plan::Route],
@@ -35,17 +35,20 @@ pub(super) fn table(
             .filter_map(|split| Some(weighted(split, cluster_of(split)?)))
             .collect();
         used.extend(clusters.iter().map(|cluster| cluster.name.clone()));
-        let targets = route
+        let targets: Vec<_> = route
             .splits
             .iter()
-            .filter_map(|split| plan.targets_of(split).next());
-        let targets = Vec::from_iter(targets);
-        let status = if route.is_probe { 200 } else { 503 };
-        let for_envoy = message!(Route {
-            r#match: route_match(&route.condition.condition()),
-            direct_response: clusters.is_empty().then_some(DirectResponse { status }),
-            route: (!clusters.is_empty()).then(|| action(route, &targets, clusters)),
+            .filter_map(|split| plan.targets_of(split).next())
+            .collect();
+        let mut for_envoy = message!(Route {
+            r#match: route_match(&route.condition.condition())
         });
+        if clusters.is_empty() {
+            let status = if route.is_probe { 200 } else { 503 };
+            for_envoy.direct_response = Some(DirectResponse { status });
+        } else {
+            for_envoy.route = Some(action(route, &targets, clusters));
+        }
         built.push((route.host.as_str(), for_envoy));
     }
     let virtual_hosts = hosts::virtual_hosts(built);
@@ -59,8 +62,9 @@ pub(super) fn table(
     )
 }
 
-/// gRPC reads its timeout from another field. It sees no method, which is always POST, and no
-/// address of its own, for which its channel stands.
+/// Adapts a route table to gRPC clients. gRPC reads its timeout from a different field. It cannot
+/// match on the HTTP method, which is always POST. It cannot hash on its source address either, so
+/// it hashes on its channel id instead.
 pub(super) fn adapt_to_grpc(table: &mut RouteTable) {
     for route in table
         .virtual_hosts
@@ -72,7 +76,8 @@ pub(super) fn adapt_to_grpc(table: &mut RouteTable) {
                 max_stream_duration: action.timeout,
             });
             for policy in &mut action.hash_policy {
-                if policy.connection_properties.take().is_some() {
+                if policy.connection_properties.is_some() {
+                    policy.connection_properties = None;
                     policy.filter_state = Some(message!(HashState {
                         key: "io.grpc.channel_id"
                     }));
@@ -91,47 +96,52 @@ pub(super) fn adapt_to_grpc(table: &mut RouteTable) {
     }
 }
 
-/// Refuses a request whose route would be another one if its application merged slashes.
+/// Adds routes that refuse a request which would match a different route if its application merged
+/// repeated slashes.
 pub(super) fn refuse_hidden_routes(table: &mut RouteTable) {
-    let refusal = |route: &Route| {
-        let condition = route
-            .r#match
-            .clone()
-            .filter(|condition| condition.prefix != "/")?;
-        let safe_regex = Some(with_more_slashes(&condition));
-        let prefix = String::new();
-        let path = String::new();
-        let direct_response = DirectResponse { status: 400 };
-        Some(message!(Route {
-            r#match: RouteMatch {
-                prefix,
-                path,
-                safe_regex,
-                ..condition
-            },
-            direct_response
-        }))
-    };
     for host in &mut table.virtual_hosts {
-        let routes = std::mem::take(&mut host.routes).into_iter();
-        let with_refusals =
-            routes.flat_map(|route| refusal(&route).into_iter().chain([route]).rev());
-        host.routes = with_refusals.collect();
+        for route in std::mem::take(&mut host.routes) {
+            let refusal = refusal_of_extra_slashes(&route);
+            host.routes.push(route);
+            if let Some(refusal) = refusal {
+                host.routes.push(refusal);
+            }
+        }
     }
 }
 
-/// Envoy replaces the header that names the caller, but passes its other spellings on.
-pub(super) fn remove_claimed_identities(table: &mut RouteTable) {
-    let sign = |bits: u8, bit: u8| if bits & bit == 0 { '-' } else { '_' };
-    let name = |bits| {
-        format!(
-            "x{}forwarded{}client{}cert",
-            sign(bits, 1),
-            sign(bits, 2),
-            sign(bits, 4)
-        )
+/// Builds a route that answers 400 to the paths that match `route` once their slashes are merged.
+/// The new route must come after `route`. Returns `None` for a route that matches every path.
+fn refusal_of_extra_slashes(route: &Route) -> Option<Route> {
+    let condition = route
+        .r#match
+        .clone()
+        .filter(|condition| condition.prefix != "/")?;
+    let condition = RouteMatch {
+        prefix: String::new(),
+        path: String::new(),
+        safe_regex: Some(with_more_slashes(&condition)),
+        ..condition
     };
-    table.request_headers_to_remove = (1..8).map(name).collect();
+    Some(message!(Route {
+        r#match: condition,
+        direct_response: DirectResponse { status: 400 }
+    }))
+}
+
+/// Removes the spellings of `x-forwarded-client-cert` that contain underscores. Envoy replaces the
+/// header itself, but would pass these on, so that a client could claim an identity.
+pub(super) fn remove_claimed_identities(table: &mut RouteTable) {
+    const SPELLINGS: [&str; 7] = [
+        "x_forwarded-client-cert",
+        "x-forwarded_client-cert",
+        "x_forwarded_client-cert",
+        "x-forwarded-client_cert",
+        "x_forwarded-client_cert",
+        "x-forwarded_client_cert",
+        "x_forwarded_client_cert",
+    ];
+    table.request_headers_to_remove = SPELLINGS.map(str::to_owned).into();
 }
 
 fn route_match(condition: &RequestCondition) -> RouteMatch {
@@ -168,7 +178,8 @@ fn weighted(split: &Split, name: String) -> ClusterWeight {
     }
 }
 
-/// Envoy has one timeout and one hash for all splits. The first target that sets one decides.
+/// Builds the action of a route. Envoy has one timeout and one hash policy for all splits of a
+/// route, so the first target that sets one decides.
 fn action(route: &plan::Route, targets: &[&Target], clusters: Vec<ClusterWeight>) -> RouteAction {
     let hashed = targets
         .iter()
@@ -190,7 +201,11 @@ fn action(route: &plan::Route, targets: &[&Target], clusters: Vec<ClusterWeight>
             .unwrap_or_default(),
         idle_timeout: duration(route.destination.idle_timeout),
         retry_policy: (!is_local).then(|| retry_policy(route)),
-        hash_policy: Vec::from_iter(hashed.into_iter().flatten().map(hash_policy)),
+        hash_policy: hashed
+            .into_iter()
+            .flatten()
+            .map(hash_policy)
+            .collect::<Vec<_>>(),
     })
 }
 
@@ -200,16 +215,17 @@ fn retry_policy(route: &plan::Route) -> RetryPolicy {
         .retry_on
         .iter()
         .map(|condition| condition.as_str());
-    let conditions = SAFE_RETRIES
+    let conditions: Vec<&str> = SAFE_RETRIES
         .into_iter()
         .chain(["retriable-status-codes"])
-        .chain(wanted);
+        .chain(wanted)
+        .collect();
     let previous_hosts = message!(HostPredicate {
         name: "envoy.retry_host_predicates.previous_hosts",
         typed_config: PreviousHosts {}.packed(),
     });
     RetryPolicy {
-        retry_on: Vec::from_iter(conditions).join(","),
+        retry_on: conditions.join(","),
         num_retries: count(route.retries.clamp(1, RETRIES_MAX)),
         retry_host_predicate: vec![previous_hosts],
         host_selection_retry_max_attempts: HOST_DRAWS_MAX,

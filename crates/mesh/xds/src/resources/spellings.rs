@@ -1,5 +1,6 @@
-//! Widens the conditions of a permission that denies. Tribune's own proxy tests every reading of a
-//! path and every value of a header, but Envoy tests one string.
+//! Widens the conditions of a permission that denies. Tribune's own proxy tests every way in which
+//! an application might interpret a path, and every value of a header, but Envoy tests only one
+//! string.
 
 use std::convert::Infallible;
 
@@ -9,20 +10,22 @@ use regex_syntax::hir::{Class, HirKind};
 
 use crate::messages::{HeaderMatcher, RegexMatcher, RouteMatch, StringMatcher, regex};
 
-/// Any bytes, even if they are not UTF-8.
+/// A pattern that matches any bytes, even if they are not UTF-8.
 const ANYTHING: &str = r"\C*";
-/// What an application may read as a slash, and as the parameters of a segment.
+/// A pattern for everything that an application may interpret as a slash.
 const SLASH: &str = "(?i:/|%2F|%5C)";
+/// A pattern for the optional parameters of a path segment, such as `;v=1`.
 const PARAMETERS: &str = "(?i:(?:;|%3B)[^/]*)?";
 
-/// Envoy resolves `.` and `..` in a path. One that is left was hidden from it.
+/// Matches a path that still contains a `.` or `..` segment. Envoy resolves the plain ones, so any
+/// that is left was hidden from it by escapes or parameters.
 pub(super) fn hidden_dots() -> StringMatcher {
     regex(format!(
         r"{ANYTHING}{SLASH}\.\.?{PARAMETERS}(?:{SLASH}{ANYTHING})?"
     ))
 }
 
-/// A path that an application may split at other places than Envoy does.
+/// Matches a path that an application may split into different segments than Envoy does.
 pub(super) fn hidden_separators() -> StringMatcher {
     regex(format!("{ANYTHING}(?i:%2F|%5C|%3B|;){ANYTHING}"))
 }
@@ -31,42 +34,40 @@ pub(super) fn double_slash() -> StringMatcher {
     regex(format!("{ANYTHING}//{ANYTHING}"))
 }
 
-/// The paths that match a route once their slashes are merged.
+/// Builds a regular expression for the paths that match a route once their repeated slashes are
+/// merged.
 pub(super) fn with_more_slashes(route: &RouteMatch) -> RegexMatcher {
-    let literal = || {
-        let flags = if route.case_sensitive == Some(false) {
-            "i"
-        } else {
-            ""
-        };
-        format!(
-            "(?{flags}:{}{})",
-            escape(&route.path),
-            escape(&route.prefix)
-        )
-    };
-    let text = route
-        .safe_regex
-        .as_ref()
-        .map_or_else(literal, |pattern| pattern.regex.clone());
-    let more = &mut |atom: &str| {
-        if matches!(atom, "/" | r"\/") {
-            "(?:/+)"
-        } else {
-            atom
+    let text = match &route.safe_regex {
+        Some(pattern) => pattern.regex.clone(),
+        None => {
+            let flags = if route.case_sensitive == Some(false) {
+                "i"
+            } else {
+                ""
+            };
+            format!(
+                "(?{flags}:{}{})",
+                escape(&route.path),
+                escape(&route.prefix)
+            )
         }
-        .to_owned()
     };
+    let pattern = rewritten(&text, &mut |atom| match atom {
+        "/" | r"\/" => "(?:/+)".to_owned(),
+        _ => atom.to_owned(),
+    });
     let rest = if route.prefix.is_empty() {
         ""
     } else {
         ANYTHING
     };
     RegexMatcher {
-        regex: format!("(?:{}){rest}", rewritten(&text, more)),
+        regex: format!("(?:{pattern}){rest}"),
     }
 }
 
+/// Widens a path matcher to the spellings that an application may treat as the same path: repeated
+/// or escaped slashes, segment parameters, and percent-encoded punctuation.
 pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
     let text = path
         .safe_regex
@@ -74,6 +75,7 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
         .map_or(escape(&path.exact) + &escape(&path.prefix), |pattern| {
             pattern.regex.clone()
         });
+    // Counts down the two hex digits after a `%`, which match in either case.
     let mut digits_left = 0_u8;
     let pattern = rewritten(&text, &mut |atom| {
         let is_digit = digits_left > 0;
@@ -88,23 +90,21 @@ pub(super) fn with_other_readings(path: &StringMatcher) -> StringMatcher {
             _ => with_escapes(atom),
         }
     });
-    regex(format!(
-        "(?:{pattern}){}",
-        if path.prefix.is_empty() {
-            PARAMETERS
-        } else {
-            ANYTHING
-        }
-    ))
+    let rest = if path.prefix.is_empty() {
+        PARAMETERS
+    } else {
+        ANYTHING
+    };
+    regex(format!("(?:{pattern}){rest}"))
 }
 
-/// Envoy joins the values of a repeated header with commas.
+/// Widens a header matcher so that it matches any one value of a repeated header. Envoy joins those
+/// values with commas before it matches them.
 pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
-    let Some(text) = header
-        .string_match
-        .as_ref()
-        .filter(|_| !header.invert_match)
-    else {
+    if header.invert_match {
+        return header;
+    }
+    let Some(text) = &header.string_match else {
         return header;
     };
     let value = match &text.safe_regex {
@@ -125,7 +125,8 @@ pub(super) fn with_each_value(header: HeaderMatcher) -> HeaderMatcher {
     }
 }
 
-/// A character or a class, or the percent-encoding of any punctuation in it.
+/// Widens a regex character or class so that it also matches the percent-encoded form of any
+/// punctuation in it.
 fn with_escapes(atom: &str) -> String {
     let parsed = regex_syntax::parse(atom).map(|tree| tree.into_kind());
     let matches = |byte: &u8| match &parsed {
@@ -147,8 +148,8 @@ fn with_escapes(atom: &str) -> String {
     }
 }
 
-/// The expression with each character and class replaced. It loses its anchors, because it becomes
-/// a part of a longer one.
+/// Rewrites a regular expression by passing each character and class through `replace`. Anchors are
+/// removed, because the result becomes part of a longer expression.
 fn rewritten(pattern: &str, replace: &mut dyn FnMut(&str) -> String) -> String {
     let Ok(tree) = ast::parse::Parser::new().parse(pattern) else {
         return pattern.to_owned();
@@ -169,7 +170,7 @@ struct Rewriter<'a> {
     pattern: &'a str,
     replace: &'a mut dyn FnMut(&str) -> String,
     text: String,
-    /// How much of the pattern is in the text.
+    /// The number of bytes of `pattern` that have been rewritten into `text`.
     offset: usize,
 }
 
@@ -196,10 +197,9 @@ impl ast::Visitor for Rewriter<'_> {
             }
             _ => return Ok(()),
         };
-        self.text.extend([
-            self.pattern.get(self.offset..start).unwrap_or_default(),
-            &new,
-        ]);
+        let unchanged = self.pattern.get(self.offset..start).unwrap_or_default();
+        self.text.push_str(unchanged);
+        self.text.push_str(&new);
         self.offset = end;
         Ok(())
     }

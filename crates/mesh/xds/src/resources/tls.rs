@@ -1,4 +1,5 @@
-//! The TLS of listeners and clusters. They only name their secrets, so a renewal closes nothing.
+//! The TLS settings of listeners and clusters. They refer to their secrets only by name, so
+//! renewing a certificate closes no connection.
 
 use std::collections::BTreeSet;
 
@@ -17,21 +18,22 @@ use crate::snapshot::{Resource, Snapshot};
 const ROOTS: &str = "roots";
 /// The key of the labels by which Envoy chooses the TLS settings for an instance.
 const SOCKET_MATCH: &str = "envoy.transport_socket_match";
-/// Envoy rejects a longer name. Only a gateway needs one.
+/// The longest SNI name that Envoy accepts. A longer name is left out, since only a gateway needs
+/// one.
 const SNI_BYTES_MAX: usize = 255;
 
-pub(super) fn secrets(own: &Certificate) -> [Secret; 2] {
+pub(super) fn secrets(certificate: &Certificate) -> [Secret; 2] {
     let inline = |inline_string: &str| message!(DataSource { inline_string });
     let tls_certificate = message!(TlsCertificate {
-        certificate_chain: inline(&own.chain),
-        private_key: inline(own.key.expose()),
+        certificate_chain: inline(&certificate.chain),
+        private_key: inline(certificate.key.expose()),
     });
     let validation_context = message!(Validation {
-        trusted_ca: inline(&own.roots)
+        trusted_ca: inline(&certificate.roots)
     });
     [
         message!(Secret {
-            name: leaf_name(&own.service),
+            name: leaf_name(&certificate.service),
             tls_certificate
         }),
         message!(Secret {
@@ -41,18 +43,13 @@ pub(super) fn secrets(own: &Certificate) -> [Secret; 2] {
     ]
 }
 
-/// The files of a terminating gateway. Envoy watches the files of a secret, but reads the ones that
-/// a cluster names only once. A secret has the name of its service, so Envoy keeps the old version
-/// if it cannot read a new path.
+/// Adds a terminating gateway's TLS files as secrets. Envoy watches the files of a secret for
+/// changes, but reads files that a cluster lists directly only once. Each secret is named after its
+/// service rather than its path, so Envoy keeps the old version if it cannot read a new path.
 pub(super) fn add_file_secrets(target: &Target, snapshot: &mut Snapshot) {
-    let with_dot = |path: &str| {
-        path.rsplit_once('/')
-            .map_or(format!("./{path}"), |(folder, name)| {
-                format!("{folder}/./{name}")
-            })
-    };
-    for (secret, other) in file_secrets(target, &str::to_owned).zip(file_secrets(target, &with_dot))
-    {
+    let secrets = file_secrets(target, &str::to_owned);
+    let respelled_secrets = file_secrets(target, &with_dot_segment);
+    for (secret, other) in secrets.zip(respelled_secrets) {
         let resource = Resource::from(secret.packed());
         let respelled = Resource {
             version: resource.version.clone(),
@@ -68,6 +65,16 @@ pub(super) fn add_file_secrets(target: &Target, snapshot: &mut Snapshot) {
     }
 }
 
+/// Returns a different spelling of the same path, with `./` before the file name.
+fn with_dot_segment(path: &str) -> String {
+    match path.rsplit_once('/') {
+        Some((directory, name)) => format!("{directory}/./{name}"),
+        None => format!("./{path}"),
+    }
+}
+
+/// Returns a target's secrets for its CA file and its client certificate, in that order. Each path
+/// is passed through `spelled`.
 fn file_secrets(
     Target { files, source, .. }: &Target,
     spelled: &dyn Fn(&str) -> String,
@@ -86,7 +93,7 @@ fn file_secrets(
             validation_context
         })
     });
-    let own = files
+    let client_certificate = files
         .cert
         .as_ref()
         .zip(files.key.as_ref())
@@ -100,7 +107,7 @@ fn file_secrets(
                 tls_certificate
             })
         });
-    roots.into_iter().chain(own)
+    roots.into_iter().chain(client_certificate)
 }
 
 /// Matches the SPIFFE ID of a service. None stands for any datacenter or service.
@@ -118,16 +125,20 @@ pub(super) fn identity(
     ))
 }
 
-/// None for a listener without TLS.
+/// Returns the TLS settings of one site on a listener, or `None` for a listener without TLS.
 pub(super) fn of_listener(
     listener: &Listener,
     site: &Site,
     trust_domain: &str,
 ) -> Option<TransportSocket> {
     let is_mutual = listener.role == Role::Inbound;
+    if !is_mutual && listener.role != Role::TlsIngress {
+        return None;
+    }
     let mut context = with_leaf(&site.service, listener.needs_tls13);
-    context.combined_validation_context =
-        is_mutual.then(|| validation(identity(trust_domain, None, None)));
+    if is_mutual {
+        context.combined_validation_context = Some(validation(identity(trust_domain, None, None)));
+    }
     if site.offers_http2(listener.role) {
         context.alpn_protocols = vec!["h2".to_owned(), "http/1.1".to_owned()];
     }
@@ -138,7 +149,7 @@ pub(super) fn of_listener(
         disable_stateless_session_resumption: is_mutual,
         disable_stateful_session_resumption: is_mutual,
     });
-    (is_mutual || listener.role == Role::TlsIngress).then(|| socket(tls.packed()))
+    Some(socket(tls.packed()))
 }
 
 pub(super) fn to_mesh(
@@ -155,29 +166,34 @@ pub(super) fn to_mesh(
         datacenter,
         Some(service),
     )));
-    let is_valid = |name: &String| {
-        name.len() <= SNI_BYTES_MAX
-            && name
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+    let server_name = format!("{}{trust_domain}", target.server_name).to_lowercase();
+    let sni = if is_valid_sni(&server_name) {
+        server_name.as_str()
+    } else {
+        ""
     };
-    let sni = Some(format!("{}{trust_domain}", target.server_name).to_lowercase()).filter(is_valid);
-    upstream(context, &sni.unwrap_or_default())
+    upstream(context, sni)
 }
 
-/// The TLS to the instances behind a terminating gateway; none without a CA. If the target has no
-/// server name, this accepts any certificate from the CA, and [`verify_host_names`] must follow.
+fn is_valid_sni(name: &str) -> bool {
+    name.len() <= SNI_BYTES_MAX
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+}
+
+/// Returns the TLS settings for the instances behind a terminating gateway, or `None` if the target
+/// has no CA file. If the target has no server name, these settings accept any certificate from the
+/// CA, and the caller must then call [`verify_host_names`].
 pub(super) fn to_outside(target: &Target) -> Option<TransportSocket> {
     let expected_name = Some(target.server_name.as_str()).filter(|name| !name.is_empty());
-    target
-        .files
-        .ca
-        .is_some()
-        .then(|| with_files(target, expected_name))
+    let has_ca = target.files.ca.is_some();
+    has_ca.then(|| with_files(target, expected_name))
 }
 
-/// Without a server name, an instance that has a host name must show a certificate for that name.
-/// Each of these instances gets a label, by which Envoy chooses the TLS settings for its name.
+/// If a target has no server name, requires each instance with a host name to present a certificate
+/// for that name. Each of these instances gets a label, by which Envoy chooses the TLS settings for
+/// its name.
 pub(super) fn verify_host_names(cluster: &mut Cluster, target: &Target) {
     if target.files.ca.is_none() || !target.server_name.is_empty() {
         return;
@@ -209,7 +225,7 @@ pub(super) fn verify_host_names(cluster: &mut Cluster, target: &Target) {
     }
 }
 
-/// None for an instance with an IP address.
+/// Returns the host name of an instance, or `None` if it has an IP address.
 fn host_name_of(instance: &LbEndpoint) -> Option<String> {
     let address = instance.endpoint.as_ref()?.address.as_ref()?;
     let host = &address.socket_address.as_ref()?.address;
@@ -225,7 +241,7 @@ fn host_label(host_name: &str) -> Struct {
     }
 }
 
-/// Trusts the CA file of a target, and shows its client certificate.
+/// Builds TLS settings that trust a target's CA file and present its client certificate.
 fn with_files(target: &Target, expected_name: Option<&str>) -> TransportSocket {
     let mut secrets = file_secrets(target, &str::to_owned).map(|secret| {
         message!(SdsConfig {
@@ -257,7 +273,8 @@ fn with_files(target: &Target, expected_name: Option<&str>) -> TransportSocket {
     upstream(context, sni.unwrap_or_default())
 }
 
-/// No session is resumed, so each handshake verifies a certificate.
+/// Wraps the TLS settings of a cluster. Session resumption is off, so that each handshake verifies
+/// a certificate.
 fn upstream(common_tls_context: CommonTls, sni: &str) -> TransportSocket {
     socket(
         message!(UpstreamTls {

@@ -1,4 +1,4 @@
-//! What a plan asks for that its client does not do.
+//! Warns about the settings in a plan that its xDS client ignores.
 //!
 //! Source: gRPC proposals A28 (routes), A42 (ring hash) and A44 (retries).
 
@@ -8,10 +8,12 @@ use tribune_mesh_model::codec::Field as _;
 use tribune_mesh_model::entry::{BalancingPolicy, HashField, RetryCondition};
 use tribune_mesh_model::plan::Plan;
 
-/// gRPC makes no larger ring, and no more retries, by default.
+/// The largest hash ring that gRPC builds by default.
 const RING_SIZE_MAX: u32 = 4096;
+/// The most retries that gRPC makes by default.
 const RETRIES_MAX: u64 = 4;
-/// gRPC retries on its own codes, and by itself if no instance has seen a call.
+/// The retry conditions that work with gRPC. It retries on its own status codes, and retries by
+/// itself if no instance has seen a call.
 const RETRY_CONDITIONS: [RetryCondition; 7] = [
     RetryCondition::Cancelled,
     RetryCondition::DeadlineExceeded,
@@ -24,12 +26,20 @@ const RETRY_CONDITIONS: [RetryCondition; 7] = [
 
 pub fn warning(plan: &Plan, is_grpc: bool) -> Option<String> {
     if !is_grpc {
+        if plan.limits.is_default() {
+            return None;
+        }
         let text =
             "Envoy ignores the settings of the built-in proxy's connections, such as max_streams";
-        return (!plan.limits.is_default()).then(|| text.to_owned());
+        return Some(text.to_owned());
     }
+
     let mut ignored = BTreeSet::new();
-    let mut add = |is_used: bool, name: &str| ignored.extend(is_used.then(|| name.to_owned()));
+    let mut add = |is_used: bool, name: &str| {
+        if is_used {
+            ignored.insert(name.to_owned());
+        }
+    };
     for route in &plan.direct.as_ref()?.routes {
         let to = &route.destination;
         add(
@@ -70,8 +80,15 @@ pub fn warning(plan: &Plan, is_grpc: bool) -> Option<String> {
             );
         }
     }
-    let names = Vec::from_iter(ignored).join(", ");
-    (!names.is_empty()).then(|| format!("a gRPC client ignores these settings: {names}"))
+
+    if ignored.is_empty() {
+        return None;
+    }
+    let names: Vec<String> = ignored.into_iter().collect();
+    Some(format!(
+        "a gRPC client ignores these settings: {}",
+        names.join(", ")
+    ))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! One stream: what its client wants, what it has, and what it gets next.
+//! The state of one xDS stream: what its client wants, what it has, and what it gets next.
 //!
 //! Invariants: traffic is sent to a cluster only when the client has it and its endpoints, and a
 //! cluster is removed only when nothing has led to it for a while. Each type has at most one
@@ -22,12 +22,14 @@ use crate::snapshot::ResourceType::{Clusters, Endpoints, Listeners, Routes, Secr
 use crate::snapshot::{INBOUND, Resource, ResourceType, Resources, Snapshot};
 use crate::wire::{Protocol, Request, RequestError, Response};
 
-/// For each type: more than the services of a large datacenter.
+/// The most resource names of one type on a stream, which is more than a large datacenter has
+/// services.
 const NAMES_MAX: usize = 8192;
-/// Room for a subset, a service, a datacenter and a trust domain.
+/// The longest resource name, enough for a subset, a service, a datacenter and a trust domain.
 const NAME_BYTES_MAX: usize = 1024;
 
-/// A request keeps its route until it ends, and each of its retries looks the cluster up again.
+/// How long a cluster stays after the last route to it is gone. A request keeps its route until it
+/// ends, and each of its retries looks the cluster up again.
 const CLUSTER_REMOVAL_DELAY: Duration = Duration::from_secs(60);
 
 pub struct Session {
@@ -36,7 +38,8 @@ pub struct Session {
     last_nonce: u64,
     /// The clusters to which no route of the client leads, with the time of their removal.
     unused_clusters: SortedMap<String, Duration>,
-    /// True for grpc-go: see `preview`.
+    /// True if the client must learn about new clusters before its routes use them, as grpc-go
+    /// must. See the `preview` module.
     pub needs_preview: bool,
 }
 
@@ -58,8 +61,10 @@ impl Session {
         }
     }
 
+    /// Processes a request, and returns the client's reaction if it answers the last response.
+    ///
     /// # Errors
-    /// If the client asks for too much.
+    /// Fails if the client subscribes to too many names, or to a name that is too long.
     pub fn receive(&mut self, request: Request) -> Result<Option<Reaction>, RequestError> {
         let Some(kind) = request.kind else {
             return Ok(None);
@@ -71,14 +76,15 @@ impl Session {
         {
             return Err(RequestError::LongName(NAME_BYTES_MAX));
         }
+
         let is_first = !self.subscriptions.contains_key(&kind);
         let subscription = self.subscriptions.entry(kind).or_default();
         subscription.change_names(self.protocol, &request);
         if is_first {
             let wants_all = kind.is_root() && request.subscribe.is_empty();
-            subscription
-                .names
-                .extend(wants_all.then(|| WILDCARD.to_owned()));
+            if wants_all {
+                subscription.names.insert(WILDCARD.to_owned());
+            }
             subscription.held = request
                 .known
                 .into_iter()
@@ -88,35 +94,33 @@ impl Session {
         if subscription.names.len().max(subscription.held.len()) > NAMES_MAX {
             return Err(RequestError::TooManyNames(NAMES_MAX));
         }
-        if subscription
-            .unanswered
-            .take_if(|nonce| *nonce == request.nonce)
-            .is_none()
-        {
+
+        if subscription.unanswered.as_ref() != Some(&request.nonce) {
             return Ok(None);
         }
+        subscription.unanswered = None;
         subscription.settle(request.rejection.as_ref(), self.protocol.lists_all(kind));
-        Ok(Some(
-            request.rejection.map_or(Reaction::Accepted(kind), |why| {
-                Reaction::Rejected(kind, why)
-            }),
-        ))
+        Ok(Some(match request.rejection {
+            Some(reason) => Reaction::Rejected(kind, reason),
+            None => Reaction::Accepted(kind),
+        }))
     }
 
     /// The responses that bring the client closer to a snapshot.
     pub fn respond(&mut self, snapshot: &Snapshot, now: Duration) -> Vec<Response> {
         self.note_unused_clusters(snapshot, now);
-        // A cluster that waits for its removal still asks for its secrets.
-        if let Some(secrets) = self
-            .subscriptions
-            .get_mut(&Secrets)
-            .filter(|_| snapshot.is_whole())
+        // Forget the rejections of secrets that no longer exist. The client does not unsubscribe
+        // from them while a cluster that waits for its removal still refers to them.
+        if snapshot.is_whole()
+            && let Some(secrets) = self.subscriptions.get_mut(&Secrets)
         {
             secrets.forget_rejections_except(snapshot.of(Secrets));
         }
         let mut responses = Vec::new();
         for kind in ResourceType::ALL {
-            responses.extend(self.fallback(kind));
+            if let Some(fallback) = self.fallback(kind) {
+                responses.push(fallback);
+            }
             let Some(response) = self.response(kind, snapshot, now) else {
                 continue;
             };
@@ -127,19 +131,22 @@ impl Session {
                 .or_default()
                 .record(&response);
             // Envoy uses a changed cluster only after it has received its endpoints again.
-            if let (Clusters, Some(endpoints)) = (kind, self.subscriptions.get_mut(&Endpoints)) {
-                let outdated = endpoints
-                    .held
-                    .iter_mut()
-                    .filter(|(name, _)| changed.contains(*name));
-                outdated.for_each(|(_, held)| held.version.clear());
+            if kind == Clusters
+                && let Some(endpoints) = self.subscriptions.get_mut(&Endpoints)
+            {
+                for (name, held) in endpoints.held.iter_mut() {
+                    if changed.contains(name) {
+                        held.version.clear();
+                    }
+                }
             }
             responses.push(response);
         }
         responses
     }
 
-    /// When [`Session::respond`] next has something to do by itself.
+    /// Returns when to call [`Session::respond`] again even if nothing changes, to remove a
+    /// cluster.
     pub fn deadline(&self, now: Duration) -> Option<Duration> {
         self.unused_clusters
             .values()
@@ -156,7 +163,8 @@ impl Session {
         let is_gone = |name: &str| !snapshot.of(Clusters).contains_key(name);
         self.unused_clusters
             .retain(|name, _| is_gone(name) && clusters.held.contains_key(name));
-        // gRPC asks for clusters by name, and keeps each for as long as a call uses it.
+        // gRPC needs no delay: it asks for clusters by name, and keeps each for as long as a call
+        // uses it.
         let delay = if clusters.names.contains(WILDCARD) {
             CLUSTER_REMOVAL_DELAY
         } else {
@@ -173,9 +181,9 @@ impl Session {
         }
     }
 
-    /// About as much memory as the names and versions take that the client has sent or been sent.
+    /// Estimates the memory of the resource names and versions that the session stores.
     pub fn bytes(&self) -> usize {
-        /// A string, and its part of a map.
+        /// The overhead of one string and its entry in a map.
         const ITEM_BYTES: usize = 96;
         let of_type = |Subscription { names, held, .. }: &Subscription| {
             let held = held.iter().flat_map(|(name, held)| [name, &held.version]);
@@ -204,7 +212,7 @@ impl Session {
             .is_some_and(|subscription| subscription.names.contains(WILDCARD))
     }
 
-    /// Why the client has rejected its last response of a type.
+    /// Returns each resource type that the client has rejected, with the client's reason.
     pub fn rejections(&self) -> impl Iterator<Item = (ResourceType, &String)> {
         let all = self.subscriptions.iter();
         all.filter_map(|(kind, subscription)| Some((*kind, subscription.rejection.as_ref()?)))
@@ -218,32 +226,33 @@ impl Session {
             .min()
     }
 
-    /// True if the client has accepted all that it was sent, and that is all of a snapshot.
+    /// Returns true if the whole snapshot has been sent, and the client has accepted all of it.
     pub fn has_accepted(&self, snapshot: &Snapshot) -> bool {
-        let is_sent =
-            !snapshot.is_loading && (!snapshot.is_partial || self.protocol == Protocol::Delta);
+        // The state-of-the-world protocol cannot send a partial list of listeners or clusters.
+        let can_be_sent = !snapshot.is_partial || self.protocol == Protocol::Delta;
+        let is_sent = !snapshot.is_loading && can_be_sent;
         is_sent && self.unanswered().is_none() && self.rejections().next().is_none()
     }
 
     /// Offers the rejected resources again: a busy port may be free by now.
     pub fn retry_rejected(&mut self) {
-        let held = self
-            .subscriptions
-            .values_mut()
-            .flat_map(|subscription| subscription.held.values_mut());
-        held.filter(|held| held.status == Delivery::Rejected)
-            .for_each(|held| held.version.clear());
+        for subscription in self.subscriptions.values_mut() {
+            for held in subscription.held.values_mut() {
+                if held.status == Delivery::Rejected {
+                    held.version.clear();
+                }
+            }
+        }
     }
 
-    /// The resource that it replaces stays rejected, so it is reported and offered again.
+    /// Returns a response with the fallback for a resource that the client has just rejected. The
+    /// original still counts as rejected, so it is reported and offered again.
     fn fallback(&mut self, kind: ResourceType) -> Option<Response> {
         let subscription = self.subscriptions.get_mut(&kind)?;
         let resources = vec![subscription.fallback.take()?];
         self.last_nonce += 1;
-        let nonce = subscription
-            .unanswered
-            .insert(self.last_nonce.to_string())
-            .clone();
+        let nonce = self.last_nonce.to_string();
+        subscription.unanswered = Some(nonce.clone());
         Some(Response {
             kind,
             nonce,
@@ -259,11 +268,16 @@ impl Session {
             .filter(|subscription| subscription.unanswered.is_none())?;
         let is_first = kind.is_root() && !subscription.has_responded;
         let (mut resources, is_complete) = self.due(kind, subscription, snapshot);
-        // A client that has reconnected may not have named its routes yet.
-        let may_remove = kind.is_root()
-            && snapshot.is_whole()
+
+        // No cluster is removed in the first response, because a client that has reconnected may
+        // not have subscribed to its routes yet.
+        let may_remove = snapshot.is_whole()
             && is_complete
-            && (kind == Listeners || !is_first && self.has_current_routes(snapshot));
+            && match kind {
+                Listeners => true,
+                Clusters => !is_first && self.has_current_routes(snapshot),
+                Secrets | Endpoints | Routes => false,
+            };
         let is_obsolete = |name: &String| match kind {
             Clusters => may_remove && self.unused_clusters.get(name).is_some_and(|at| *at <= now),
             Listeners if snapshot.is_partial => {
@@ -280,12 +294,18 @@ impl Session {
             .filter(|name| is_obsolete(name))
             .cloned()
             .collect();
-        let has_news = !resources.is_empty() || !removed.is_empty() || is_first && is_complete;
-        // A list of all resources would delete the ones that a partial snapshot lacks.
+
+        // The first response for listeners or clusters is sent even if it is empty.
+        let is_first_due = is_first && is_complete;
+        let has_news = !resources.is_empty() || !removed.is_empty() || is_first_due;
+        // In the state-of-the-world protocol, a response would delete the resources that a partial
+        // snapshot lacks.
         let would_delete = snapshot.is_partial && self.protocol.lists_all(kind);
-        if !has_news || would_delete || is_first && snapshot.is_loading {
+        let is_too_early = is_first && snapshot.is_loading;
+        if !has_news || would_delete || is_too_early {
             return None;
         }
+
         if self.protocol.lists_all(kind) {
             for (name, held) in subscription
                 .held
@@ -297,9 +317,13 @@ impl Session {
                 }
             }
         } else {
+            // A resource that was rejected before is sent alone, so that it cannot hold up others.
             let mut suspects = resources.remove_if(|name, _| subscription.has_rejected(name));
-            if resources.is_empty() && removed.is_empty() {
-                resources.extend(suspects.next());
+            if resources.is_empty()
+                && removed.is_empty()
+                && let Some((name, resource)) = suspects.next()
+            {
+                resources.insert(name, resource);
             }
         }
         let nonce = (self.last_nonce + 1).to_string();
@@ -311,16 +335,19 @@ impl Session {
         })
     }
 
-    /// The resources that can be sent now, and false if others wait for their clusters.
+    /// Returns the resources that can be sent now, and a flag that is false if others still wait
+    /// for their clusters.
     fn due(
         &self,
         kind: ResourceType,
         subscription: &Subscription,
         snapshot: &Snapshot,
     ) -> (Resources, bool) {
-        // A first list without a resource would delete that from a client that has reconnected.
+        // The first complete list must hold back nothing, because a client that has reconnected
+        // would delete any resource that is missing from it.
         let cannot_wait = self.protocol.lists_all(kind) && !subscription.has_responded;
-        // gRPC learns the names of its clusters from its routes.
+        // gRPC learns the names of its clusters from its routes, so routes cannot wait for
+        // clusters.
         let asks_by_name = kind == Routes && !self.wants_all(Clusters);
         let mut due = Resources::new();
         let mut is_complete = true;
@@ -329,8 +356,10 @@ impl Session {
                 .held
                 .get(name)
                 .is_none_or(|held| held.resource.is_none());
+            let may_skip_preview = is_new || !self.needs_preview;
+            let is_sent_ahead = asks_by_name && may_skip_preview;
             if cannot_wait
-                || asks_by_name && (is_new || !self.needs_preview)
+                || is_sent_ahead
                 || resource
                     .clusters
                     .iter()
@@ -338,15 +367,14 @@ impl Session {
             {
                 due.insert(name.clone(), subscription.next_spelling(name, resource));
             } else if asks_by_name {
-                due.extend(
-                    subscription
-                        .preview(name, resource)
-                        .map(|preview| (name.clone(), preview)),
-                );
+                if let Some(preview) = subscription.preview(name, resource) {
+                    due.insert(name.clone(), preview);
+                }
             } else {
                 is_complete = false;
             }
         }
+
         let gone = self
             .names(kind)
             .filter(|name| snapshot.is_whole() && !snapshot.of(kind).contains_key(*name));
@@ -355,12 +383,15 @@ impl Session {
             let last = self
                 .last_version(kind, name, held, snapshot)
                 .filter(|last| held.is_none_or(|held| held.version != last.version));
-            due.extend(last.map(|last| (name.clone(), last)));
+            if let Some(last) = last {
+                due.insert(name.clone(), last);
+            }
         }
         (due, is_complete)
     }
 
-    /// What a client needs of a resource that is gone, while it still uses that.
+    /// Returns what to send for a resource that no longer exists, but that the client still
+    /// subscribes to.
     fn last_version(
         &self,
         kind: ResourceType,
@@ -369,9 +400,11 @@ impl Session {
         snapshot: &Snapshot,
     ) -> Option<Arc<Resource>> {
         let empty = match (kind, held) {
-            // Connections that drain keep their routes, and would miss every later deny.
+            // Draining connections keep their inbound routes and would miss every later deny, so
+            // they get an empty route table.
             (Routes, _) if name.ends_with(INBOUND) => message!(RouteTable { name }).packed(),
-            // Envoy takes no further clusters while one waits for its endpoints.
+            // Endpoints must always be answered: Envoy accepts no further clusters while one
+            // cluster waits for its endpoints.
             (Endpoints, Some(held)) => return held.resource.clone(),
             (Endpoints, None)
                 if self.wants_all(Clusters) && !snapshot.of(Clusters).contains_key(name) =>
@@ -386,12 +419,12 @@ impl Session {
         }))
     }
 
-    /// True if there is nothing to wait for before traffic goes to a cluster.
+    /// Returns true if the client has everything that it needs to send traffic to a cluster.
     fn is_ready(&self, cluster: &str, snapshot: &Snapshot) -> bool {
         let Some(clusters) = self.subscriptions.get(&Clusters) else {
             return true;
         };
-        let has = |kind| {
+        let has_answered = |kind| {
             let held = self
                 .subscriptions
                 .get(&kind)
@@ -403,21 +436,23 @@ impl Session {
             return !snapshot.is_loading && clusters.wants(cluster);
         };
 
-        // A cluster that was gone for a moment may have been given an empty list.
+        // If the cluster was gone for a moment, the client may hold an empty placeholder instead of
+        // the current endpoints.
         let held = self
             .subscriptions
             .get(&Endpoints)
             .and_then(|subscription| subscription.held.get(cluster));
-        let stand_in = held
+        let placeholder = held
             .and_then(|held| held.resource.as_ref())
             .filter(|resource| resource.is_placeholder);
         let current = snapshot
             .of(Endpoints)
             .get(cluster)
             .map(|resource| &resource.version);
-        let has_endpoints =
-            has(Endpoints) && stand_in.is_none_or(|resource| current == Some(&resource.version));
-        has(Clusters) && (has_endpoints || !resource.needs_endpoints || is_rejected)
+        let has_endpoints = has_answered(Endpoints)
+            && placeholder.is_none_or(|resource| current == Some(&resource.version));
+        let awaits_endpoints = resource.needs_endpoints && !has_endpoints && !is_rejected;
+        has_answered(Clusters) && !awaits_endpoints
     }
 
     fn has_current_routes(&self, snapshot: &Snapshot) -> bool {
@@ -429,7 +464,8 @@ impl Session {
                         subscription.unanswered.is_none() && subscription.rejection.is_none();
                     is_settled && subscription.lacking(snapshot.of(kind)).next().is_none()
                 }
-                // A proxy that has reconnected will still say which ones it has.
+                // If the snapshot has listeners and resources of this type, a missing subscription
+                // only means that a reconnected proxy has not yet said which ones it has.
                 None => snapshot.of(Listeners).is_empty() || snapshot.of(kind).is_empty(),
             })
     }

@@ -1,15 +1,17 @@
-//! grpc-go uses new routes a moment before it knows their clusters, and fails the calls in between.
-//! It loads the clusters of unreachable routes too, so a new cluster first appears in one of those.
+//! Prepares grpc-go for new clusters. It uses new routes a moment before it knows their clusters,
+//! and fails the calls in between. It also loads the clusters of unreachable routes, so a new
+//! cluster first appears in such a route.
 
 use prost::Message as _;
 
 use crate::messages::{RouteTable, WeightedClusters, message};
 use crate::snapshot::Resource;
 
-/// No method has this path. Clients ignore a route whose path has another form.
+/// The path of the unreachable routes. No real method has it, but it must look like a method's
+/// path, because clients ignore routes with any other form.
 const UNREACHABLE: &str = "/tribune.Unreachable/Preload";
 
-/// The current routes, which also mention these clusters.
+/// Returns the current route table, extended by an unreachable route to each of the named clusters.
 pub(super) fn with_clusters(current: &Resource, names: &[String]) -> Option<Resource> {
     let mut table = RouteTable::decode(&*current.body.value).ok()?;
     let routes = &mut table.virtual_hosts.first_mut()?.routes;

@@ -1,6 +1,7 @@
-//! One type of resource on a stream: the names that the client wants, and what it has of them.
+//! One resource type on an xDS stream: the names that the client wants, and the versions that it
+//! has.
 //!
-//! Invariant: a rejected resource holds up no other one, which may carry a deny.
+//! Invariant: a rejected resource never holds up another one, which might carry a deny.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::wire::{Protocol, Request, Response};
 
 pub(super) const WILDCARD: &str = "*";
 
-/// The state of one type.
+/// What a client wants and holds of one resource type.
 #[derive(Default)]
 pub(super) struct Subscription {
     pub names: BTreeSet<String>,
@@ -22,17 +23,18 @@ pub(super) struct Subscription {
     pub unanswered: Option<String>,
     pub rejection: Option<String>,
     pub has_responded: bool,
-    /// What the last response removes.
+    /// The names of the resources that the last response removes.
     removing: Vec<String>,
-    /// To be sent in place of a resource that the client has just rejected.
+    /// The name and the fallback of a resource that the client has just rejected, to be sent next.
     pub fallback: Option<(String, Arc<Resource>)>,
 }
 
 /// A resource that the client has.
 pub(super) struct Held {
-    /// Empty if it must be sent again.
+    /// The version that was sent to the client, or an empty string if the resource must be sent
+    /// again.
     pub version: String,
-    /// None if it is from an earlier stream.
+    /// The resource that was sent, or `None` if the client has it from an earlier stream.
     pub resource: Option<Arc<Resource>>,
     pub status: Delivery,
 }
@@ -70,7 +72,8 @@ impl Subscription {
                 self.names.retain(|name| name == WILDCARD)
             }
             Protocol::StateOfTheWorld => self.names.clear(),
-            // The client may have forgotten what it subscribes to again.
+            // A client that subscribes to a name again may have forgotten the resource, so it no
+            // longer counts as held.
             Protocol::Delta => {
                 for name in subscribe.iter().chain(unsubscribe) {
                     self.names.remove(name);
@@ -85,7 +88,8 @@ impl Subscription {
         self.forget_old_rejection();
     }
 
-    /// Takes the client's answer to the last response. `is_whole` if that must list all resources.
+    /// Records the client's reaction to the last response. `is_whole` is true if the protocol
+    /// requires each response to list all resources.
     pub fn settle(&mut self, rejection: Option<&String>, is_whole: bool) {
         let sent: Vec<_> = self
             .held
@@ -94,10 +98,17 @@ impl Subscription {
             .collect();
         let count = sent.len();
         let removing = std::mem::take(&mut self.removing);
+        // Unless each response must list everything, a rejected resource can be retried on its own.
         let isolates = rejection.is_some() && !is_whole && count > 0;
         for (name, held) in sent {
-            held.status = rejection.map_or(Delivery::Accepted, |_| Delivery::Rejected);
-            // The client may have rejected these bytes on an earlier stream, so the others decide.
+            held.status = if rejection.is_some() {
+                Delivery::Rejected
+            } else {
+                Delivery::Accepted
+            };
+            // Envoy accepts a secret's bytes unchecked if it rejected them before, perhaps on an
+            // earlier stream. So the secret is sent again in its other spelling, which Envoy does
+            // check.
             let is_unproven = held
                 .resource
                 .as_ref()
@@ -105,7 +116,8 @@ impl Subscription {
             if rejection.is_none() && is_unproven {
                 held.version.clear();
             } else if isolates && count > 1 {
-                // A rejection does not say which one was at fault, so each goes again alone.
+                // A rejection does not say which resource was at fault, so each is sent again
+                // alone.
                 held.version.clear();
             } else if isolates {
                 self.fallback = held
@@ -114,16 +126,18 @@ impl Subscription {
                     .and_then(|resource| Some((name.clone(), resource.fallback.clone()?)));
             }
         }
-        self.held.extend(
-            removing
-                .into_iter()
-                .filter(|_| isolates)
-                .map(|name| (name, Held::earlier(String::new()))),
-        );
-        self.rejection = rejection
-            .filter(|_| count > 0)
-            .cloned()
-            .or(self.rejection.take());
+
+        if isolates {
+            // The client has rejected the removals too, so it still holds those resources.
+            for name in removing {
+                self.held.insert(name, Held::earlier(String::new()));
+            }
+        }
+        if count > 0
+            && let Some(rejection) = rejection
+        {
+            self.rejection = Some(rejection.clone());
+        }
         self.forget_old_rejection();
     }
 
@@ -150,7 +164,7 @@ impl Subscription {
             .is_some_and(|held| held.status == Delivery::Rejected)
     }
 
-    /// The resources that the client wants, and lacks in this version.
+    /// Returns the resources that the client wants, and does not have in their current version.
     pub fn lacking<'a>(
         &self,
         all: &'a Resources,
@@ -163,19 +177,19 @@ impl Subscription {
             })
     }
 
-    /// The resource, in other bytes if the client has just been sent these.
+    /// Returns the resource to send. If the client was last sent these exact bytes and the resource
+    /// has a second spelling, returns that spelling.
     pub fn next_spelling(&self, name: &str, resource: &Arc<Resource>) -> Arc<Resource> {
         let last = self.held.get(name).and_then(|held| held.resource.as_ref());
         let is_repeated = last.is_some_and(|last| last.body == resource.body);
-        resource
-            .respelled
-            .as_ref()
-            .filter(|_| is_repeated)
-            .unwrap_or(resource)
-            .clone()
+        match &resource.respelled {
+            Some(respelled) if is_repeated => respelled.clone(),
+            _ => resource.clone(),
+        }
     }
 
-    /// What prepares the client for new routes, unless it has that already.
+    /// Returns a route table that makes the client load the clusters of the `new` routes, or `None`
+    /// if the client already has that preview.
     pub fn preview(&self, name: &str, new: &Resource) -> Option<Arc<Resource>> {
         let current = self.held.get(name)?.resource.as_ref()?;
         preview::with_clusters(current, &new.clusters)
@@ -183,7 +197,7 @@ impl Subscription {
             .map(Arc::new)
     }
 
-    /// Returns the names of the resources that the response changes.
+    /// Records that a response is being sent. Returns the names of the resources that it changes.
     pub fn record(&mut self, response: &Response) -> BTreeSet<String> {
         let mut changed = BTreeSet::new();
         for (name, resource) in &response.resources {
@@ -193,18 +207,14 @@ impl Subscription {
                 resource: Some(resource.clone()),
                 status: Delivery::Sent,
             };
-            if self
-                .held
-                .insert(name.clone(), held)
-                .is_none_or(|old| old.version != resource.version)
-            {
+            let old = self.held.insert(name.clone(), held);
+            if old.is_none_or(|old| old.version != resource.version) {
                 changed.insert(name.clone());
             }
         }
-        response
-            .removed
-            .iter()
-            .for_each(|name| drop(self.held.remove(name)));
+        for name in &response.removed {
+            self.held.remove(name);
+        }
         self.removing.clone_from(&response.removed);
         self.unanswered = Some(response.nonce.clone());
         self.has_responded = true;
