@@ -21,16 +21,20 @@ use crate::cluster::{Consistency, lock, read_secret, to_json};
 use crate::error::AcmeError;
 use crate::loader;
 use crate::records::{CertificateSecret, ChallengeKind, OpenChallenge, OrderSecret, Versioned};
-use crate::schedule::{AttemptContext, EarlyRetry, Issued, Ledger, NameRecord, OrderKind};
+use crate::schedule::{
+    AttemptContext, EarlyRetry, IssuedCertificate, Ledger, NameRecord, OrderKind,
+};
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 
-/// After this time, a later attempt continues the order.
+/// The time limit of one attempt. If it is exceeded, a later attempt continues the same order.
 const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(180);
-/// The session of a balancer that was killed has ended by then.
+/// How long to wait for all balancers to confirm a challenge. The session of a balancer that was
+/// killed expires within this time.
 const ANSWERS_TIME_MAX: Duration = Duration::from_secs(25);
 
-/// A failure of the order itself goes into the record, and is not an error.
+/// Makes one attempt to get a certificate for `name`. If the order itself fails, the failure is
+/// stored in the name's record, and this function still returns `Ok`.
 pub(crate) async fn run(
     shared: &Shared,
     name: &str,
@@ -42,20 +46,18 @@ pub(crate) async fn run(
     session: &str,
 ) -> Result<(), AcmeError> {
     let keys = &shared.config.keys;
-    // A fault of the setup must not lengthen the pauses.
+    // This is checked before the attempt is counted, so that a setup error does not lengthen the
+    // back-off.
     shared.require_no_history(&keys.certificate(name)).await?;
-    if loader::write_back(
-        shared,
-        name,
-        Versioned {
-            value: &record,
-            index,
-        },
-    )
-    .await?
-    {
+    let current = Versioned {
+        value: &record,
+        index,
+    };
+    let is_restored = loader::write_back(shared, name, current).await?;
+    if is_restored {
         return Ok(());
     }
+
     if record.order_kind() != OrderKind::Renewal {
         let names_max = shared.config.new_names_max;
         shared
@@ -82,17 +84,15 @@ pub(crate) async fn run(
         record,
         early,
         account_index: 0,
-        is_order_spent: false,
+        is_order_invalid: false,
     };
-    let late = || {
-        Err(AcmeError::Outage(
+    let outcome = match timeout(ATTEMPT_TIME_MAX, attempt.obtain()).await {
+        Ok(outcome) => outcome,
+        Err(_) => Err(AcmeError::Outage(
             "it has not completed the order in time".to_owned(),
-        ))
+        )),
     };
-    match timeout(ATTEMPT_TIME_MAX, attempt.obtain())
-        .await
-        .unwrap_or_else(|_| late())
-    {
+    match outcome {
         Ok((secret, issued)) => attempt.succeed(&secret, issued).await,
         Err(AcmeError::NoAccount) => {
             ca::account::forget(shared, attempt.account_index).await?;
@@ -109,14 +109,14 @@ struct Attempt<'a> {
     transport: Transport,
     record: NameRecord,
     early: Option<EarlyRetry>,
-    /// The index of the key from which the account was read.
+    /// The modify index of the key from which the ACME account was read.
     account_index: u64,
-    /// True if the CA has ended the order without a certificate.
-    is_order_spent: bool,
+    /// True if the CA has marked the order as invalid, so that no later attempt can continue it.
+    is_order_invalid: bool,
 }
 
 impl Attempt<'_> {
-    async fn obtain(&mut self) -> Result<(CertificateSecret, Issued), AcmeError> {
+    async fn obtain(&mut self) -> Result<(CertificateSecret, IssuedCertificate), AcmeError> {
         let opened = ca::account::open(self.shared, &self.transport, self.session).await;
         let Versioned {
             value: account,
@@ -130,6 +130,7 @@ impl Attempt<'_> {
             Some(resumed) => resumed,
             None => self.place(&account).await?,
         };
+
         let kinds = self.record.order_challenges(&self.shared.config.challenges);
         if let Some(challenge) = order::challenge(&mut order, &self.transport, &kinds).await? {
             self.record.challenge = Some(challenge.kind);
@@ -139,19 +140,22 @@ impl Attempt<'_> {
         if order::wait(&mut order, &self.transport).await? == OrderStatus::Ready {
             order::finalize(&mut order, &self.transport, self.name, &key).await?;
         }
+
         let used = self.record.challenge.unwrap_or(ChallengeKind::Http01);
         let chain = order::certificate(&mut order, &self.transport, used).await;
-        self.is_order_spent = order.state().status == OrderStatus::Invalid;
+        self.is_order_invalid = order.state().status == OrderStatus::Invalid;
         let secret = CertificateSecret {
             chain: chain?,
             key: key.serialize_pem(),
         };
-        // An unusable certificate stays with its order, so that no second one is ordered for it.
+        // If the certificate is unusable, its order stays stored. Later attempts then continue that
+        // order instead of having a second certificate issued.
         let issued = order::describe(&secret, wall_ms())?;
         Ok((secret, issued))
     }
 
-    /// The order of an earlier attempt, unless the CA has forgotten it.
+    /// Returns the stored order of an earlier attempt with its private key. Returns `None` if there
+    /// is no usable stored order, or if the CA no longer knows it.
     async fn resume(&self, account: &Account) -> Result<Option<(Order, KeyPair)>, AcmeError> {
         let key = self.shared.config.keys.open_order(self.name);
         let secret: OrderSecret =
@@ -163,11 +167,11 @@ impl Attempt<'_> {
         let Ok(key) = KeyPair::from_pem(&secret.key) else {
             return Ok(None);
         };
-        let order = order::find(account, &self.transport, secret.url).await?;
-        Ok(order.map(|order| {
-            tracing::info!(name = self.name, "continuing the order of a certificate");
-            (order, key)
-        }))
+        let Some(order) = order::find(account, &self.transport, secret.url).await? else {
+            return Ok(None);
+        };
+        tracing::info!(name = self.name, "continuing the order of a certificate");
+        Ok(Some((order, key)))
     }
 
     async fn place(&self, account: &Account) -> Result<(Order, KeyPair), AcmeError> {
@@ -194,7 +198,7 @@ impl Attempt<'_> {
         Ok((order, key))
     }
 
-    /// Returns when every running balancer answers the challenge.
+    /// Publishes the challenge, and waits until every running balancer is ready to answer it.
     async fn share(&self, challenge: &OpenChallenge) -> Result<(), AcmeError> {
         let key = self.shared.config.keys.order(self.name);
         self.commit(vec![lock(&key, to_json(challenge), self.session)])
@@ -205,11 +209,12 @@ impl Attempt<'_> {
                 .is_some_and(|snapshot| snapshot.is_answered_by_all(&challenge.token))
         };
         let mut snapshots = self.shared.snapshot.subscribe();
-        // One balancer that is stuck must not let the certificates of all expire.
-        if timeout(ANSWERS_TIME_MAX, snapshots.wait_for(is_answered))
+        // The order continues after the timeout, because one stuck balancer must not cause the
+        // certificates of all balancers to expire.
+        let is_confirmed = timeout(ANSWERS_TIME_MAX, snapshots.wait_for(is_answered))
             .await
-            .is_err()
-        {
+            .is_ok();
+        if !is_confirmed {
             tracing::warn!(
                 name = self.name,
                 "not every load balancer has confirmed a challenge"
@@ -221,7 +226,7 @@ impl Attempt<'_> {
     async fn succeed(
         mut self,
         secret: &CertificateSecret,
-        issued: Issued,
+        issued: IssuedCertificate,
     ) -> Result<(), AcmeError> {
         let keys = &self.shared.config.keys;
         let expires = GoTime::from_unix_ms(issued.not_after_ms);
@@ -252,6 +257,7 @@ impl Attempt<'_> {
         self.record.fail(error, context, wall_ms());
         let next_attempt = GoTime::from_unix_ms(self.record.retry_ms);
         tracing::warn!(name = self.name, %error, %next_attempt, "cannot get a certificate");
+
         if last.status == StatusCode::SERVICE_UNAVAILABLE && retry_after_ms > 0 {
             let pause = |ledger: &mut Ledger| {
                 ledger.pause(retry_after_ms, wall_ms());
@@ -259,12 +265,13 @@ impl Attempt<'_> {
             };
             self.shared.change_ledger(&pause).await?;
         }
-        // After any other failure, the order may still succeed.
+        // A refused name stops counting against the weekly limit on new names. After any other
+        // failure the order may still succeed, so the name keeps counting.
         let is_refused = matches!(error, AcmeError::Refusal(_) | AcmeError::Validation { .. });
         if is_refused && self.record.order_kind() != OrderKind::Renewal {
             self.shared.uncount_name(self.name).await?;
         }
-        if self.is_order_spent {
+        if self.is_order_invalid {
             let open_order = self.shared.config.keys.open_order(self.name);
             self.shared.require_no_history(&open_order).await?;
             ops.push(txn::delete(open_order));
@@ -272,7 +279,7 @@ impl Attempt<'_> {
         self.finish(ops).await
     }
 
-    /// Writes the record too, and releases the lock.
+    /// Commits `ops` together with the name's record, and releases the lock on the name.
     async fn finish(&self, mut ops: Vec<TxnOp>) -> Result<(), AcmeError> {
         let keys = &self.shared.config.keys;
         ops.push(txn::set(keys.name(self.name), to_json(&self.record)));
@@ -280,6 +287,7 @@ impl Attempt<'_> {
         self.commit(ops).await
     }
 
+    /// Commits `ops` only if this balancer's session still holds the lock on the name.
     async fn commit(&self, mut ops: Vec<TxnOp>) -> Result<(), AcmeError> {
         ops.insert(
             0,

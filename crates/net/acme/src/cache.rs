@@ -1,7 +1,8 @@
-//! Keeps a copy of each certificate in an agent's data directory, for a start without servers.
+//! Keeps a copy of each certificate in an agent's data directory, so that a balancer can start
+//! while no server is reachable.
 //!
-//! Invariants: only the agent's user can read the files. A disk that fails or hangs holds up
-//! nothing else, and the files can be deleted at any time.
+//! Invariants: only the agent's user can read the files. A disk that fails or hangs blocks no
+//! other task, and the files can be deleted at any time.
 
 use std::collections::HashMap;
 use std::fs::{self, DirBuilder};
@@ -22,24 +23,24 @@ use crate::records::short_hash;
 use crate::shared::Shared;
 use crate::store::{Certificates, HeldCertificate};
 
-/// After the disk has failed.
+/// How long to wait before saving the certificates again after a disk error.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
-/// One file for each name.
+/// A directory with one certificate file for each host name.
 struct Cache {
     path: PathBuf,
     saved: HashMap<String, SavedCopy>,
 }
 
-/// The certificate in one file.
+/// Identifies the certificate that is saved in one file.
 #[derive(PartialEq, Eq)]
 struct SavedCopy {
     serial: String,
     not_after_s: i64,
 }
 
-/// Gives the store the saved certificates, and then saves each change. Returns only if the runtime
-/// ends.
+/// Loads the saved certificates into the store, and then saves each change of the store. Returns
+/// only when the runtime shuts down.
 pub(crate) async fn run(shared: Arc<Shared>, data_dir: PathBuf) {
     let Shared { config, store, .. } = &*shared;
     // Each CA and each `key_prefix` has its own directory.
@@ -59,16 +60,18 @@ pub(crate) async fn run(shared: Arc<Shared>, data_dir: PathBuf) {
         }
     });
     drop(found);
+
     let mut changes = store.changes();
     let mut has_failed = false;
     loop {
         let mut held = Certificates::clone(&store.certificates.load());
         held.retain(|_, held| held.directory == config.directory);
-        let Ok((outcome, same)) = spawn_blocking(move || (cache.save(&held), cache)).await else {
+        let saving = spawn_blocking(move || (cache.save(&held), cache));
+        let Ok((outcome, returned_cache)) = saving.await else {
             return;
         };
-        cache = same;
-        if let Some(error) = outcome.as_ref().err().filter(|_| !has_failed) {
+        cache = returned_cache;
+        if !has_failed && let Err(error) = &outcome {
             tracing::warn!(
                 %error, path = %cache.path.display(),
                 "a load balancer cannot save its certificates, so it needs the servers at its start"
@@ -84,32 +87,27 @@ pub(crate) async fn run(shared: Arc<Shared>, data_dir: PathBuf) {
 }
 
 impl Cache {
-    /// It skips a file that cannot be used, which the next [`Cache::save`] of its name replaces.
-    /// It leaves out expired certificates, so that a handshake waits for a valid one.
+    /// Reads the certificates that are saved in `path`. An unusable file is skipped, and the next
+    /// [`Cache::save`] for its name replaces it. Expired certificates are not returned, so that a
+    /// handshake waits for a valid one.
     fn open(path: PathBuf, directory: &str) -> (Cache, Certificates) {
-        let read = |entry: fs::DirEntry| {
-            let name = entry
-                .file_name()
-                .into_string()
-                .ok()
-                .filter(|name| is_dns_name(name))?;
-            let json = private_file::read(&entry.path()).ok()??;
-            Some((name, HeldCertificate::parse(&json, directory)?))
-        };
         let entries = fs::read_dir(&path).into_iter().flatten().flatten();
-        let mut found: Certificates = entries.filter_map(read).collect();
+        let mut found: Certificates = entries
+            .filter_map(|entry| read_file(&entry, directory))
+            .collect();
         let saved = found
             .iter()
-            .map(|(name, held)| (name.clone(), SavedCopy::of(held)));
-        let saved = saved.collect();
+            .map(|(name, held)| (name.clone(), SavedCopy::of(held)))
+            .collect();
         let now_s = now_s();
         found.retain(|_, held| now_s <= held.info().not_after_s);
         (Cache { path, saved }, found)
     }
 
     fn save(&mut self, held: &Certificates) -> io::Result<()> {
-        // This machine's clock may be wrong, so a file stays until a newer certificate shows that
-        // it has expired for the CA too. One that cannot be removed is tried again next time.
+        // This machine's clock may be wrong, so a file stays until the start date of a newer
+        // certificate proves that it has expired by the CA's clock too. If a file cannot be
+        // removed, the next call tries again.
         let ca_time_s = held
             .values()
             .map(|held| held.info().not_before_s)
@@ -117,8 +115,13 @@ impl Cache {
             .unwrap_or(0);
         self.saved.retain(|name, copy| {
             let is_obsolete = !held.contains_key(name) && copy.not_after_s < ca_time_s;
-            !(is_obsolete && remove(&self.path.join(name)))
+            if !is_obsolete {
+                return true;
+            }
+            let is_removed = remove(&self.path.join(name));
+            !is_removed
         });
+
         for (name, held) in held {
             let copy = SavedCopy::of(held);
             if self.saved.get(name) != Some(&copy) {
@@ -143,7 +146,18 @@ impl SavedCopy {
     }
 }
 
-/// True if the file is gone.
+/// Returns the host name and the certificate of a saved file, or `None` if the file is unusable.
+/// `directory` is the URL of the CA's ACME directory.
+fn read_file(entry: &fs::DirEntry, directory: &str) -> Option<(String, Arc<HeldCertificate>)> {
+    let name = entry.file_name().into_string().ok()?;
+    if !is_dns_name(&name) {
+        return None;
+    }
+    let json = private_file::read(&entry.path()).ok()??;
+    Some((name, HeldCertificate::parse(&json, directory)?))
+}
+
+/// Removes a file, and returns true if it no longer exists.
 fn remove(file: &Path) -> bool {
     fs::remove_file(file).is_ok() || !file.exists()
 }

@@ -11,9 +11,10 @@ use crate::records::{ChallengeKind, OpenChallenge, Presence};
 use crate::snapshot::Snapshot;
 use crate::store::{Answers, Store};
 
+/// Keeps the store's challenge responses in step with the challenges that are open in the cluster.
 pub(crate) struct Responder {
     store: Arc<Store>,
-    /// Each with its name.
+    /// The challenges that are being answered, each with the host name that it validates.
     open: Vec<(String, OpenChallenge)>,
 }
 
@@ -25,11 +26,13 @@ impl Responder {
         }
     }
 
-    /// Answers exactly the challenges of the snapshot from now on.
+    /// Answers exactly the challenges in the snapshot from now on. Returns their tokens, which this
+    /// balancer publishes to confirm that it is ready.
     pub fn follow(&mut self, snapshot: &Snapshot) -> Presence {
         let locks = snapshot.orders.iter();
-        let open = locks.filter_map(|(name, lock)| Some((name.clone(), lock.challenge.clone()?)));
-        let open = Vec::from_iter(open);
+        let open: Vec<_> = locks
+            .filter_map(|(name, lock)| Some((name.clone(), lock.challenge.clone()?)))
+            .collect();
         if open != self.open {
             self.store.answers.store(Arc::new(answers(&open)));
             self.open = open;
@@ -52,28 +55,23 @@ impl Drop for Responder {
 
 fn answers(open: &[(String, OpenChallenge)]) -> Answers {
     let mut answers = Answers::default();
-    for (
-        name,
-        OpenChallenge {
-            kind,
-            token,
-            answer,
-        },
-    ) in open.iter().cloned()
-    {
-        match kind {
-            ChallengeKind::Http01 => answers.by_token.extend([(token, answer)]),
+    for (name, challenge) in open.iter().cloned() {
+        match challenge.kind {
+            ChallengeKind::Http01 => {
+                answers.by_token.insert(challenge.token, challenge.answer);
+            }
             ChallengeKind::TlsAlpn01 => {
-                answers
-                    .by_name
-                    .extend(certificate(&name, &answer).map(|key| (name, key)));
+                if let Some(key) = certificate(&name, &challenge.answer) {
+                    answers.by_name.insert(name, key);
+                }
             }
         }
     }
     answers
 }
 
-/// Any key will do, so each balancer makes its own. Source: RFC 8737, section 3.
+/// Creates the self-signed certificate that answers a TLS-ALPN-01 challenge. The CA accepts any
+/// key pair, so each balancer generates its own. Source: RFC 8737, section 3.
 fn certificate(name: &str, answer: &str) -> Option<Arc<CertifiedKey>> {
     let mut params = CertificateParams::new([name.to_owned()]).ok()?;
     let hash = digest(&SHA256, answer.as_bytes());

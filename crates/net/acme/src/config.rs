@@ -1,4 +1,4 @@
-//! The settings of a balancer as the orders need them, with the content of their files.
+//! The ACME settings of a balancer, together with the contents of the files that they refer to.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -17,17 +17,18 @@ use crate::error::AcmeError;
 use crate::records::{ChallengeKind, Keys};
 
 pub(crate) struct Config {
+    /// The URL of the CA's ACME directory.
     pub directory: String,
     pub email: Option<String>,
     pub trusted: Arc<Credentials>,
     pub external_account: Option<ExternalAccountKey>,
-    /// The preferred one is first. It is never empty.
+    /// The challenge types that may be used, with the preferred one first. The list is never empty.
     pub challenges: Vec<ChallengeKind>,
     /// The ports of the listeners for HTTP and HTTPS.
     pub ports: BTreeSet<u16>,
     pub keys: Keys,
     pub new_names_max: usize,
-    /// Each file with its state just before it was read.
+    /// The files that the settings refer to, each with its stamp from just before it was read.
     files: Vec<(String, Option<FileStamp>)>,
 }
 
@@ -80,7 +81,8 @@ impl Config {
     }
 }
 
-/// The ports do not count, since a router may map 80 and 443 to any others.
+/// Returns the challenge types that the listeners can answer, with the preferred one first. Port
+/// numbers are ignored, since a router may forward ports 80 and 443 to any others.
 fn challenges(
     chosen: Option<Challenge>,
     listeners: &[Listener],

@@ -18,7 +18,7 @@ pub enum AcmeError {
          {reason}. Run `tribune kv limits -history=0 {prefix}`"
     )]
     History { prefix: String, reason: String },
-    /// A transaction was refused, since another balancer was first or a session has ended.
+    /// A transaction failed, because another balancer wrote first or a session has expired.
     #[error("the shared keys have changed: {0}")]
     Conflict(String),
     #[error("the key {0:?} is damaged: delete it")]
@@ -27,7 +27,7 @@ pub enum AcmeError {
     Outage(String),
     #[error("the CA no longer knows the account, so a new one is created")]
     NoAccount,
-    /// No name is at fault, so it counts against none.
+    /// The CA refuses the account itself, so the failure is not counted as a refusal of any name.
     #[error("the CA refuses the account: {0}")]
     Account(String),
     #[error("the CA refuses: {0}")]

@@ -8,35 +8,31 @@ use tribune_cert_store::{CertificateStore, FileStatus, is_near_end};
 use tribune_diagnosis::balancers::CertificateTrouble;
 
 use crate::cluster::Cluster;
-use crate::loader::FILES_PAUSE;
+use crate::loader::FILES_POLL_INTERVAL;
 use crate::reporter::Reporter;
 use crate::status::{report, report_key};
 
-/// It uses the cluster only while there is something to report, and works until it is dropped.
+/// Reports certificate files that expire soon or cannot be read, until it is dropped. The reporter
+/// contacts the cluster only while there is something to report.
 pub struct FileReporter(Reporter);
 
 impl FileReporter {
-    /// Starts on the current runtime. `owner` is a phrase such as "the balancer at :443", and
-    /// `files` is called every few seconds.
+    /// Starts reporting on the current runtime. `owner` is a phrase like "the balancer at :443",
+    /// and `files` is called every few seconds.
     pub fn start(
         cluster: Cluster,
         owner: String,
         files: impl Fn() -> Vec<CertificateFile> + Send + 'static,
     ) -> FileReporter {
-        FileReporter(Reporter::start(
-            report_key(cluster),
-            FILES_PAUSE,
-            move |key| {
-                let now_s = now_s();
-                report(
-                    key,
-                    files()
-                        .into_iter()
-                        .filter_map(|file| file.trouble(&owner, now_s))
-                        .collect(),
-                );
-            },
-        ))
+        let reporter = Reporter::start(report_key(cluster), FILES_POLL_INTERVAL, move |key| {
+            let now_s = now_s();
+            let troubles = files()
+                .into_iter()
+                .filter_map(|file| file.trouble(&owner, now_s))
+                .collect();
+            report(key, troubles);
+        });
+        FileReporter(reporter)
     }
 
     /// Withdraws the report.
@@ -48,32 +44,34 @@ impl FileReporter {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CertificateFile {
     pub path: String,
-    /// When the certificate in use is valid, in seconds since 1970.
+    /// The validity period of the certificate in use, in seconds since 1970.
     pub validity: Option<Range<i64>>,
     /// Why the file could not be read.
     pub error: Option<String>,
-    /// True if the balancer does not notice a new content by itself.
+    /// True if the balancer reads the file again only on SIGHUP, and not whenever it changes.
     pub needs_signal: bool,
 }
 
 impl CertificateFile {
     pub fn of_store(store: &CertificateStore) -> Vec<CertificateFile> {
-        let file = |FileStatus {
-                        path, info, error, ..
-                    }| {
-            let validity = info.map(|info| info.not_before_s..info.not_after_s);
-            CertificateFile {
-                path: path.display().to_string(),
-                validity,
-                error,
-                needs_signal: false,
-            }
-        };
-        store.files().into_iter().map(file).collect()
+        store
+            .files()
+            .into_iter()
+            .map(CertificateFile::from_status)
+            .collect()
+    }
+
+    fn from_status(status: FileStatus) -> CertificateFile {
+        CertificateFile {
+            path: status.path.display().to_string(),
+            validity: status.info.map(|info| info.not_before_s..info.not_after_s),
+            error: status.error,
+            needs_signal: false,
+        }
     }
 
     fn trouble(self, owner: &str, now_s: i64) -> Option<CertificateTrouble> {
-        let is_ending = self
+        let expires_soon = self
             .validity
             .as_ref()
             .is_some_and(|validity| is_near_end(validity, now_s));
@@ -82,9 +80,13 @@ impl CertificateFile {
         } else {
             ""
         };
-        let unchanged = || format!("nobody has replaced this file of {owner}{note}");
+        let cause = match self.error {
+            Some(error) => error,
+            None if expires_soon => format!("nobody has replaced this file of {owner}{note}"),
+            None => return None,
+        };
         Some(CertificateTrouble {
-            cause: self.error.or_else(|| is_ending.then(unchanged))?,
+            cause,
             name: self.path,
             expires: self
                 .validity

@@ -1,4 +1,5 @@
-//! Follows the shared state, answers its challenges, and says so to the other balancers.
+//! Watches the ACME state that all balancers share, answers the open challenges in it, and confirms
+//! that to the other balancers.
 
 use std::sync::Arc;
 
@@ -9,20 +10,23 @@ use crate::cluster::{Consistency, RETRY_PAUSE, to_json};
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 
-/// Never returns. While the cluster does not answer, the last snapshot stays.
+/// Watches the shared state forever. While the cluster is unreachable, the last snapshot stays in
+/// use.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut responder = Responder::new(shared.store.clone());
-    shared
-        .presence
-        .set(Some(to_json(&responder.follow(&Snapshot::default()))));
-    // A balancer that starts while there is no leader still gets its certificates.
+    let presence = responder.follow(&Snapshot::default());
+    shared.presence.set(Some(to_json(&presence)));
+
     let folder = shared.config.keys.state();
     let mut index = 0;
+    // The first read may be stale, so that a balancer that starts while there is no leader still
+    // gets its certificates.
     let mut consistency = Consistency::Any;
     loop {
         match shared.cluster.list(&folder, index, consistency).await {
             Ok((pairs, new_index)) => {
-                // A lagging server would keep a blocking query from seeing the newest state.
+                // The index of a stale read is not used for blocking, because a lagging server
+                // would keep the next query from seeing the newest state.
                 index = if consistency == Consistency::Any {
                     0
                 } else {
@@ -30,13 +34,13 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 };
                 consistency = Consistency::Newest;
                 let snapshot = Snapshot::parse(&folder, pairs);
-                shared
-                    .presence
-                    .set(Some(to_json(&responder.follow(&snapshot))));
+                let presence = responder.follow(&snapshot);
+                shared.presence.set(Some(to_json(&presence)));
                 shared.snapshot.send_replace(Some(Arc::new(snapshot)));
             }
             Err(error) => {
-                // The presence fails for the same reason, and warns of it.
+                // The task that writes the presence key fails for the same reason and logs a
+                // warning, so the debug level is enough here.
                 tracing::debug!(%error, "a load balancer cannot read the state of its orders");
                 index = 0;
                 sleep(RETRY_PAUSE).await;

@@ -48,18 +48,18 @@ use self::shared::Shared;
 pub use self::status::CertificateStatus;
 pub use self::store::Store;
 
-/// The ACME client of one load balancer. It works until it is dropped.
+/// The ACME client of one load balancer. Its background tasks run until it is dropped.
 pub struct Acme {
     shared: Arc<Shared>,
     tasks: JoinSet<()>,
 }
 
 impl Acme {
-    /// Starts on the current runtime; none if the settings have no `acme` block. It keeps copies of
-    /// the certificates in `data_dir`.
+    /// Starts the client on the current runtime, or returns `None` if the settings have no `acme`
+    /// block. The client keeps copies of the certificates in `data_dir`.
     ///
     /// # Errors
-    /// As [`Acme::check`].
+    /// Fails for the same reasons as [`Acme::check`].
     pub fn start(
         settings: &Settings,
         store: Arc<Store>,
@@ -82,30 +82,34 @@ impl Acme {
         Ok(Some(Acme { shared, tasks }))
     }
 
+    /// Validates the `acme` block without starting a client.
+    ///
     /// # Errors
     /// If a file of the `acme` block cannot be used, or no listener can answer a challenge.
     pub fn check(settings: &Settings) -> Result<(), AcmeError> {
         Config::read(settings).map(drop)
     }
 
-    /// False if a file of the `acme` block has changed since the start.
+    /// Returns false if a file that the `acme` block refers to has changed since the start.
     pub fn has_current_files(&self) -> bool {
         self.shared.config.has_current_files()
     }
 
-    /// Sets the hosts that need a certificate. A host that a file covers is not ordered. Before
-    /// the first call, nothing is ordered, and nothing is removed from the store.
+    /// Sets the hosts that need a certificate. No certificate is ordered for a host that a
+    /// certificate file covers. Before the first call, nothing is ordered, and nothing is removed
+    /// from the store.
     pub fn set_names(&self, mut names: BTreeSet<String>) {
         names.retain(|name| tribune_routes::table::is_dns_name(name));
         self.shared.names.send_replace(Some(Arc::new(names)));
     }
 
-    /// One row for each name that needs a certificate from the CA.
+    /// Returns the status of each host name that needs a certificate from the CA.
     pub fn status(&self) -> Vec<CertificateStatus> {
-        status::of_all(&self.shared)
+        status::all_statuses(&self.shared)
     }
 
-    /// Gives up the locks, so that another balancer continues an order at once.
+    /// Stops the tasks and releases the locks, so that another balancer can continue an open order
+    /// immediately.
     pub async fn stop(mut self) {
         self.tasks.shutdown().await;
         tokio::join!(self.shared.presence.release(), self.shared.report.release());

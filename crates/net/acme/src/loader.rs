@@ -1,7 +1,7 @@
 //! Keeps the newest certificate of each name both in the balancer's store and in the cluster.
 //!
-//! It loads every certificate that has not expired, even without a route. So a client gets an HTTP
-//! status instead of a failed handshake while a service is deployed again.
+//! Every certificate that has not expired is loaded, even if no route uses it. A client therefore
+//! gets an HTTP status instead of a failed handshake while a service is being redeployed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,12 +23,13 @@ use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 use crate::store::HeldCertificate;
 
-/// Nothing announces that a file has started or stopped to cover a name.
-pub(crate) const FILES_PAUSE: Duration = Duration::from_secs(5);
-/// Handshakes wait for the first reads, which may be thousands.
+/// How often to poll which names the certificate files cover, since no event announces a change.
+pub(crate) const FILES_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How many certificates are read concurrently. There may be thousands to read at startup, and
+/// handshakes wait for them.
 const READS_AT_ONCE_MAX: usize = 16;
 
-/// A name whose record and store do not have the same certificate.
+/// Describes a name whose record in the cluster and whose local certificate do not match.
 #[derive(PartialEq, Eq)]
 struct Difference {
     recorded_serial: Option<String>,
@@ -36,20 +37,22 @@ struct Difference {
     is_wanted: bool,
 }
 
-/// The differences that need no second look, by name.
-type Settled = SortedMap<String, Difference>;
+/// The differences that have been handled, by name. A name is handled again only if its
+/// difference changes.
+type HandledDifferences = SortedMap<String, Difference>;
 
-/// Never returns.
+/// Reconciles the local store with the cluster whenever either may have changed. Never returns.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut snapshots = shared.snapshot.subscribe();
     let mut names = shared.names.subscribe();
-    let mut settled = Settled::new();
+    let mut handled = HandledDifferences::new();
     loop {
         let snapshot = snapshots.borrow_and_update().clone();
-        let mut pause = FILES_PAUSE;
+        let mut pause = FILES_POLL_INTERVAL;
         if let Some(snapshot) = snapshot {
-            let outcome = settle_all(&shared, &snapshot, &mut settled).await;
-            // A refusal needs an operator, so a handshake gains nothing by waiting.
+            let outcome = reconcile_all(&shared, &snapshot, &mut handled).await;
+            // Handshakes keep waiting only while the cluster is unreachable. Any other error, such
+            // as a missing permission, is not solved by waiting.
             if !matches!(outcome, Err(AcmeError::Cluster(_))) {
                 shared.store.end_loading();
             }
@@ -66,24 +69,25 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-async fn settle_all(
+async fn reconcile_all(
     shared: &Shared,
     snapshot: &Snapshot,
-    settled: &mut Settled,
+    handled: &mut HandledDifferences,
 ) -> Result<(), AcmeError> {
     let wanted = shared.wanted();
     if let Some(wanted) = &wanted {
         drop_expired(shared, wanted);
     }
-    // A balancer that cannot write only loads what the snapshot lists.
-    let can_write = shared.presence.holding().borrow().session().is_some();
-    let mut open = differences(
-        shared,
-        snapshot,
-        &wanted.filter(|_| can_write).unwrap_or_default(),
-    );
-    settled.retain(|name, difference| open.get(name) == Some(difference));
-    open.retain(|name, _| !settled.contains_key(name));
+    // A balancer without a session cannot write, so it only loads what the snapshot lists.
+    let can_write = shared.presence.status().borrow().session().is_some();
+    let wanted = match wanted {
+        Some(wanted) if can_write => wanted,
+        _ => BTreeSet::new(),
+    };
+    let mut open = differences(shared, snapshot, &wanted);
+    handled.retain(|name, difference| open.get(name) == Some(difference));
+    open.retain(|name, _| !handled.contains_key(name));
+
     let mut open = open.into_iter().peekable();
     let mut outcome = Ok(());
     while open.peek().is_some() {
@@ -92,19 +96,20 @@ async fn settle_all(
             .take(READS_AT_ONCE_MAX)
             .map(|(name, difference)| async move {
                 let record = snapshot.names.get(&name).cloned().unwrap_or_default();
-                settle(shared, &name, record, difference.is_wanted)
+                reconcile(shared, &name, record, difference.is_wanted)
                     .await
                     .map(|()| (name, difference))
             });
         for result in join_all(batch).await {
             match result {
                 Ok((name, difference)) => {
-                    settled.insert(name, difference);
+                    handled.insert(name, difference);
                 }
                 Err(error) => outcome = Err(error),
             }
         }
-        // Other errors concern one name, and must not hold up the rest.
+        // Stop only if the cluster is unreachable. Any other error concerns a single name, and must
+        // not block the remaining names.
         if matches!(outcome, Err(AcmeError::Cluster(_))) {
             break;
         }
@@ -112,25 +117,27 @@ async fn settle_all(
     outcome
 }
 
-/// A name with a route keeps an expired certificate, which explains more than a failed handshake.
+/// Removes the expired certificates that no route needs. A name with a route keeps its expired
+/// certificate, because that tells a client more than a failed handshake does.
 fn drop_expired(shared: &Shared, wanted: &BTreeSet<String>) {
     let now_s = now_s();
     let stays = |name: &String, held: &HeldCertificate| {
         now_s <= held.info().not_after_s || wanted.contains(name)
     };
-    if !shared
+    let all_stay = shared
         .store
         .certificates
         .load()
         .iter()
-        .all(|(name, held)| stays(name, held))
-    {
+        .all(|(name, held)| stays(name, held));
+    if !all_stay {
         shared
             .store
             .change_certificates(&|all| all.retain(|name, held| stays(name, held)));
     }
 }
 
+/// Finds the names whose local certificate may differ from the one in the cluster.
 fn differences(
     shared: &Shared,
     snapshot: &Snapshot,
@@ -140,39 +147,37 @@ fn differences(
     let unrecorded = wanted
         .iter()
         .filter(|name| !snapshot.names.contains_key(*name));
-    let difference = |name: &String| {
+    let mut differences = SortedMap::new();
+    for name in snapshot.names.keys().chain(unrecorded) {
         let record = snapshot.names.get(name);
         let is_wanted = wanted.contains(name);
         let issued = record.and_then(|record| record.value.certificate.as_ref());
         let held = shared.store.held(name, &shared.config.directory);
         let recorded_serial = issued.map(|issued| &issued.serial);
         let held_serial = held.as_ref().map(|held| &held.info().serial);
-        let is_useless = !is_wanted && issued.is_some_and(|issued| issued.not_after_ms < now_ms);
-        // While a deleted record is ordered again, only the key has the certificate.
-        let may_have_key = record.is_some() && held.is_none();
-        let is_open = (recorded_serial != held_serial || may_have_key) && !is_useless;
-        (is_open && is_dns_name(name)).then(|| {
-            let recorded_serial = recorded_serial.cloned();
-            let held_serial = held_serial.cloned();
-            (
-                name.clone(),
-                Difference {
-                    recorded_serial,
-                    held_serial,
-                    is_wanted,
-                },
-            )
-        })
-    };
-    snapshot
-        .names
-        .keys()
-        .chain(unrecorded)
-        .filter_map(difference)
-        .collect()
+        let is_obsolete = !is_wanted && issued.is_some_and(|issued| issued.not_after_ms < now_ms);
+        if is_obsolete || !is_dns_name(name) {
+            continue;
+        }
+
+        // If a name's record was deleted to force a new order, the new record lists no certificate,
+        // although the old certificate is still stored under its own KV key.
+        let may_be_stored = record.is_some() && held.is_none();
+        if recorded_serial != held_serial || may_be_stored {
+            let difference = Difference {
+                recorded_serial: recorded_serial.cloned(),
+                held_serial: held_serial.cloned(),
+                is_wanted,
+            };
+            differences.insert(name.clone(), difference);
+        }
+    }
+    differences
 }
 
-async fn settle(
+/// Resolves the difference for one name: loads the cluster's certificate, writes back a newer local
+/// one, or records that the certificate is lost.
+async fn reconcile(
     shared: &Shared,
     name: &str,
     Versioned {
@@ -186,6 +191,7 @@ async fn settle(
     if expected.is_some() && found.as_ref().map(|found| &found.info().serial) != expected {
         found = read(shared, name, Consistency::Newest).await?.value;
     }
+
     let held = shared.store.held(name, &shared.config.directory);
     if let Some(found) = &found
         && !held.is_some_and(|held| held.is_newer_than(found))
@@ -195,19 +201,18 @@ async fn settle(
             .change_certificates(&|all| drop(all.insert(name.to_owned(), found.clone())));
         return Ok(());
     }
-    if !is_wanted
-        || write_back(
-            shared,
-            name,
-            Versioned {
-                value: &record,
-                index,
-            },
-        )
-        .await?
-    {
+    if !is_wanted {
         return Ok(());
     }
+    let current = Versioned {
+        value: &record,
+        index,
+    };
+    let is_restored = write_back(shared, name, current).await?;
+    if is_restored {
+        return Ok(());
+    }
+
     if found.is_none() && expected.is_some() {
         let lost = NameRecord {
             certificate: None,
@@ -227,8 +232,9 @@ async fn settle(
     Ok(())
 }
 
-/// Stores this balancer's certificate if the cluster has an older one or none, as after a restore.
-/// Returns true if it has. A record that was deleted alone asks for a new order, and is left so.
+/// Writes this balancer's certificate to the cluster if the cluster has an older one or none, as
+/// after a restore. Returns true if it wrote the certificate. If only the name's record was
+/// deleted, nothing is written, because that deletion is a request for a new order.
 pub(crate) async fn write_back(
     shared: &Shared,
     name: &str,
@@ -245,7 +251,7 @@ pub(crate) async fn write_back(
     {
         return Ok(false);
     }
-    // Its renewal is planned as if it had arrived at the start of its life.
+    // Plan the renewal as if the certificate had arrived at the start of its validity period.
     let start_ms = u64::try_from(held.info().not_before_s)
         .unwrap_or_default()
         .saturating_mul(1000);
@@ -265,7 +271,8 @@ pub(crate) async fn write_back(
     Ok(true)
 }
 
-/// The value is none if the key is missing or damaged.
+/// Reads the certificate of a name from the cluster. The value is `None` if the KV key is missing
+/// or damaged.
 async fn read(
     shared: &Shared,
     name: &str,

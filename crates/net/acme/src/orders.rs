@@ -14,20 +14,21 @@ use crate::attempt;
 use crate::ca::{Transport, renewal_window};
 use crate::cluster::{Consistency, RETRY_PAUSE, to_json};
 use crate::error::AcmeError;
-use crate::loader::FILES_PAUSE;
+use crate::loader::FILES_POLL_INTERVAL;
 use crate::records::Versioned;
-use crate::schedule::{EarlyRetry, NameRecord, Observations, Situation, Step, plan};
+use crate::schedule::{EarlyRetry, NameRecord, Observations, PlanInput, Step, plan};
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 
-/// A slow validation holds up no other name, and the CA gets only a few requests a second.
+/// Several steps run concurrently, so that a slow validation does not block other names. The limit
+/// is low, so that the CA gets only a few requests per second.
 const STEPS_AT_ONCE_MAX: usize = 4;
 
-/// Never returns.
+/// Plans the next steps whenever something changes, and starts those that are due. Never returns.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut snapshots = shared.snapshot.subscribe();
     let mut names = shared.names.subscribe();
-    let mut holdings = shared.presence.holding();
+    let mut key_statuses = shared.presence.status();
     let mut running = TaskSet::default();
     let mut busy = BTreeSet::<String>::new();
     let clock = Clock::start();
@@ -37,9 +38,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     };
     loop {
         let snapshot = snapshots.borrow_and_update().clone();
-        let session = holdings.borrow_and_update().session().map(str::to_owned);
-        // The clock may also be set, or the machine suspended.
-        let mut pause = FILES_PAUSE;
+        let session = key_statuses
+            .borrow_and_update()
+            .session()
+            .map(str::to_owned);
+        // Never sleep for long, because the wall clock may be changed or the machine suspended.
+        let mut pause = FILES_POLL_INTERVAL;
         if let (Some(snapshot), Some(session), Some(wanted)) = (snapshot, session, shared.wanted())
         {
             let now_ms = wall_ms();
@@ -47,30 +51,29 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             observations.ages.observe(&snapshot, whole_ms(clock.now()));
             shared.store.visits.set_watched(awaiting_visits(&snapshot));
             observations.visited = shared.store.visits.visited();
-            let situation = Situation {
+            let input = PlanInput {
                 wanted: &wanted,
                 snapshot: &snapshot,
                 session: &session,
                 new_names_max,
                 observations: &observations,
             };
-            let plan = plan(&situation, now_ms);
+            let plan = plan(&input, now_ms);
             for (step, name) in plan.steps {
-                if busy.len() < STEPS_AT_ONCE_MAX && busy.insert(name.to_owned()) {
-                    let snapshot = snapshot.clone();
-                    let session = session.clone();
-                    let record = snapshot.names.get(name);
-                    let early =
-                        record.and_then(|record| observations.early_retry(name, &record.value));
-                    let job = Job {
-                        step,
-                        name: name.to_owned(),
-                        snapshot,
-                        session,
-                        early,
-                    };
-                    running.spawn(boxed(job.run(shared.clone())));
+                if busy.len() >= STEPS_AT_ONCE_MAX || busy.contains(name) {
+                    continue;
                 }
+                busy.insert(name.to_owned());
+                let record = snapshot.names.get(name);
+                let early = record.and_then(|record| observations.early_retry(name, &record.value));
+                let job = Job {
+                    step,
+                    name: name.to_owned(),
+                    snapshot: snapshot.clone(),
+                    session: session.clone(),
+                    early,
+                };
+                running.spawn(boxed(job.run(shared.clone())));
             }
             if let Some(wake_ms) = plan.wake_ms {
                 pause = pause.min(Duration::from_millis(wake_ms - now_ms));
@@ -81,12 +84,13 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             Some(Ok(name)) = running.join_next() => drop(busy.remove(&name)),
             _ = snapshots.changed() => {}
             _ = names.changed() => {}
-            _ = holdings.changed() => {}
+            _ = key_statuses.changed() => {}
             () = shared.store.visits.first_visit() => {}
         }
     }
 }
 
+/// Returns the names for which a client's handshake can trigger an early retry.
 fn awaiting_visits(snapshot: &Snapshot) -> BTreeSet<&str> {
     let waiting = snapshot
         .names
@@ -95,7 +99,8 @@ fn awaiting_visits(snapshot: &Snapshot) -> BTreeSet<&str> {
     waiting.map(|(name, _)| name.as_str()).collect_set()
 }
 
-/// A step, and what it was planned on. Its first write fails if that has changed.
+/// A planned step, with the snapshot on which the plan was based. The step's first write fails if
+/// the state has changed since that snapshot.
 struct Job {
     step: Step,
     name: String,
@@ -106,7 +111,7 @@ struct Job {
 }
 
 impl Job {
-    /// Returns the name.
+    /// Runs the step, and returns its host name so that the caller can mark the name as idle.
     async fn run(self, shared: Arc<Shared>) -> String {
         let mut snapshots = shared.snapshot.subscribe();
         let record = self
@@ -123,18 +128,25 @@ impl Job {
             Step::Unlock => self.unlock(&shared).await,
             Step::Forget => self.forget(&shared, record).await,
         };
-        let obstacle = outcome.clone().err();
-        let obstacle = obstacle
-            .filter(|error| matches!(error, AcmeError::Denied(_) | AcmeError::History { .. }));
+
         if matches!(self.step, Step::Renew | Step::Order) {
-            let earlier = shared.obstacle.send_replace(obstacle.clone());
-            if let Some(error) = obstacle.filter(|_| earlier.is_none()) {
+            let blocking_error = match &outcome {
+                Err(error @ (AcmeError::Denied(_) | AcmeError::History { .. })) => {
+                    Some(error.clone())
+                }
+                _ => None,
+            };
+            let earlier = shared.blocking_error.send_replace(blocking_error.clone());
+            if earlier.is_none()
+                && let Some(error) = blocking_error
+            {
                 tracing::error!(%error, "a load balancer cannot order certificates");
             }
         }
+
         match outcome {
             Ok(()) | Err(AcmeError::Conflict(_)) => {
-                // The snapshot that planned this step would plan it again.
+                // Wait for a newer snapshot, because the old one would plan the same step again.
                 let is_newer = |newest: &Option<Arc<Snapshot>>| {
                     newest
                         .as_ref()
@@ -150,7 +162,8 @@ impl Job {
         self.name
     }
 
-    /// The first write makes sure that only one balancer asks.
+    /// Asks the CA when to renew the certificate. The time of the next request is written first,
+    /// with a check-and-set, so that only one balancer asks.
     async fn ask(&self, shared: &Shared, record: Versioned<NameRecord>) -> Result<(), AcmeError> {
         let key = shared.config.keys.name(&self.name);
         let Versioned {
@@ -160,7 +173,7 @@ impl Job {
         let Some(issued) = &mut record.certificate else {
             return Ok(());
         };
-        issued.note_question(None, wall_ms());
+        issued.schedule_renewal_info(None, wall_ms());
         let id = issued.renewal_id.clone();
         shared
             .cluster
@@ -178,11 +191,15 @@ impl Job {
             value: mut record,
             index,
         } = Versioned::or_default(pair.as_ref());
-        let Some(issued) = record.certificate.as_mut().filter(|it| it.renewal_id == id) else {
+        let Some(issued) = &mut record.certificate else {
             return Ok(());
         };
+        if issued.renewal_id != id {
+            // The certificate was replaced while the CA was being asked.
+            return Ok(());
+        }
         issued.follow_window(window_ms);
-        issued.note_question(transport.last_response().retry_after_ms, wall_ms());
+        issued.schedule_renewal_info(transport.last_response().retry_after_ms, wall_ms());
         shared
             .cluster
             .commit(&[txn::cas(&key, to_json(&record), index)])

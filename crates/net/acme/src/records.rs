@@ -1,8 +1,8 @@
 //! The keys that balancers share, and their values in JSON. Times are milliseconds since 1970.
 //!
-//! Every balancer follows `state/`, which is small and has no secret. It reads a key of `private/`
-//! only when it needs it. Balancers of different versions share these keys, so fields are only
-//! ever added. That also holds for the records that `schedule` defines.
+//! Every balancer watches `state/`, which is small and contains no secrets. A key in `private/` is
+//! read only when it is needed. Balancers of different versions share these keys, so fields may be
+//! added but never removed or renamed. The same applies to the records that `schedule` defines.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tribune_api::kv::KvPair;
 
-/// The names of the keys for one CA.
+/// Builds the names of the KV keys that balancers share for one CA.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
     /// The setting `key_prefix`.
@@ -21,18 +21,13 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    /// Each CA has its own folder, so that a test CA's certificates are replaced after a switch.
+    /// Each CA gets its own key prefix, so that the certificates of a test CA are replaced after a
+    /// switch to another CA. `directory` is the URL of the CA's ACME directory.
     pub fn new(prefix: &str, directory: &str) -> Keys {
-        let host = directory
-            .split('/')
-            .nth(2)
-            .unwrap_or_default()
-            .rsplit('@')
-            .next();
+        let authority = directory.split('/').nth(2).unwrap_or_default();
+        let host = authority.rsplit('@').next().unwrap_or_default();
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '.';
-        let host = host
-            .unwrap_or_default()
-            .replace(|letter| !is_plain(letter), "-");
+        let host = host.replace(|letter| !is_plain(letter), "-");
         let folder = format!("{prefix}{host}-{:08x}/", short_hash(directory));
         Keys {
             prefix: prefix.to_owned(),
@@ -44,17 +39,18 @@ impl Keys {
         format!("{}state/", self.folder)
     }
 
-    /// The folder of the [`Presence`] keys.
+    /// Returns the prefix of the keys that hold each balancer's [`Presence`].
     pub fn balancers(&self) -> String {
         format!("{}state/balancers/", self.folder)
     }
 
-    /// A [`NameRecord`](crate::schedule::NameRecord).
+    /// Returns the key that holds a host name's [`NameRecord`](crate::schedule::NameRecord).
     pub fn name(&self, name: &str) -> String {
         format!("{}state/names/{name}", self.folder)
     }
 
-    /// The lock of the balancer that orders. Its value is the [`OpenChallenge`], or null.
+    /// Returns the key that a balancer locks while it orders a certificate for `name`. The key's
+    /// value is the [`OpenChallenge`], or JSON `null`.
     pub fn order(&self, name: &str) -> String {
         format!("{}state/orders/{name}", self.folder)
     }
@@ -67,17 +63,17 @@ impl Keys {
         format!("{}account-lock", self.folder)
     }
 
-    /// An [`AccountSecret`].
+    /// Returns the key that holds the [`AccountSecret`].
     pub fn account(&self) -> String {
         format!("{}private/account", self.folder)
     }
 
-    /// A [`CertificateSecret`].
+    /// Returns the key that holds a host name's [`CertificateSecret`].
     pub fn certificate(&self, name: &str) -> String {
         format!("{}private/certificates/{name}", self.folder)
     }
 
-    /// An [`OrderSecret`].
+    /// Returns the key that holds the [`OrderSecret`] of a host name's unfinished order.
     pub fn open_order(&self, name: &str) -> String {
         format!("{}private/orders/{name}", self.folder)
     }
@@ -91,20 +87,21 @@ pub(crate) struct Versioned<T> {
 }
 
 impl<T: DeserializeOwned + Default> Versioned<T> {
+    /// Decodes a KV pair. A missing or damaged value becomes the default value.
     pub fn or_default(pair: Option<&KvPair>) -> Versioned<T> {
         let value = pair.and_then(|pair| serde_json::from_slice(&pair.value.0).ok());
         Versioned {
             value: value.unwrap_or_default(),
-            index: pair.map_or(0, |it| it.modify_index),
+            index: pair.map_or(0, |pair| pair.modify_index),
         }
     }
 }
 
-/// A running balancer.
+/// What a running balancer publishes about itself to the other balancers.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Presence {
-    /// Of the challenges that it answers.
+    /// The tokens of the challenges that this balancer is ready to answer.
     pub tokens: BTreeSet<String>,
 }
 
@@ -134,7 +131,8 @@ impl fmt::Display for ChallengeKind {
     }
 }
 
-// The values with a private key have no `Debug`. All keys and chains are in PEM.
+// The following types contain private keys, so they do not implement `Debug`. All keys and
+// certificate chains are in PEM format.
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -159,7 +157,7 @@ pub(crate) struct OrderSecret {
     pub key: String,
 }
 
-/// The same on every balancer, and in every version.
+/// Returns a 32-bit hash that is identical on every balancer and in every version of Tribune.
 pub(crate) fn short_hash(text: &str) -> u32 {
     let hash = digest(&SHA256, text.as_bytes());
     u32::from_be_bytes(hash.as_ref().first_chunk().copied().unwrap_or_default())

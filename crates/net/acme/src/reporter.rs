@@ -13,14 +13,16 @@ use crate::status::held_report;
 
 const ROUTING_PAUSE: Duration = Duration::from_secs(3);
 
-/// It uses the cluster only while there is something to report, and works until it is dropped.
+/// Keeps a report for `tribune status` up to date until it is dropped. The reporter contacts the
+/// cluster only while there is something to report.
 pub struct Reporter {
     key: Arc<HeldKey>,
     task: JoinSet<()>,
 }
 
 impl Reporter {
-    /// Starts on the current runtime. `examine` is called every few seconds.
+    /// Starts reporting routing problems on the current runtime. `examine` is called every few
+    /// seconds, and returns `None` if there are no problems.
     pub fn of_routing(
         cluster: Cluster,
         mut examine: impl FnMut() -> Option<RoutingReport> + Send + 'static,

@@ -1,4 +1,4 @@
-//! What the tasks of one balancer have in common.
+//! The state that the ACME tasks of one balancer share.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,23 +15,27 @@ use crate::schedule::Ledger;
 use crate::snapshot::Snapshot;
 use crate::store::Store;
 
-/// Each conflict means that another order has changed the ledger, and few run at once.
+/// How often an update of the ledger is tried. Each conflict means that another order has changed
+/// the ledger, and only a few orders run at once.
 const LEDGER_ATTEMPTS_MAX: usize = 16;
 
 pub(crate) struct Shared {
     pub config: Config,
     pub cluster: Cluster,
     pub store: Arc<Store>,
-    /// Tells the others which challenges this balancer answers. Its session also takes the locks.
+    /// The key that tells other balancers which challenges this one answers. The key's session is
+    /// also used for the locks on orders and on the account.
     pub presence: HeldKey,
     pub report: HeldKey,
-    /// Both are none until they are known.
+    /// The host names that need a certificate, or `None` until they have been set.
     pub names: watch::Sender<Option<Arc<BTreeSet<String>>>>,
+    /// The latest shared state, or `None` until it has been read from the cluster.
     pub snapshot: watch::Sender<Option<Arc<Snapshot>>>,
-    /// Why the last order could not begin, if that needs an operator.
-    pub obstacle: watch::Sender<Option<AcmeError>>,
-    /// A session can take a lock that it holds, so its own orders need another one.
-    pub account_turn: Mutex<()>,
+    /// The error that stopped the last order, if only an operator can resolve it.
+    pub blocking_error: watch::Sender<Option<AcmeError>>,
+    /// Lets only one of this balancer's orders create the ACME account. The lock in the cluster
+    /// cannot do that, because a session can acquire a lock that it already holds.
+    pub account_mutex: Mutex<()>,
 }
 
 impl Shared {
@@ -47,31 +51,27 @@ impl Shared {
             report: crate::status::report_key(cluster.clone()),
             names: watch::Sender::new(None),
             snapshot: watch::Sender::new(None),
-            obstacle: watch::Sender::new(None),
-            account_turn: Mutex::default(),
+            blocking_error: watch::Sender::new(None),
+            account_mutex: Mutex::default(),
             config,
             cluster,
             store,
         }
     }
 
-    /// The names that no file covers.
+    /// Returns the host names that need a certificate from the CA because no certificate file
+    /// covers them. Returns `None` until the names have been set.
     pub fn wanted(&self) -> Option<BTreeSet<String>> {
         let names = self.names.borrow().clone()?;
-        Some(
-            names
-                .iter()
-                .filter(|name| !self.store.has_file_for(name))
-                .cloned()
-                .collect_set(),
-        )
+        let uncovered = names.iter().filter(|name| !self.store.has_file_for(name));
+        Some(uncovered.cloned().collect_set())
     }
 
     pub async fn require_no_history(&self, key: &str) -> Result<(), AcmeError> {
         cluster::require_no_history(&self.cluster, &self.config.keys.prefix, key).await
     }
 
-    /// Gives the place of a name that has no certificate to another one.
+    /// Stops counting a name against the weekly limit on new names, which makes room for another.
     pub async fn uncount_name(&self, name: &str) -> Result<(), AcmeError> {
         self.change_ledger(&|ledger| {
             ledger.new_names_ms.remove(name);
@@ -80,6 +80,7 @@ impl Shared {
         .await
     }
 
+    /// Applies `change` to the shared ledger with a check-and-set, and retries after a conflict.
     pub async fn change_ledger(
         &self,
         change: &(dyn Fn(&mut Ledger) -> Result<(), AcmeError> + Sync),

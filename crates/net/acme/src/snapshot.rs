@@ -6,7 +6,7 @@ use tribune_sorted::SortedMap;
 use crate::records::{OpenChallenge, Presence, Versioned};
 use crate::schedule::{Ledger, NameRecord};
 
-/// All of `state/` at one index.
+/// The decoded contents of all shared keys under `state/`, as read at one index.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
     pub names: SortedMap<String, Versioned<NameRecord>>,
@@ -16,7 +16,8 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    /// A damaged value counts as an empty one, and the next write replaces it.
+    /// Decodes the KV pairs under the prefix `folder`. A damaged value counts as an empty one, and
+    /// the next write replaces it.
     pub fn parse(folder: &str, pairs: Vec<KvPair>) -> Snapshot {
         let mut snapshot = Snapshot::default();
         for pair in pairs {
@@ -52,7 +53,8 @@ impl Snapshot {
         snapshot
     }
 
-    /// True if the challenge is known, and every running balancer answers it.
+    /// Returns true if the challenge with this token is open, and every running balancer has
+    /// confirmed that it answers it.
     pub fn is_answered_by_all(&self, token: &str) -> bool {
         let mut open = self.orders.values().flat_map(|lock| &lock.challenge);
         open.any(|challenge| challenge.token == token)

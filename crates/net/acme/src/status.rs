@@ -17,51 +17,50 @@ use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 
 const REPORT_PAUSE: Duration = Duration::from_secs(2);
-/// A token may lack the permissions for a report for good, and its agent logs each refusal.
+/// The longest pause between attempts to write a report. The pause is long because a token may
+/// permanently lack the permissions, and the agent logs each refusal.
 const REPORT_RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CertificateStatus {
     pub name: String,
-    /// None without a certificate.
+    /// When the certificate expires, or `None` if there is no certificate yet.
     pub expires: Option<GoTime>,
-    /// None if an order is due or under way.
+    /// When the next order is planned, or `None` if an order is due or in progress.
     pub next_order: Option<GoTime>,
     pub is_ordering: bool,
-    /// Why somebody should look.
+    /// A problem with this certificate that an operator should look into.
     pub problem: Option<String>,
 }
 
-pub(crate) fn of_all(shared: &Shared) -> Vec<CertificateStatus> {
+pub(crate) fn all_statuses(shared: &Shared) -> Vec<CertificateStatus> {
     let snapshot = shared.snapshot.borrow().clone().unwrap_or_default();
-    let of_presence = shared.presence.holding().borrow().error.clone();
-    let obstacle = of_presence.or_else(|| shared.obstacle.borrow().clone());
+    let presence_error = shared.presence.status().borrow().error.clone();
+    let blocking_error = presence_error.or_else(|| shared.blocking_error.borrow().clone());
     let names_max = shared.config.new_names_max;
     let now_ms = wall_ms();
-    let status = |name: String| {
-        // The record may be deleted, or hidden from the token.
+    let mut statuses = Vec::new();
+    for name in shared.wanted().unwrap_or_default() {
+        // Prefer the expiry of the certificate in use, because the name's record may have been
+        // deleted, or the token may be unable to read it.
         let held = shared.store.held(&name, &shared.config.directory);
         let served_until = held.map(|held| GoTime::from_unix_secs(held.info().not_after_s));
-        let status = of_name(name, &snapshot, obstacle.as_ref(), names_max, now_ms);
-        CertificateStatus {
+        let status = name_status(name, &snapshot, blocking_error.as_ref(), names_max, now_ms);
+        statuses.push(CertificateStatus {
             expires: served_until.or(status.expires),
             ..status
-        }
-    };
-    shared
-        .wanted()
-        .unwrap_or_default()
-        .into_iter()
-        .map(status)
-        .collect()
+        });
+    }
+    statuses
 }
 
-/// `obstacle` keeps this balancer from ordering anything.
-fn of_name(
+/// Returns the status of one name. `blocking_error` is an error that prevents this balancer from
+/// ordering any certificate.
+fn name_status(
     name: String,
     snapshot: &Snapshot,
-    obstacle: Option<&AcmeError>,
+    blocking_error: Option<&AcmeError>,
     new_names_max: usize,
     now_ms: u64,
 ) -> CertificateStatus {
@@ -80,44 +79,49 @@ fn of_name(
         .map(|record| &record.error)
         .filter(|error| !error.is_empty());
     let is_overdue = issued.is_some_and(|issued| issued.is_overdue(now_ms));
-    let problem = (obstacle.filter(|_| is_due).map(ToString::to_string))
-        .or_else(|| last_error.cloned())
-        .or_else(|| {
-            next.hold
-                .filter(|_| !is_ordering)
-                .map(|hold| hold.reason.to_string())
-        })
-        .or_else(|| is_overdue.then(|| "its renewal is overdue".to_owned()));
+    let problem = if is_due && let Some(error) = blocking_error {
+        Some(error.to_string())
+    } else if let Some(error) = last_error {
+        Some(error.clone())
+    } else if !is_ordering && let Some(delay) = &next.delay {
+        Some(delay.reason.to_string())
+    } else if is_overdue {
+        Some("its renewal is overdue".to_owned())
+    } else {
+        None
+    };
+    let next_order = if is_ordering || is_due {
+        None
+    } else {
+        Some(GoTime::from_unix_ms(next.at_ms))
+    };
     CertificateStatus {
         expires: issued.map(|issued| GoTime::from_unix_ms(issued.not_after_ms)),
-        next_order: (!is_ordering && !is_due).then(|| GoTime::from_unix_ms(next.at_ms)),
+        next_order,
         name,
         is_ordering,
         problem,
     }
 }
 
-/// Never returns.
+/// Periodically reports the certificates that have a problem. Never returns.
 pub(crate) async fn keep_reporting(shared: Arc<Shared>) {
     loop {
-        let trouble = |CertificateStatus {
-                           name,
-                           expires,
-                           problem,
-                           ..
-                       }| {
-            Some(CertificateTrouble {
-                name,
-                expires,
-                cause: problem?,
-            })
-        };
-        report(
-            &shared.report,
-            of_all(&shared).into_iter().filter_map(trouble).collect(),
-        );
+        let troubles = all_statuses(&shared)
+            .into_iter()
+            .filter_map(to_trouble)
+            .collect();
+        report(&shared.report, troubles);
         sleep(REPORT_PAUSE).await;
     }
+}
+
+fn to_trouble(status: CertificateStatus) -> Option<CertificateTrouble> {
+    Some(CertificateTrouble {
+        name: status.name,
+        expires: status.expires,
+        cause: status.problem?,
+    })
 }
 
 pub(crate) fn report_key(cluster: Cluster) -> HeldKey {
@@ -133,11 +137,16 @@ pub(crate) fn held_report(cluster: Cluster, purpose: &'static str) -> HeldKey {
     )
 }
 
-/// Without trouble, the balancer has no report and no session for one.
+/// Publishes the problems of the certificates that expire first. If there are no problems, the
+/// report is withdrawn, so a healthy balancer needs no session for it.
 pub(crate) fn report(key: &HeldKey, mut troubles: Vec<CertificateTrouble>) {
     troubles.order_by_key(|trouble| (trouble.expires.is_none(), trouble.expires));
     troubles.truncate(TROUBLES_MAX);
-    key.set((!troubles.is_empty()).then(|| to_json(&troubles)));
+    if troubles.is_empty() {
+        key.set(None);
+    } else {
+        key.set(Some(to_json(&troubles)));
+    }
 }
 
 #[cfg(test)]
@@ -146,12 +155,12 @@ mod tests {
 
     use super::*;
     use crate::records::Versioned;
-    use crate::schedule::{Issued, NameRecord};
+    use crate::schedule::{IssuedCertificate, NameRecord};
 
     #[test]
     fn a_certificate_has_a_problem_only_once_its_renewal_does_not_work() {
-        let problem = |error: &str, obstacle: Option<AcmeError>, now_ms| {
-            let certificate = Some(Issued::new(String::new(), 0..900, None, 0));
+        let problem = |error: &str, blocking_error: Option<AcmeError>, now_ms| {
+            let certificate = Some(IssuedCertificate::new(String::new(), 0..900, None, 0));
             let value = NameRecord {
                 certificate,
                 error: error.into(),
@@ -164,7 +173,14 @@ mod tests {
                 names,
                 ..Snapshot::default()
             };
-            of_name("a".to_owned(), &snapshot, obstacle.as_ref(), 1, now_ms).problem
+            name_status(
+                "a".to_owned(),
+                &snapshot,
+                blocking_error.as_ref(),
+                1,
+                now_ms,
+            )
+            .problem
         };
         let denied = || Some(AcmeError::Denied("more".to_owned()));
         assert_eq!(
@@ -207,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_name_beyond_the_limit_says_which_setting_holds_it() {
-        let status = of_name("a".to_owned(), &Snapshot::default(), None, 0, 0);
+        let status = name_status("a".to_owned(), &Snapshot::default(), None, 0, 0);
         assert!(status.problem.unwrap().contains("max_new_certificates"));
     }
 }

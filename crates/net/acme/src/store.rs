@@ -1,7 +1,7 @@
 //! What a balancer's connections need: the certificates, and the answers to challenges.
 //!
-//! Invariant: reading a valid certificate takes no lock. No read waits for the CA, and one waits
-//! for the cluster only in the first seconds, and only for a certificate that is missing.
+//! Invariants: reading a valid certificate takes no lock, and no read waits for the CA. A read
+//! waits for the cluster only in the first seconds, and only if the certificate is missing.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -24,22 +24,27 @@ use tribune_routes::table::FixedHashMap;
 use crate::records::CertificateSecret;
 use crate::visits::Visits;
 
-/// An agent that starts needs a few seconds to find its servers.
+/// How long after the start a handshake may wait for its certificate to be loaded. An agent needs
+/// a few seconds to find its servers.
 const LOADING_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// It lasts as long as its balancer, also across reloads.
+/// Holds the ACME certificates and challenge responses of one balancer. The store survives
+/// configuration reloads.
 pub struct Store {
     files: Weak<CertificateStore>,
     pub(crate) certificates: ArcSwap<Certificates>,
-    /// Until when handshakes wait for a missing certificate. It also announces each change.
+    /// The time until which handshakes wait for a missing certificate. The channel also notifies
+    /// its receivers whenever the certificates change.
     loading_until: watch::Sender<Option<Instant>>,
     pub(crate) answers: ArcSwap<Answers>,
     pub(crate) visits: Visits,
 }
 
-/// A clone shares its structure, so a change copies only what it touches.
+/// The certificates by host name. Clones of this map share their structure, so a change copies
+/// only the part that it touches.
 pub(crate) type Certificates = FixedHashMap<String, Arc<HeldCertificate>, DefaultHasher>;
 
+/// The responses to open challenges: HTTP-01 bodies by token, and TLS-ALPN-01 certificates by name.
 #[derive(Default)]
 pub(crate) struct Answers {
     pub by_token: HashMap<String, String>,
@@ -47,7 +52,8 @@ pub(crate) struct Answers {
 }
 
 impl Store {
-    /// Makes the issuer of a balancer's certificates. Call it once for each.
+    /// Creates a store, and registers it as the issuer of `certificates`. Call this only once for
+    /// each certificate store.
     pub fn attach(certificates: &Arc<CertificateStore>) -> Arc<Store> {
         let store = Arc::new(Store {
             files: Arc::downgrade(certificates),
@@ -71,7 +77,8 @@ impl Store {
             .is_some_and(|files| files.has_file_for(name))
     }
 
-    /// The certificate for a name, unless it is from another CA, as after a reload.
+    /// Returns the certificate for a name if the CA at `directory` has issued it. After a reload,
+    /// the store may still contain certificates from another CA.
     pub(crate) fn held(&self, name: &str, directory: &str) -> Option<Arc<HeldCertificate>> {
         self.certificates
             .load()
@@ -141,12 +148,12 @@ impl Issuer for Store {
 pub(crate) struct HeldCertificate {
     pub certificate: Certificate,
     pub secret: CertificateSecret,
-    /// The URL of the CA that has issued it.
+    /// The ACME directory URL of the CA that has issued the certificate.
     pub directory: String,
 }
 
 impl HeldCertificate {
-    /// None if the JSON, the chain or the key is damaged.
+    /// Decodes a stored certificate. Returns `None` if the JSON, the chain or the key is damaged.
     pub fn parse(json: &[u8], directory: &str) -> Option<Arc<HeldCertificate>> {
         let secret = serde_json::from_slice(json).ok()?;
         let certificate = Certificate::parse(&secret)?;
@@ -161,16 +168,17 @@ impl HeldCertificate {
         &self.certificate.info
     }
 
-    /// It must both start and end later. Otherwise, a CA that starts to backdate its certificates
-    /// would have each renewal undone.
+    /// Returns true if this certificate's validity both starts and ends later than that of `other`.
+    /// Both are required, because otherwise each renewal would be undone once a CA starts to
+    /// backdate its certificates.
     pub fn is_newer_than(&self, other: &HeldCertificate) -> bool {
-        let own = self.info();
-        let others = other.info();
-        own.not_before_s > others.not_before_s && own.not_after_s > others.not_after_s
+        let this = self.info();
+        let other = other.info();
+        this.not_before_s > other.not_before_s && this.not_after_s > other.not_after_s
     }
 }
 
-/// A chain whose first certificate belongs to its key.
+/// A certificate chain with the private key that matches its first certificate.
 pub(crate) struct Certificate {
     pub key: Arc<CertifiedKey>,
     pub info: CertificateInfo,

@@ -1,6 +1,7 @@
-//! Notes that a client has asked for the certificate of a name that the CA could not validate. The
-//! client's connection shows that the name may lead to this balancer now.
-//! Invariant: only the names that the schedule waits for take memory, whatever clients ask for.
+//! Records visits: TLS handshakes in which a client asks for a name that the CA could not validate.
+//! Such a connection suggests that the name now resolves to this balancer.
+//!
+//! Invariant: only the names that the schedule watches use memory, whatever clients ask for.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,7 +11,7 @@ use tribune_ordering::CollectOrdered as _;
 
 #[derive(Default)]
 pub(crate) struct Visits {
-    /// Each name with true once a client has asked for it.
+    /// Maps each watched name to whether a client has asked for its certificate.
     watched: Mutex<HashMap<String, bool>>,
     first_visit: Notify,
 }
@@ -23,7 +24,7 @@ impl Visits {
         }
     }
 
-    /// Notes visits for exactly these names from now on.
+    /// Records client handshakes for exactly these names from now on.
     pub fn set_watched(&self, names: BTreeSet<&str>) {
         let mut watched = self.watched();
         watched.retain(|name, _| names.contains(name.as_str()));
@@ -39,12 +40,13 @@ impl Visits {
         visited.map(|(name, _)| name.clone()).collect_set()
     }
 
-    /// An attempt answers all visits before it.
+    /// Forgets the client handshakes for a name. An attempt calls this when it starts, so that only
+    /// later handshakes can trigger another retry.
     pub fn forget(&self, name: &str) {
         self.watched().remove(name);
     }
 
-    /// Returns after the first visit of any name. Only one task may wait.
+    /// Waits until a client asks for any watched name for the first time. Only one task may wait.
     pub async fn first_visit(&self) {
         self.first_visit.notified().await;
     }

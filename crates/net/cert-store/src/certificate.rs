@@ -11,7 +11,7 @@ use crate::files::{FilePair, StoreError};
 
 pub(crate) struct Certificate {
     pub key: Arc<CertifiedKey>,
-    /// In lower case. A name may start with `*.`.
+    /// The host names that the certificate covers, in lower case. A name may start with `*.`.
     pub names: Vec<String>,
     pub info: CertificateInfo,
 }
@@ -24,7 +24,8 @@ impl Certificate {
             ..TlsFiles::default()
         };
         let malformed = || StoreError::Malformed(pair.cert_file.clone());
-        let key = certified(&identity(&files)?.ok_or_else(malformed)?).map_err(|_| malformed())?;
+        let identity = identity(&files)?.ok_or_else(malformed)?;
+        let key = certified(&identity).map_err(|_| malformed())?;
         let leaf = key.cert.first().ok_or_else(malformed)?;
         let info = CertificateInfo::parse(leaf).ok_or_else(malformed)?;
         let mut names = dns_names(leaf);

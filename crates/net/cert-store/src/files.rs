@@ -16,14 +16,14 @@ use tribune_sorted::SortedMap;
 use crate::certificate::Certificate;
 use crate::layout::{self, Listing};
 
-/// Where the certificates are. The first one is the default.
+/// The configured locations of certificates. The first certificate is the default one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Files {
     pub pairs: Vec<FilePair>,
     pub directory: Option<PathBuf>,
 }
 
-/// Both may be the same file.
+/// The paths of a certificate and of its private key, which may be the same file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilePair {
     pub cert_file: PathBuf,
@@ -40,26 +40,26 @@ pub enum StoreError {
     Directory(PathBuf, io::Error),
 }
 
-/// What has become of one certificate file, or of a directory that cannot be read.
+/// The result of loading one certificate file, or the error of a directory that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileStatus {
     pub path: PathBuf,
-    /// This and `info` describe the certificate in use, if there is one.
+    /// The host names of the certificate in use from this file. Empty if none is in use.
     pub names: Vec<String>,
     pub info: Option<CertificateInfo>,
-    /// Why the current content is not in use.
+    /// The reason why the file's current content is not in use.
     pub error: Option<String>,
 }
 
-/// The content of [`Files`].
+/// The certificates that have been read from the locations in [`Files`].
 #[derive(Default)]
 pub struct LoadedFiles {
     named: Vec<WatchedPair>,
     directory: Option<PathBuf>,
     directory_error: Option<String>,
-    /// The directories below it that cannot be read. Their earlier certificates stay in use.
+    /// The subdirectories that cannot be read. Certificates loaded from them earlier stay in use.
     unreadable: HashSet<PathBuf>,
-    /// The pairs in the directory, by their certificate file.
+    /// The certificate and key pairs found in `directory`, by the path of the certificate file.
     found: SortedMap<PathBuf, WatchedPair>,
 }
 
@@ -68,13 +68,14 @@ struct WatchedPair {
     pair: FilePair,
     certificate: Option<Arc<Certificate>>,
     error: Option<String>,
-    /// At the last check.
+    /// The stamps of both files at the last check.
     seen: Stamps,
-    /// Just before the last read.
+    /// The stamps of both files just before they were last read, or `None` if they never were.
     read: Option<Stamps>,
 }
 
-/// None stands for a file that is missing, or for a pipe.
+/// The stamps by which changes to a certificate file and its key file are detected. A stamp is
+/// `None` if the file is missing or is a pipe.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Stamps {
     certificate: Option<FileStamp>,
@@ -82,9 +83,11 @@ struct Stamps {
 }
 
 impl Files {
+    /// Reads all certificates.
+    ///
     /// # Errors
-    /// If one of `pairs` cannot be used, or the directory cannot be read. A bad file or
-    /// directory in it only gets a warning, once the files are in use.
+    /// Fails if one of `pairs` cannot be used, or if the directory cannot be read. A bad file or
+    /// subdirectory inside the directory only causes a warning, once the files are in use.
     pub fn load(&self) -> Result<LoadedFiles, StoreError> {
         let mut loaded = LoadedFiles {
             directory: self.directory.clone(),
@@ -129,7 +132,7 @@ impl LoadedFiles {
         self.warn_if_new(earlier.directory_error.as_deref());
     }
 
-    /// Reads what has changed. Returns true if a certificate or an error has.
+    /// Reloads the files that have changed. Returns true if any certificate or error has changed.
     pub(crate) fn check(&mut self) -> bool {
         let mut has_changed = self.check_directory();
         for watched in self.named.iter_mut().chain(self.found.values_mut()) {
@@ -145,27 +148,26 @@ impl LoadedFiles {
     }
 
     pub(crate) fn statuses(&self) -> Vec<FileStatus> {
-        let unreadable = self
-            .directory
-            .iter()
-            .filter(|_| self.directory_error.is_some());
-        let of_directory = unreadable.map(|path| FileStatus {
-            path: path.clone(),
-            names: Vec::new(),
-            info: None,
-            error: self.directory_error.clone(),
-        });
-        self.all()
-            .filter_map(WatchedPair::status)
-            .chain(of_directory)
-            .collect()
+        let mut statuses: Vec<_> = self.all().filter_map(WatchedPair::status).collect();
+        if let Some(directory) = &self.directory
+            && let Some(error) = &self.directory_error
+        {
+            statuses.push(FileStatus {
+                path: directory.clone(),
+                names: Vec::new(),
+                info: None,
+                error: Some(error.clone()),
+            });
+        }
+        statuses
     }
 
     fn all(&self) -> impl Iterator<Item = &WatchedPair> {
         self.named.iter().chain(self.found.values())
     }
 
-    /// The key file of each certificate file. It notes the directories that cannot be read.
+    /// Maps each certificate file in the directory to its key file, and records which
+    /// subdirectories cannot be read.
     fn list(&mut self) -> Result<HashMap<PathBuf, PathBuf>, StoreError> {
         let Some(directory) = &self.directory else {
             return Ok(HashMap::new());
@@ -182,10 +184,8 @@ impl LoadedFiles {
     }
 
     fn warn_if_new(&self, earlier_error: Option<&str>) {
-        if let Some(error) = self
-            .directory_error
-            .as_deref()
-            .filter(|it| Some(*it) != earlier_error)
+        if let Some(error) = self.directory_error.as_deref()
+            && Some(error) != earlier_error
         {
             tracing::warn!(
                 error,
@@ -205,17 +205,23 @@ impl LoadedFiles {
         let Ok(listed) = listed else {
             return has_changed;
         };
+
         self.found.retain(|path, watched| {
-            // The check that first misses a file only notes that.
-            let is_gone = !listed.contains_key(path)
-                && !is_in_any(path, &self.unreadable)
-                && (watched.seen.certificate.is_none() || path.is_file());
+            // A deleted file is dropped only if the previous check has missed it too. A file that
+            // still exists but is no longer listed as a certificate is dropped immediately.
+            let is_unlisted = !listed.contains_key(path) && !is_in_any(path, &self.unreadable);
+            if !is_unlisted {
+                return true;
+            }
+            let was_missing = watched.seen.certificate.is_none();
+            let is_gone = was_missing || path.is_file();
             if is_gone && watched.certificate.is_some() {
                 tracing::info!(file = %path.display(), "a certificate was removed");
             }
             has_changed |= is_gone;
             !is_gone
         });
+
         for (cert_file, key_file) in listed {
             let pair = FilePair {
                 cert_file: cert_file.clone(),
@@ -249,14 +255,21 @@ impl WatchedPair {
         Ok(())
     }
 
+    /// Reloads the pair once its files have stopped changing. Returns true if the certificate or
+    /// the error has changed.
     fn check(&mut self) -> bool {
         let earlier = self.seen;
         self.seen = Stamps::of(&self.pair);
-        let is_known = self.read == Some(self.seen);
-        // After an error it tries again, because its cause may be outside the files.
-        if self.seen != earlier || is_known && self.error.is_none() {
+        if self.seen != earlier {
             return false;
         }
+        // After an error, even unchanged files are read again, because the cause of the error may
+        // lie outside the files.
+        let is_already_read = self.read == Some(self.seen);
+        if is_already_read && self.error.is_none() {
+            return false;
+        }
+
         let error = self.read().err().map(|error| error.to_string());
         let is_repeated = error.is_some() && error == self.error;
         self.error = error;
@@ -277,10 +290,12 @@ impl WatchedPair {
         }
     }
 
-    /// None until it has been read.
+    /// Returns the status of the certificate file, or `None` if it has not been read yet.
     fn status(&self) -> Option<FileStatus> {
+        // The stamps in `read` are set by the first attempt to read the files.
+        self.read?;
         let in_use = self.certificate.as_deref();
-        self.read.is_some().then(|| FileStatus {
+        Some(FileStatus {
             path: self.pair.cert_file.clone(),
             names: in_use
                 .map(|certificate| certificate.names.clone())

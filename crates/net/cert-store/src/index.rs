@@ -14,17 +14,17 @@ use crate::certificate::Certificate;
 
 #[derive(Default)]
 pub(crate) struct Index {
-    /// In the order of the settings.
+    /// All certificates, in the order in which they are configured.
     all: Vec<Arc<Certificate>>,
-    /// Each list has the best certificate first.
+    /// The certificates for each exact host name, with the preferred one first.
     by_name: HashMap<String, Vec<Arc<Certificate>>>,
-    /// The same for wildcards, without their `*.`.
+    /// The wildcard certificates by the domain after their `*.`, with the preferred one first.
     by_parent: HashMap<String, Vec<Arc<Certificate>>>,
 }
 
-/// What a certificate must fit, besides a name.
+/// The conditions that a certificate must meet for a handshake, besides covering the server name.
 #[derive(Clone, Copy)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct Requirements<'a> {
     /// The signatures that the client can verify.
     pub schemes: &'a [SignatureScheme],
     pub now_s: i64,
@@ -33,7 +33,8 @@ pub(crate) struct Wanted<'a> {
 impl Index {
     pub fn new(all: Vec<Arc<Certificate>>) -> Index {
         let mut ranked = all.clone();
-        // A signature with RSA costs about thirty times as much as one with a curve.
+        // Prefer elliptic-curve keys, because an RSA signature costs about thirty times as much.
+        // Among keys of the same type, prefer the newest certificate.
         ranked.order_by_key(|certificate| {
             let is_rsa = certificate.key.key.algorithm() == SignatureAlgorithm::RSA;
             (
@@ -57,38 +58,37 @@ impl Index {
         index
     }
 
-    /// Certificates with the whole name come first, and then wildcards for its first label.
+    /// Returns the certificates that cover a name: first exact matches, and then wildcards.
     pub fn covering(&self, name: &str) -> impl Iterator<Item = &Arc<Certificate>> + use<'_> {
         let name = name.trim_end_matches('.').to_ascii_lowercase();
         let wildcards = name
             .split_once('.')
             .and_then(|(_, parent)| self.by_parent.get(parent));
-        [self.by_name.get(&name), wildcards]
-            .into_iter()
-            .flatten()
-            .flatten()
+        let exact = self.by_name.get(&name);
+        exact.into_iter().chain(wildcards).flatten()
     }
 
-    pub fn valid(&self, name: &str, wanted: Wanted<'_>) -> Option<Arc<CertifiedKey>> {
+    pub fn valid(&self, name: &str, requirements: Requirements<'_>) -> Option<Arc<CertifiedKey>> {
         let found = self
             .covering(name)
-            .find(|certificate| wanted.accepts(certificate));
+            .find(|certificate| requirements.accepts(certificate));
         found.map(|certificate| certificate.key.clone())
     }
 
-    /// The first one that fits, or else the very first.
-    pub fn fallback(&self, wanted: Wanted<'_>) -> Option<Arc<CertifiedKey>> {
+    /// Returns the default certificate: the first that is valid and that the client can verify, or
+    /// else the very first.
+    pub fn fallback(&self, requirements: Requirements<'_>) -> Option<Arc<CertifiedKey>> {
         let fitting = self
             .all
             .iter()
-            .find(|certificate| wanted.accepts(certificate));
+            .find(|certificate| requirements.accepts(certificate));
         fitting
             .or(self.all.first())
             .map(|certificate| certificate.key.clone())
     }
 }
 
-impl Wanted<'_> {
+impl Requirements<'_> {
     fn accepts(self, certificate: &Certificate) -> bool {
         certificate.is_valid_at(self.now_s)
             && certificate.key.key.choose_scheme(self.schemes).is_some()

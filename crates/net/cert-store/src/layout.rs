@@ -8,31 +8,34 @@ use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// What is in a directory and directly below it.
+/// The certificates in a directory and in its immediate subdirectories.
 #[derive(Default)]
 pub(crate) struct Listing {
     /// The key file of each certificate file.
     pub pairs: HashMap<PathBuf, PathBuf>,
-    /// The directories below it that cannot be read.
+    /// The subdirectories that cannot be read, each with its error.
     pub unreadable: Vec<(PathBuf, io::Error)>,
 }
 
+/// Finds the certificates in a directory and in its immediate subdirectories.
+///
 /// # Errors
-/// If the directory itself cannot be read, or there are too many files.
+/// Fails if the directory itself cannot be read, or if there are too many files.
 pub(crate) fn list(directory: &Path) -> io::Result<Listing> {
     let mut listing = Listing::default();
     let mut entries_left = ENTRIES_MAX;
-    for below in add_pairs(directory, &mut listing.pairs, &mut entries_left)? {
-        match add_pairs(&below, &mut listing.pairs, &mut entries_left) {
+    let subdirectories = add_pairs(directory, &mut listing.pairs, &mut entries_left)?;
+    for subdirectory in subdirectories {
+        match add_pairs(&subdirectory, &mut listing.pairs, &mut entries_left) {
             Ok(_) => {}
             Err(error) if entries_left == 0 => return Err(error),
-            Err(error) => listing.unreadable.push((below, error)),
+            Err(error) => listing.unreadable.push((subdirectory, error)),
         }
     }
     Ok(listing)
 }
 
-/// Returns the directories in this one.
+/// Adds the certificate and key files of one directory to `pairs`, and returns its subdirectories.
 fn add_pairs(
     directory: &Path,
     pairs: &mut HashMap<PathBuf, PathBuf>,
@@ -45,8 +48,8 @@ fn add_pairs(
         *entries_left = entries_left.checked_sub(1).ok_or_else(too_many)?;
         let entry = entry?;
         let name = to_latin1(&entry.file_name());
-        // Editors and Kubernetes keep their own files under hidden names. Only root may read the
-        // other directory, which is at the top of many file systems.
+        // Editors and Kubernetes keep their own files under hidden names. `lost+found` exists at
+        // the top of many file systems, and only root may read it.
         if name.starts_with('.') || name == "lost+found" {
             continue;
         }
@@ -80,7 +83,8 @@ fn from_latin1(characters: &str) -> OsString {
     OsString::from_vec(bytes.collect())
 }
 
-/// The name of the key file, which may be missing. None if this is not a server's certificate.
+/// Returns the name of the key file that belongs to the file `name`, although that key file may not
+/// exist. Returns `None` if `name` does not look like a server certificate.
 fn key_of(name: &str, neighbours: &BTreeSet<String>) -> Option<String> {
     let (stem, extension) = name.rsplit_once('.')?;
     let is_ca = ["ca", "chain"].contains(&stem) || stem.ends_with(".issuer");
@@ -90,7 +94,7 @@ fn key_of(name: &str, neighbours: &BTreeSet<String>) -> Option<String> {
     }
     match (stem, extension) {
         ("fullchain", "pem") => Some("privkey.pem".to_owned()),
-        // Certbot's has no intermediate certificates.
+        // Certbot's `cert.pem` lacks the intermediate certificates, so `fullchain.pem` is used.
         ("cert", "pem") if neighbours.contains("privkey.pem") => None,
         ("cert", "pem") if neighbours.contains("key.pem") => Some("key.pem".to_owned()),
         (_, "crt") => Some(format!("{stem}.key")),
@@ -106,7 +110,8 @@ fn key_of(name: &str, neighbours: &BTreeSet<String>) -> Option<String> {
     }
 }
 
-/// Enough for Certbot's directory with 10,000 certificates.
+/// Limits the directory entries that one listing reads. This is enough for a Certbot directory with
+/// 10,000 certificates.
 const ENTRIES_MAX: usize = 65_536;
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The certificates that a front door or an ingress gateway shows to the public. It chooses one for
-//! each handshake, and reads their files again when they change.
+//! Stores the certificates that a load balancer or an ingress gateway presents to the public. The
+//! store chooses one for each handshake, and reloads their files when they change.
 //!
 //! Invariants: the choice of a certificate takes no lock and reads no file. A file that cannot be
 //! used never replaces one that could.
@@ -32,18 +32,20 @@ use tribune_base::clock::now_s;
 use tribune_base::task::BoxFuture;
 
 pub use self::files::{FilePair, FileStatus, Files, LoadedFiles, StoreError};
-use self::index::{Index, Wanted};
+use self::index::{Index, Requirements};
 
-/// It starts without certificates, and lasts across reloads.
+/// Chooses the certificate for each handshake. The store starts empty, and survives configuration
+/// reloads.
 #[derive(Default)]
 pub struct CertificateStore {
     index: ArcSwap<Index>,
     issuer: OnceLock<Arc<dyn Issuer>>,
-    /// Held while the disk is read.
+    /// The certificate files being watched. This lock is held during disk reads, so handshakes
+    /// never take it.
     files: Mutex<LoadedFiles>,
     statuses: ArcSwap<Vec<FileStatus>>,
     changes: watch::Sender<()>,
-    /// The thread that checks the files ends when this is dropped.
+    /// Dropping this sender stops the thread that polls the files.
     watcher: Mutex<Option<mpsc::Sender<()>>>,
 }
 
@@ -53,11 +55,12 @@ impl fmt::Debug for CertificateStore {
     }
 }
 
-/// Has certificates that come from a CA instead of from files. Names may be in any case.
+/// Provides certificates that come from a CA instead of from files. Implementations must compare
+/// server names case-insensitively.
 pub trait Issuer: Send + Sync {
     fn certificate(&self, server_name: &str) -> Option<Arc<CertifiedKey>>;
 
-    /// Returns when it has the certificate, or is not about to get it.
+    /// Waits until the issuer has the certificate for this name, or does not expect it soon.
     fn wait_for<'a>(&'a self, _server_name: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(std::future::ready(()))
     }
@@ -66,13 +69,14 @@ pub trait Issuer: Send + Sync {
     fn challenge_certificate(&self, server_name: &str) -> Option<Arc<CertifiedKey>>;
 }
 
-/// Lets clients resume their sessions, which saves the signature of a handshake. A session can be
-/// resumed with each configuration that shares this, without another look at a client certificate.
+/// Lets clients resume their TLS sessions, which saves the signature of a full handshake. All
+/// server configurations that share one `Resumption` accept each other's sessions, without
+/// verifying the client certificate again.
 #[derive(Clone, Debug)]
 pub struct Resumption {
-    /// Its keys stay in memory, and change every six hours.
+    /// Encrypts session tickets with keys that stay in memory and rotate every six hours.
     tickets: Arc<dyn ProducesTickets>,
-    /// For clients with TLS 1.2 that take no tickets.
+    /// The session cache for TLS 1.2 clients that do not support tickets.
     sessions: Arc<dyn StoresServerSessions>,
 }
 
@@ -85,35 +89,38 @@ impl CertificateStore {
         *current = files;
         self.publish(&current);
         let mut watcher = lock(&self.watcher);
-        *watcher = has_files
-            .then(|| watcher.take().or_else(|| self.start_watcher()))
-            .flatten();
+        if !has_files {
+            *watcher = None;
+        } else if watcher.is_none() {
+            *watcher = self.start_watcher();
+        }
     }
 
-    /// Only the first one counts.
+    /// Sets the source of certificates from a CA. Only the first call has an effect.
     pub fn set_issuer(&self, issuer: Arc<dyn Issuer>) {
         self.issuer.get_or_init(|| issuer);
     }
 
-    /// The certificate for the name that a client asks for. A valid file comes first, then the
-    /// issuer, and then a file that has expired.
+    /// Returns the certificate for the server name that a client asks for. A valid file is
+    /// preferred, then a certificate from the issuer, and last a file that has expired.
     pub fn named(&self, hello: &ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.find(hello.server_name()?, hello.signature_schemes())
     }
 
-    /// Holds up a handshake while an issuer that has just started may still load its certificate.
+    /// Delays a handshake while an issuer that has just started may still load its certificate.
     pub async fn wait_for_issuer(&self, name: &str) {
-        let has_file = || {
-            self.index
-                .load()
-                .covering(name)
-                .any(|file| file.is_valid_at(now_s()))
+        let Some(issuer) = self.issuer.get() else {
+            return;
         };
-        if let Some(issuer) = self.issuer.get()
-            && !name.is_empty()
-            && issuer.certificate(name).is_none()
-            && !has_file()
-        {
+        if name.is_empty() || issuer.certificate(name).is_some() {
+            return;
+        }
+        let has_valid_file = self
+            .index
+            .load()
+            .covering(name)
+            .any(|file| file.is_valid_at(now_s()));
+        if !has_valid_file {
             issuer.wait_for(name).await;
         }
     }
@@ -122,7 +129,8 @@ impl CertificateStore {
         self.issuer.get()?.challenge_certificate(server_name)
     }
 
-    /// True if a file has a certificate for the name that is valid now, and not near its end.
+    /// Returns true if a file contains a certificate for the name that is valid now, and does not
+    /// expire soon.
     pub fn has_file_for(&self, name: &str) -> bool {
         let now_s = now_s();
         self.index.load().covering(name).any(|certificate| {
@@ -135,30 +143,33 @@ impl CertificateStore {
         self.statuses.load().to_vec()
     }
 
-    /// Tells when [`CertificateStore::files`] has changed.
+    /// Returns a receiver that is notified when the result of [`CertificateStore::files`] changes.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 
     fn find(&self, name: &str, schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let index = self.index.load();
-        let wanted = Wanted {
+        let requirements = Requirements {
             schemes,
             now_s: now_s(),
         };
-        let issued = || self.issuer.get()?.certificate(name);
-        let invalid = || {
-            index
-                .covering(name)
-                .next()
-                .map(|certificate| certificate.key.clone())
-        };
-        index.valid(name, wanted).or_else(issued).or_else(invalid)
+        if let Some(key) = index.valid(name, requirements) {
+            return Some(key);
+        }
+        if let Some(issuer) = self.issuer.get()
+            && let Some(key) = issuer.certificate(name)
+        {
+            return Some(key);
+        }
+        let invalid = index.covering(name).next()?;
+        Some(invalid.key.clone())
     }
 
     fn check_files(&self) {
         let mut files = lock(&self.files);
-        if files.check() {
+        let has_changed = files.check();
+        if has_changed {
             self.publish(&files);
         }
     }
@@ -183,21 +194,25 @@ impl CertificateStore {
     }
 }
 
-/// A client that names no server, or an unknown one, gets the default certificate.
+/// A client that sends no server name, or an unknown one, gets the default certificate.
 impl ResolvesServerCert for CertificateStore {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let wanted = || Wanted {
+        if let Some(key) = self.named(&hello) {
+            return Some(key);
+        }
+        let requirements = Requirements {
             schemes: hello.signature_schemes(),
             now_s: now_s(),
         };
-        self.named(&hello)
-            .or_else(|| self.index.load().fallback(wanted()))
+        self.index.load().fallback(requirements)
     }
 }
 
 impl Resumption {
+    /// Creates new ticket keys and an empty session cache.
+    ///
     /// # Errors
-    /// If the system gives no random bytes.
+    /// Fails if the operating system cannot provide random bytes.
     pub fn new() -> Result<Resumption, rustls::Error> {
         let sessions = ServerSessionMemoryCache::new(TLS12_SESSIONS_MAX);
         Ok(Resumption {
@@ -213,7 +228,8 @@ impl Resumption {
     }
 }
 
-/// Polling also sees swapped links and network file systems, which notifications would miss.
+/// Polls the files until the store is dropped or stops this thread. Polling also detects swapped
+/// symbolic links and changes on network file systems, which notifications would miss.
 fn watch_files(store: &Weak<CertificateStore>, ended: &mpsc::Receiver<()>) {
     let mut pause = CHECK_INTERVAL_MIN;
     while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout)
@@ -229,21 +245,26 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// True if a certificate should have been replaced by now.
+/// Returns true if a certificate is so close to its expiry that it should have been replaced.
 pub fn is_near_end(validity_s: &Range<i64>, now_s: i64) -> bool {
     let Range { start, end } = *validity_s;
     end - now_s <= NEAR_END_S_MAX.min((end - start) / NEAR_END_LIFE_PARTS)
 }
 
-/// As for the certificates of agents. Other programs renew a short certificate with a third of its
-/// life left, so that one is near its end with a quarter.
+/// A certificate is never considered close to expiry with more than 30 days left. The certificates
+/// of agents have the same threshold.
 const NEAR_END_S_MAX: i64 = 30 * 24 * 3600;
+/// A short-lived certificate is close to expiry when a quarter of its lifetime is left, because
+/// other programs renew it when a third is left.
 const NEAR_END_LIFE_PARTS: i64 = 4;
-/// The shortest pause between checks. It is shorter in tests, since a new file takes two checks.
+/// The shortest pause between checks of the files. Tests use a shorter pause, since a new file is
+/// loaded only after two checks.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 1000 });
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
-/// With thousands of files, the checks take at most about 1 % of a core.
+/// The pause after checking the files is this many times as long as the check took, so that even
+/// thousands of files need only about 1% of a core.
 const PAUSE_FACTOR: u32 = 100;
 const TLS12_SESSIONS_MAX: usize = 1024;
-/// A ticket is used once, and a browser opens several connections.
+/// A client gets several tickets, because each is used once and a browser opens several
+/// connections.
 const TICKETS_PER_HANDSHAKE: usize = 2;

@@ -125,7 +125,7 @@ fn the_most_exact_and_then_the_newest_valid_certificate_wins() {
     }
     assert_eq!(label(store.find("www.example.org", &[RSA])), "rsa");
     let default = |scheme| {
-        store.index.load().fallback(Wanted {
+        store.index.load().fallback(Requirements {
             schemes: &[scheme],
             now_s: now_s(),
         })

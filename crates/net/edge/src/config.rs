@@ -1,5 +1,6 @@
-//! The settings of a front door, with the files that they name.
-//! Invariant: once they are loaded, nothing can keep them from taking effect.
+//! The settings of an edge proxy, together with the contents of the files that they refer to.
+//!
+//! Invariant: once a `Config` has been loaded, applying it cannot fail.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,29 +23,33 @@ use crate::tls::{PreparedTls, TlsSetupError};
 pub struct Config {
     pub(crate) settings: Arc<Settings>,
     pub(crate) balancer: LoadBalancer,
+    /// The node and the location of the machine on which this balancer runs.
     pub(crate) own_place: Instance,
-    /// What verifies the certificates of instances.
+    /// The root certificates against which the certificates of instances are verified.
     pub(crate) instance_roots: Credentials,
-    /// The content of `instance_ca_file`, to notice a change.
+    /// The content of `instance_ca_file`, which is kept so that a reload can detect a change.
     instance_ca: Vec<u8>,
-    /// None without certificates, and once they are in force.
+    /// The TLS settings that have yet to be activated. This is `None` if no certificates are
+    /// configured, and after the edge has taken the settings into use.
     pub(crate) tls: Option<PreparedTls>,
     pub(crate) mesh: Option<MeshTls>,
     pub(crate) mesh_lifetimes: Option<LifetimeSource>,
     pub(crate) mesh_refusal: Option<MeshRefusal>,
     pub(crate) recorder: Option<Arc<Recorder>>,
-    /// The state of `tracing.ca_file` just before it was read.
+    /// The stamp of `tracing.ca_file` from just before the file was read.
     tracing_ca: Option<FileStamp>,
 }
 
-/// Says how to call a service of the mesh in a datacenter, which is empty for the balancer's own.
+/// Returns the TLS settings for calling a service in the mesh. The arguments are the service and
+/// its datacenter, where an empty string means the balancer's own datacenter.
 pub type MeshTls = Arc<
     dyn Fn(&str, &str) -> Result<(Arc<ClientConfig>, ServerNameSource), rustls::Error>
         + Send
         + Sync,
 >;
 
-/// Tells a client why the balancer cannot call into the mesh at all. None if it can.
+/// Returns a message for clients while the balancer cannot call into the mesh at all, and `None`
+/// while it can.
 pub(crate) type MeshRefusal = Arc<dyn Fn() -> Option<&'static str> + Send + Sync>;
 
 #[derive(Debug, thiserror::Error)]
@@ -64,11 +69,11 @@ pub enum ConfigError {
 }
 
 impl Config {
-    /// `balancer` has the settings that any balancer has, and `own_place` the node and the place of
-    /// this machine.
+    /// Validates the settings, and reads the files that they refer to. `balancer` contains the
+    /// settings common to all balancers, and `own_place` the node and location of this machine.
     ///
     /// # Errors
-    /// If a file, a name or a password hash cannot be used.
+    /// Fails if a file, a name or a password hash cannot be used.
     pub fn load(
         settings: impl Into<Arc<Settings>>,
         balancer: LoadBalancer,
@@ -79,31 +84,30 @@ impl Config {
         if !name.is_empty() && ServerName::try_from(name.trim_matches(['[', ']'])).is_err() {
             return Err(ConfigError::InstanceServerName(name.clone()));
         }
-        let ca_file = Some(&balancer.instance_ca_file).filter(|file| !file.is_empty());
-        let files = TlsFiles {
-            ca_file: ca_file.map(PathBuf::from),
-            ..TlsFiles::default()
-        };
-        let instance_ca = files
-            .ca_file
-            .as_deref()
-            .map(tls::read)
-            .transpose()?
-            .unwrap_or_default();
+
+        let mut files = TlsFiles::default();
+        let mut instance_ca = Vec::new();
+        if !balancer.instance_ca_file.is_empty() {
+            let ca_file = PathBuf::from(&balancer.instance_ca_file);
+            instance_ca = tls::read(&ca_file)?;
+            files.ca_file = Some(ca_file);
+        }
         let instance_roots = Credentials::load(&files)?;
         if balancer.instance_tls
-            && let (_, Some(unread)) = instance_roots.client_config(!balancer.instance_skip_verify)
+            && let (_, Some(error)) = instance_roots.client_config(!balancer.instance_skip_verify)
         {
-            return Err(unread.into());
+            return Err(error.into());
         }
-        let of_routes = settings.routes.iter().map(|route| &route.steps);
-        for step in of_routes.chain(settings.middlewares.values()).flatten() {
+
+        let route_steps = settings.routes.iter().map(|route| &route.steps);
+        for step in route_steps.chain(settings.middlewares.values()).flatten() {
             match step {
                 Step::BasicAuth(auth) => basic_auth::check(auth)?,
                 Step::ForwardAuth(auth) => forward_auth::check(auth)?,
                 _ => {}
             }
         }
+
         let tls = PreparedTls::load(&settings.tls)?;
         let tracing_ca = settings
             .tracing
@@ -126,7 +130,8 @@ impl Config {
         })
     }
 
-    /// With the identity for `mesh_service`. It must be the same one as long as that name is.
+    /// Sets the TLS identity of `mesh_service`. The caller must pass the same identity for as long
+    /// as that setting is unchanged, because existing backends are then kept across a reload.
     pub fn with_mesh(self, mesh: MeshTls) -> Config {
         Config {
             mesh: Some(mesh),
@@ -134,7 +139,8 @@ impl Config {
         }
     }
 
-    /// Limits each connection into the mesh by the certificates that [`Config::with_mesh`] uses.
+    /// Limits the lifetime of each connection into the mesh, based on the certificates that
+    /// [`Config::with_mesh`] uses.
     pub fn with_mesh_lifetimes(self, lifetimes: LifetimeSource) -> Config {
         Config {
             mesh_lifetimes: Some(lifetimes),
@@ -142,7 +148,7 @@ impl Config {
         }
     }
 
-    /// Requests into the mesh get 503 with the text that `refusal` returns, while it returns one.
+    /// Makes requests into the mesh fail with status 503 whenever `refusal` returns a message.
     pub fn with_mesh_refusal(
         self,
         refusal: impl Fn() -> Option<&'static str> + Send + Sync + 'static,
@@ -153,26 +159,22 @@ impl Config {
         }
     }
 
-    /// Open connections hold their recorder, so each reload would otherwise leave its threads.
+    /// Reuses the earlier recorder if its settings are unchanged. Open connections keep their
+    /// recorder alive, so each reload would otherwise leave a set of threads behind.
     pub(crate) fn keep_recorder_of(&mut self, earlier: &Config) {
         let old = &earlier.settings;
         let new = &self.settings;
-        if (
-            &old.access_log,
-            &old.tracing,
-            old.request_id,
-            earlier.tracing_ca,
-        ) == (
-            &new.access_log,
-            &new.tracing,
-            new.request_id,
-            self.tracing_ca,
-        ) {
+        let is_unchanged = old.access_log == new.access_log
+            && old.tracing == new.tracing
+            && old.request_id == new.request_id
+            && earlier.tracing_ca == self.tracing_ca;
+        if is_unchanged {
             self.recorder.clone_from(&earlier.recorder);
         }
     }
 
-    /// True if backends and their connections can stay as they are.
+    /// Returns true if both configurations connect to instances in the same way, so that a reload
+    /// can keep the backends and their connections.
     pub(crate) fn reaches_instances_like(&self, other: &Config) -> bool {
         self.balancer == other.balancer
             && self.own_place == other.own_place

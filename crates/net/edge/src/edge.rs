@@ -1,5 +1,5 @@
-//! The owner's side of a front door: its settings and the catalog go in, and each change of the
-//! routes is published to the threads that serve requests.
+//! The handle through which an edge proxy is controlled. The caller passes in settings and catalog
+//! data, and each change of the routes is published to the threads that serve requests.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -27,16 +27,16 @@ use crate::steps::basic_auth::UserFiles;
 use crate::steps::counters::Counters;
 use crate::tls::ServerTls;
 
-/// A front door. A clone stands for the same one.
+/// A handle to an edge proxy. All clones control the same proxy.
 #[derive(Clone)]
 pub struct Edge {
     pub(crate) shared: Arc<Shared>,
     state: Arc<Mutex<State>>,
 }
 
-/// What only changes need.
+/// The state that is needed to change routes and backends. Requests never access it.
 pub(crate) struct State {
-    /// The newest. It is published at the end of each change.
+    /// The working copy of the routes and settings, which is published at the end of each change.
     routing: Routing,
     backends: Backends,
     user_files: UserFiles,
@@ -70,7 +70,7 @@ impl Edge {
         }
     }
 
-    /// Follows other settings from the next request on. All connections of clients stay open.
+    /// Applies new settings from the next request on. All client connections stay open.
     pub fn change(&self, mut config: Config) {
         config.keep_recorder_of(&self.shared.routing.load().config);
         let tls = config.tls.take();
@@ -84,7 +84,8 @@ impl Edge {
         let earlier = state.routing.tls.take();
         state.routing.tls = ServerTls::activate(tls, &self.shared.certificates, earlier.as_deref());
         state.publish(&changes, &self.shared);
-        // Only now, so that a host that moves from a tag to `routes` is never without a route.
+        // Routes from tags are removed only after the new settings are published, so that a host
+        // that moves from a tag to the `routes` setting is never without a route.
         if !has_tags {
             let services = state.backends.declaring_services();
             drop(state);
@@ -95,7 +96,8 @@ impl Edge {
         }
     }
 
-    /// For the proxy of one listener, at its start and after each [change](Edge::change).
+    /// Returns the rules for the proxy of one listener. Call this when the listener starts, and
+    /// after each [change](Edge::change).
     pub fn rules(&self, listener: &Listener) -> Rules {
         Port {
             shared: self.shared.clone(),
@@ -107,8 +109,8 @@ impl Edge {
     /// Reads the routes in the tags of a service. `rows` are all its instances, whatever their
     /// health, and `left` the nodes that have left the cluster.
     ///
-    /// While the agent of its last instances may only be restarting, its routes stay. The result is
-    /// then the time after which to call this again.
+    /// If the last instances have disappeared but their agent may only be restarting, the routes
+    /// stay. In that case, the result is the time after which to call this method again.
     pub fn set_service(
         &self,
         service: &str,
@@ -126,15 +128,14 @@ impl Edge {
                 .set_service(service, &rows.registrations()),
         };
         let is_gone = rows.is_empty() && away_time.is_none();
-        state
-            .backends
-            .set_declared(service, (!is_gone).then_some(rows));
+        let declared = if is_gone { None } else { Some(rows) };
+        state.backends.set_declared(service, declared);
         state.publish(&changes, &self.shared);
         away_time
     }
 
-    /// The token is refused: the routes from tags stay, but have no instances until their service
-    /// is set again.
+    /// Handles a refusal of the ACL token. The routes from tags stay, but they have no instances
+    /// until `set_service` is called for their service again.
     pub fn hide_services(&self) {
         let mut state = lock(&self.state);
         for service in state.backends.declaring_services() {
@@ -143,20 +144,21 @@ impl Edge {
         state.fill_backends();
     }
 
-    /// The tags of all services have been read. Until then, only the routes of the settings work,
-    /// since any other might take requests that belong to a route with more protection.
+    /// Signals that the tags of all services have been read. Until then, only the routes from the
+    /// settings work, since another route might take requests that belong to a better protected
+    /// route that is not known yet.
     pub fn set_complete(&self) {
         self.shared.set_complete();
     }
 
-    /// Waits until a backend needs instances that [`Edge::set_service`] does not bring. Only one
-    /// task may wait.
+    /// Waits until a backend needs instances that [`Edge::set_service`] does not supply, and
+    /// returns the catalog query that the caller must run. Only one task may wait.
     pub async fn next_feed(&self) -> Feed {
         let demand = poll_fn(|context| lock(&self.state).backends.poll_demand(context)).await;
         Feed::new(demand, Arc::downgrade(&self.state))
     }
 
-    /// True for one of `trusted_proxies`.
+    /// Returns true if the address is listed in the setting `trusted_proxies`.
     pub fn trusts(&self, client: IpAddr) -> bool {
         self.shared
             .routing
@@ -170,12 +172,12 @@ impl Edge {
         self.shared.routing.load().table.clone()
     }
 
-    /// The same one across all changes.
+    /// Returns the certificate store, which stays the same across all changes of the settings.
     pub fn certificates(&self) -> &Arc<CertificateStore> {
         &self.shared.certificates
     }
 
-    /// Changes with the table's hosts that need a certificate.
+    /// Returns a receiver that is notified when the hosts that need a certificate change.
     pub fn tls_host_changes(&self) -> watch::Receiver<()> {
         lock(&self.state).tls_host_changes.subscribe()
     }
@@ -186,7 +188,7 @@ impl Edge {
         state.publish(&Changes::default(), &self.shared);
     }
 
-    /// Each service with its instances. `listen` is the address under which they are reported.
+    /// Returns the status of each service and its instances, labelled with the address `listen`.
     pub fn status(&self, listen: SocketAddr) -> Vec<BalancedService> {
         let state = lock(&self.state);
         let slots = state.backends.slots();
@@ -205,13 +207,13 @@ impl Edge {
         )
     }
 
-    /// The instances that the warnings of the table leave out.
+    /// Returns the instances that the route table excludes because of a warning about their tags.
     pub fn left_out_instances(&self) -> LeftOutInstances {
         let state = lock(&self.state);
         state.backends.left_out_instances(&state.routing.table)
     }
 
-    /// None if no route has this backend.
+    /// Returns the current instances of a backend, or `None` if no route uses the backend.
     pub fn selection(&self, key: &BackendKey) -> Option<Arc<Selection>> {
         lock(&self.state)
             .backends
@@ -224,16 +226,18 @@ impl Edge {
         backend.map(|backend| backend.status()).unwrap_or_default()
     }
 
-    /// For `service = "*"`. The first call starts to follow the service, and returns None until
-    /// the catalog has been read.
+    /// Returns the instances of a service if the balancer has `service = "*"`. The first call
+    /// starts to watch the service, and the result is `None` until the catalog has been read.
     pub fn named_instances(&self, service: &str) -> Option<Vec<BalancedInstance>> {
         let slot = lock(&self.state).backends.by_host();
-        slot.backend().map_or(Some(Vec::new()), |backend| {
-            backend.family().named_instances(service)
-        })
+        match slot.backend() {
+            Ok(backend) => backend.family().named_instances(service),
+            Err(_) => Some(Vec::new()),
+        }
     }
 
-    /// Blocks until its access log lines and spans have left the process, or for three seconds.
+    /// Blocks until the queued access log lines and spans have left the process, for at most three
+    /// seconds.
     pub fn flush_logs(&self) {
         let recorder = self.shared.routing.load().config.recorder.clone();
         tribune_request_log::flush(recorder.as_deref(), None);
@@ -241,7 +245,7 @@ impl Edge {
 }
 
 impl State {
-    /// Changes the instances of backends, and not the routes.
+    /// Applies a change that affects only the instances of backends, and not the routes.
     pub fn update_backends<T>(&mut self, update: impl FnOnce(&mut Backends) -> T) -> T {
         let result = update(&mut self.backends);
         self.fill_backends();
@@ -252,6 +256,7 @@ impl State {
         self.backends.fill(&self.routing.table);
     }
 
+    /// Prepares the routes and backends that have changed, and then makes them visible to requests.
     fn publish(&mut self, changes: &Changes, shared: &Shared) {
         for entry in &changes.routes_added {
             entry.attach(Plan::new(
@@ -261,15 +266,14 @@ impl State {
                 &mut self.counters,
             ));
         }
-        changes
-            .backends_removed
-            .iter()
-            .for_each(|key| self.backends.remove(key));
-        changes
-            .services_resolved
-            .iter()
-            .for_each(|service| self.backends.mark_stale(service));
+        for key in &changes.backends_removed {
+            self.backends.remove(key);
+        }
+        for service in &changes.services_resolved {
+            self.backends.mark_stale(service);
+        }
         self.fill_backends();
+
         shared.routing.store(Arc::new(self.routing.clone()));
         self.log_warnings(&changes.warnings);
         if !changes.tls_hosts_set.is_empty() || !changes.tls_hosts_removed.is_empty() {

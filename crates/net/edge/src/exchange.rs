@@ -1,5 +1,6 @@
-//! What lasts until the end of a request or a connection, and what a route does to its response. A
-//! request that needs none of this has no exchange.
+//! The state that lasts until a request or a TCP connection ends: its log record, its permits, and
+//! the changes that its route makes to the response. A request that needs none of this has no
+//! exchange.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
@@ -20,23 +21,23 @@ use crate::sticky::Affinity;
 #[derive(Default)]
 pub(crate) struct OpenExchange {
     entry: OnceCell<Arc<Entry>>,
-    /// The response passes this many of the route's steps, in reverse.
+    /// How many of the route's first steps apply to the response. They run in reverse order.
     response_steps: Cell<usize>,
-    /// True if the client has TLS, perhaps to an earlier proxy.
+    /// True if the client uses TLS, either to this balancer or to a proxy in front of it.
     is_secure: Cell<bool>,
     permits: RefCell<Vec<Permit>>,
     stickiness: Cell<Option<Stickiness>>,
     record: OnceCell<Record>,
-    /// The position of the split that gets the request.
+    /// The index, among the route's splits, of the split that gets the request.
     split: Cell<Option<usize>>,
 }
 
 #[derive(Clone, Copy)]
 struct Stickiness {
-    /// What the client's cookie says.
+    /// The split and the instance that the client's sticky cookie asks for.
     sent: Option<Affinity>,
     split: usize,
-    /// From the last instance that was tried, unless that has failed.
+    /// Identifies the last instance that was tried. `None` if that instance has failed.
     pin: Option<u64>,
 }
 
@@ -55,8 +56,9 @@ impl OpenExchange {
         self.entry.get_or_init(|| entry.clone());
     }
 
-    /// The request has passed a step that changes the response.
-    pub fn pass_back_from(&self, position: usize, is_secure: bool) {
+    /// Records that the request has passed the step at `position`, which changes the response. If
+    /// a later step refuses the request, only the steps up to this one apply to the refusal.
+    pub fn apply_response_steps_from(&self, position: usize, is_secure: bool) {
         self.response_steps.set(position + 1);
         self.is_secure.set(is_secure);
     }
@@ -65,7 +67,8 @@ impl OpenExchange {
         self.permits.borrow_mut().push(permit);
     }
 
-    /// The client gets a cookie if this split and its instance are not the ones that it has named.
+    /// Enables the sticky cookie. The response sets the cookie if `split` or the chosen instance
+    /// differs from what the client has `sent`.
     pub fn stick(&self, split: usize, sent: Option<Affinity>) {
         self.stickiness.set(Some(Stickiness {
             sent,
@@ -89,15 +92,21 @@ impl OpenExchange {
                 edits.apply_to_response(headers, self.is_secure.get());
             }
         }
-        if let Some(Stickiness {
-            sent,
-            split,
-            pin: Some(pin),
-        }) = self.stickiness.get()
-            && sent != Some(Affinity { split, pin })
+
+        let Some(stickiness) = self.stickiness.get() else {
+            return;
+        };
+        let Some(pin) = stickiness.pin else {
+            return;
+        };
+        let chosen = Affinity {
+            split: stickiness.split,
+            pin,
+        };
+        if stickiness.sent != Some(chosen)
             && let Some(sticky) = &plan.sticky
         {
-            sticky.write(Affinity { split, pin }, headers);
+            sticky.write(chosen, headers);
         }
     }
 }
@@ -107,31 +116,35 @@ impl Exchange for OpenExchange {
         if let Some(plan) = self.entry.get().and_then(|entry| entry.attached()) {
             self.change_response(plan, headers);
         }
-        self.record
-            .get()
-            .inspect(|record| record.answer(status, headers, problem));
+        if let Some(record) = self.record.get() {
+            record.answer(status, headers, problem);
+        }
     }
 
     fn fail(&self, _failure: Failure) {
         self.set_pin(|| None);
-        self.record.get().inspect(|record| record.fail());
+        if let Some(record) = self.record.get() {
+            record.fail();
+        }
     }
 
     fn note_instance(&self, instance: &Instance) {
         self.set_pin(|| Some(instance.pin()));
-        self.record
-            .get()
-            .inspect(|record| record.note_instance(&instance.address));
+        if let Some(record) = self.record.get() {
+            record.note_instance(&instance.address);
+        }
     }
 
     fn note_received(&self, bytes: usize) {
-        self.record
-            .get()
-            .inspect(|record| record.note_received(bytes));
+        if let Some(record) = self.record.get() {
+            record.note_received(bytes);
+        }
     }
 
     fn note_sent(&self, bytes: usize) {
-        self.record.get().inspect(|record| record.note_sent(bytes));
+        if let Some(record) = self.record.get() {
+            record.note_sent(bytes);
+        }
     }
 }
 
@@ -143,7 +156,7 @@ impl Drop for OpenExchange {
         let plan = self.entry.get().and_then(|entry| entry.attached::<Plan>());
         let split = plan
             .zip(self.split.get())
-            .and_then(|(plan, at)| plan.splits.get(at));
+            .and_then(|(plan, position)| plan.splits.get(position));
         record.end(Labels {
             route: plan.map_or("", |plan| &plan.name),
             service: split.map_or("", |split| &split.slot.key().service),

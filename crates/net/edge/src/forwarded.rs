@@ -7,11 +7,12 @@ use hyper::header::{HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use tribune_routes::model::forwarded_addresses;
 
-/// An extension of a request that had the header.
+/// A request extension that holds the `X-Forwarded-For` values as the client sent them.
 #[derive(Clone)]
 struct SentValues(Vec<HeaderValue>);
 
-/// Call this before the balancer prepares the request for an instance.
+/// Saves the request's `X-Forwarded-For` values. Call this before the balancer rewrites the header
+/// for an instance.
 pub(crate) fn remember(head: &mut Parts) {
     if head.headers.contains_key(X_FORWARDED_FOR) {
         let values = head
@@ -24,7 +25,7 @@ pub(crate) fn remember(head: &mut Parts) {
     }
 }
 
-/// The addresses that the request says it has passed before the peer.
+/// Returns the addresses that the request claims to have passed before it reached the direct peer.
 pub(crate) fn earlier_hops(head: &Parts) -> impl Iterator<Item = IpAddr> {
     let values = head
         .extensions

@@ -1,8 +1,8 @@
-//! The front door: runs a table of routes on the balancer. Its caller opens the ports and reads the
-//! catalog.
+//! The edge proxy, or front door: serves clients from a table of routes, on top of the balancer.
+//! The caller of this crate opens the ports and reads the catalog.
 //!
 //! Invariants: a table is published only when the backends of its routes have their instances. A
-//! request takes no lock that a change of the table holds.
+//! request never takes a lock that is held while the table changes.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]

@@ -1,5 +1,8 @@
-//! The way of one request: an ACME challenge, the redirect to HTTPS, the lookup of its route, the
-//! route's steps, and its action. Only a request that must wait allocates a future.
+//! Handles one HTTP request, in this order: ACME challenges, the redirect to HTTPS, the route
+//! lookup, the route's steps, and its action. Only a request that must wait allocates a future.
+//!
+//! Every response that the balancer gives itself is returned as `Err(Refusal)`, even a redirect or
+//! a successful one. `Ok` means that the request continues towards an instance.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -26,24 +29,29 @@ use crate::steps::headers::{self, X_REAL_IP, host_of};
 use crate::steps::{Authentication, PlannedStep, forbidden};
 use crate::{forwarded, split, tls, trailers};
 
-pub(crate) struct Passage<'a> {
+/// Takes one request from the route lookup to the choice of its backend.
+pub(crate) struct RequestHandler<'a> {
     session: Rc<HttpSession>,
-    /// The client, or the one that a trusted proxy names.
+    /// The client's address. Behind a trusted proxy, this is the address that the proxy reports.
     origin: IpAddr,
     dispatch: Dispatch<'a>,
     exchange: Option<Rc<OpenExchange>>,
     /// The index of the next step.
     position: usize,
-    /// The hash of the request as the client sent it, if the policy is to hash.
+    /// The hash of the request as the client sent it, if the balancing policy is `Hash`.
     key: Option<u64>,
     body_bytes_max: Option<u64>,
 }
 
 struct RequestHeaders<'a>(&'a HeaderMap);
 
-impl<'a> Passage<'a> {
-    pub fn new(session: Rc<HttpSession>, origin: IpAddr, dispatch: Dispatch<'a>) -> Passage<'a> {
-        Passage {
+impl<'a> RequestHandler<'a> {
+    pub fn new(
+        session: Rc<HttpSession>,
+        origin: IpAddr,
+        dispatch: Dispatch<'a>,
+    ) -> RequestHandler<'a> {
+        RequestHandler {
             session,
             origin,
             dispatch,
@@ -59,9 +67,9 @@ impl<'a> Passage<'a> {
         let routing = self.session.port.shared.routing.load();
         if routing.config.recorder.is_some() {
             self.exchange = self.session.record(&routing.config, self.origin, head);
-            self.exchange
-                .iter()
-                .for_each(|exchange| self.dispatch.watch(exchange.clone()));
+            if let Some(exchange) = &self.exchange {
+                self.dispatch.watch(exchange.clone());
+            }
         }
         if let Some(challenges) = &routing.challenges
             && challenge_token(head.uri.path()).is_some()
@@ -73,9 +81,9 @@ impl<'a> Passage<'a> {
             Ok(None) => return Direction::Later(Box::pin(self.find_and_finish(head))),
             Err(refusal) => return Direction::Now(Err(refusal)),
         };
-        match self.run_steps(&entry, head).map(|next| next.is_some()) {
-            Ok(false) => Direction::Now(self.act(&entry, head)),
-            Ok(true) => Direction::Later(Box::pin(self.finish(entry, head))),
+        match self.run_steps(&entry, head) {
+            Ok(None) => Direction::Now(self.act(&entry, head)),
+            Ok(Some(_)) => Direction::Later(Box::pin(self.finish(entry, head))),
             Err(refusal) => Direction::Now(Err(refusal)),
         }
     }
@@ -104,6 +112,7 @@ impl<'a> Passage<'a> {
         self.finish(entry, head).await
     }
 
+    /// Runs the remaining steps, including those that have to wait, and then the route's action.
     async fn finish(mut self, entry: Arc<Entry>, head: &mut Parts) -> Result<Forwarding, Refusal> {
         while let Some(authentication) = self.run_steps(&entry, head)? {
             match authentication {
@@ -120,7 +129,8 @@ impl<'a> Passage<'a> {
         self.act(&entry, head)
     }
 
-    /// The route of the request. None if that depends on tags that have not been read yet.
+    /// Looks up the request's route, and checks the client certificate. Returns `None` if the route
+    /// depends on service tags that have not been read yet.
     fn find(
         &mut self,
         routing: &Routing,
@@ -134,8 +144,8 @@ impl<'a> Passage<'a> {
         {
             self.redirect(&redirect, head)?;
         }
+        let listener = &self.session.port.listener.name;
         if let Some(handshake) = &self.session.tls
-            && let listener = &self.session.port.listener.name
             && routing.table.has_tls_routes(listener)
         {
             let server_name = Some(host_of(&head.headers));
@@ -149,6 +159,7 @@ impl<'a> Passage<'a> {
                 },
             )?;
         }
+
         let Found { entry, path } =
             match self.with_request(head, |request| routing.table.lookup(request)) {
                 Ok(found) if matches!(found.entry.route.origin, Origin::Settings { .. }) => found,
@@ -157,24 +168,31 @@ impl<'a> Passage<'a> {
                 Err(LookupError::NoRoute) => return Err(not_found()),
                 Err(LookupError::Ambiguous) => return Err(Refusal::ambiguous_path()),
             };
-        self.exchange
-            .iter()
-            .for_each(|exchange| exchange.set_route(entry));
+        if let Some(exchange) = &self.exchange {
+            exchange.set_route(entry);
+        }
+
         let handshake = self.session.tls.as_ref();
         if let Err(refusal) = tls::check_client(handshake, routing, &entry.route, &mut head.headers)
         {
-            let redirects = entry.route.redirects_to_https(self.origin);
-            for redirect in redirects.filter(|_| !self.is_secure(head)) {
-                self.redirect(redirect, head)?;
+            // A client can present a certificate only over TLS, so a redirect to HTTPS comes first.
+            for redirect in entry.route.redirects_to_https(self.origin) {
+                if !self.is_secure(head) {
+                    self.redirect(redirect, head)?;
+                }
             }
             return Err(refusal);
         }
-        path.map_or(Ok(()), |path| set_path(head, path))?;
+
+        if let Some(path) = path {
+            set_path(head, path)?;
+        }
         if config.balancer.policy == Policy::Hash {
             let header = |name: &str| head.headers.get(name)?.to_str().ok().map(str::to_owned);
             self.key = Some(config.balancer.hash_on.hash(self.origin, header));
         }
-        // Services with such tags have had these from Fabio or Traefik.
+        // Services that declare routes in their tags expect `X-Real-IP` and `X-Forwarded-Port`,
+        // because Fabio and Traefik send these headers.
         if entry.route.origin.service().is_some()
             && let Some(address) = self.session.address_header(self.origin)
         {
@@ -185,7 +203,8 @@ impl<'a> Passage<'a> {
         Ok(Some(entry.clone()))
     }
 
-    /// Runs the steps up to the next one that may have to wait, and returns that.
+    /// Runs the route's steps until it reaches an authentication step, which may have to wait.
+    /// Returns that step without running it, or `None` if all steps are done.
     fn run_steps<'e>(
         &mut self,
         entry: &'e Arc<Entry>,
@@ -202,7 +221,8 @@ impl<'a> Passage<'a> {
                 PlannedStep::ResponseHeaders(_) => {
                     let position = self.position;
                     let is_secure = self.is_secure(head);
-                    self.exchange(entry).pass_back_from(position, is_secure);
+                    self.exchange(entry)
+                        .apply_response_steps_from(position, is_secure);
                 }
                 PlannedStep::Addresses(list) if self.is_refused_by(list, &entry.route, head) => {
                     return Err(forbidden());
@@ -241,13 +261,15 @@ impl<'a> Passage<'a> {
         hops.any(|hop| list.refuses_hop(hop, is_trusted(hop)))
     }
 
+    /// Carries out the route's action, once the request has passed all steps.
     fn act(&mut self, entry: &Arc<Entry>, head: &mut Parts) -> Result<Forwarding, Refusal> {
         let plan = Plan::of(entry)?;
         let (position, pin) = match &entry.route.action {
-            Action::Forward(forward) => self.choose_split(entry, (forward, plan), head),
+            Action::Forward(forward) => self.choose_split(entry, forward, plan, head),
             Action::ForwardByHost(_) => (0, None),
             Action::Redirect(redirect) => {
-                return self.redirect(redirect, head).and(Err(not_found()));
+                self.redirect(redirect, head)?;
+                return Err(not_found());
             }
             Action::Respond { status, body } => {
                 let status = StatusCode::from_u16(*status).map_err(|_| closed())?;
@@ -255,14 +277,14 @@ impl<'a> Passage<'a> {
             }
             Action::Closed(_) => return Err(closed()),
         };
+
         let split = plan.splits.get(position).ok_or_else(closed)?;
-        split
-            .rewrites
-            .iter()
-            .try_for_each(|wanted| rewrite(wanted, head))?;
-        self.exchange
-            .iter()
-            .for_each(|exchange| exchange.set_split(position));
+        for split_rewrite in &split.rewrites {
+            rewrite(split_rewrite, head)?;
+        }
+        if let Some(exchange) = &self.exchange {
+            exchange.set_split(position);
+        }
         if split.slot.key().is_mesh
             && let Some(refusal) = &self.session.port.shared.routing.load().config.mesh_refusal
             && let Some(text) = refusal()
@@ -273,17 +295,11 @@ impl<'a> Passage<'a> {
             headers::set(&mut head.headers, HOST, host.clone());
         }
         self.dispatch.filter_trailers(|| {
-            let recorder = self
-                .session
-                .port
-                .shared
-                .routing
-                .load()
-                .config
-                .recorder
-                .clone();
+            let routing = &self.session.port.shared.routing;
+            let recorder = routing.load().config.recorder.clone();
             trailers::filter(entry.clone(), recorder)
         });
+
         let mut forwarding = Forwarding::to(split.slot.backend()?);
         forwarding.key = self.key.unwrap_or(0);
         forwarding.pin = pin;
@@ -291,11 +307,13 @@ impl<'a> Passage<'a> {
         Ok(forwarding)
     }
 
-    /// Returns its position, and the pin of the instance that the client's cookie names.
+    /// Chooses one of the route's splits. Returns its index, and the pin that identifies the
+    /// instance in the client's sticky cookie.
     fn choose_split(
         &mut self,
         entry: &Arc<Entry>,
-        (forward, plan): (&Forward, &Plan),
+        forward: &Forward,
+        plan: &Plan,
         head: &Parts,
     ) -> (usize, Option<u64>) {
         let sent = plan
@@ -315,7 +333,8 @@ impl<'a> Passage<'a> {
         (position, sent.map(|sent| sent.pin))
     }
 
-    /// The redirect is the error.
+    /// Returns the redirect response as an `Err` if the redirect applies to this request, and `Ok`
+    /// if the request continues.
     fn redirect(&self, redirect: &Redirect, head: &Parts) -> Result<(), Refusal> {
         let found = self.with_request(head, |request| redirect.apply(request));
         let Some(redirection) = found else {
@@ -334,11 +353,9 @@ impl<'a> Passage<'a> {
         let length = head
             .headers
             .get(CONTENT_LENGTH)
-            .and_then(|length| length.to_str().ok());
-        if length
-            .and_then(|length| length.parse().ok())
-            .is_some_and(|bytes: u64| bytes > bytes_max)
-        {
+            .and_then(|length| length.to_str().ok())
+            .and_then(|length| length.parse::<u64>().ok());
+        if length.is_some_and(|bytes| bytes > bytes_max) {
             return Err(Refusal::body_too_long());
         }
         self.body_bytes_max = Some(self.body_bytes_max.unwrap_or(u64::MAX).min(bytes_max));
@@ -362,6 +379,7 @@ impl<'a> Passage<'a> {
         })
     }
 
+    /// Returns the request's exchange, which is created when it is first needed.
     fn exchange(&mut self, entry: &Arc<Entry>) -> &OpenExchange {
         self.exchange.get_or_insert_with(|| {
             let exchange = Rc::new(OpenExchange::default());
@@ -384,7 +402,7 @@ impl Headers for RequestHeaders<'_> {
 fn rewrite(rewrite: &Rewrite, head: &mut Parts) -> Result<(), Refusal> {
     let rewritten = rewrite.apply(head.uri.path());
     let rewritten =
-        rewritten.map_err(|why| Refusal::new(StatusCode::BAD_REQUEST, why.to_string()))?;
+        rewritten.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string()))?;
     let Some(Rewritten { path, header }) = rewritten else {
         return Ok(());
     };

@@ -1,5 +1,5 @@
-//! A route in the form in which requests run it, with the state of its limits. It lasts as long as
-//! the route does not change.
+//! A plan is a route in the form in which requests execute it, with the state of its limits. A plan
+//! lasts as long as its route does not change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,17 +19,17 @@ use crate::steps::counters::Counters;
 use crate::sticky::Sticky;
 
 pub(crate) struct Plan {
-    /// What the access log and spans call the route.
+    /// The name of the route in the access log and in spans.
     pub name: Box<str>,
     pub steps: Vec<PlannedStep>,
-    /// One for each split of the route, if it forwards.
+    /// The backends among which the route splits its requests. Empty if the route does not forward.
     pub splits: SmallVec<[PlannedSplit; 1]>,
     pub sticky: Option<Box<Sticky>>,
 }
 
 pub(crate) struct PlannedSplit {
     pub slot: Arc<Slot>,
-    /// What replaces the request's `Host`.
+    /// The value that replaces the request's `Host` header.
     pub host: Option<HeaderValue>,
     pub rewrites: Box<[Rewrite]>,
     pub planned_at: Duration,
@@ -43,15 +43,19 @@ impl Plan {
         counters: &mut Counters,
     ) -> Plan {
         let steps = route.steps.iter().enumerate().map(|(position, step)| {
-            PlannedStep::new(step, (route, position), backends, user_files, counters)
+            PlannedStep::new(step, route, position, backends, user_files, counters)
         });
         let steps = steps.collect();
         let splits = match &route.action {
             Action::ForwardByHost(_) => [PlannedSplit::new(backends.by_host(), &[])].into(),
-            Action::Forward(forward) => SmallVec::from_iter(forward.splits.iter().map(|split| {
-                let slot = backends.slot(&split.backend, route.transport.is_tcp());
-                PlannedSplit::new(slot, &split.rewrites)
-            })),
+            Action::Forward(forward) => forward
+                .splits
+                .iter()
+                .map(|split| {
+                    let slot = backends.slot(&split.backend, route.transport.is_tcp());
+                    PlannedSplit::new(slot, &split.rewrites)
+                })
+                .collect(),
             Action::Redirect(_) | Action::Respond { .. } | Action::Closed(_) => SmallVec::new(),
         };
         let sticky = match &route.action {
@@ -73,8 +77,10 @@ impl Plan {
         }
     }
 
+    /// Returns the plan that is attached to an entry of the route table.
+    ///
     /// # Errors
-    /// If the entry is not from a published table.
+    /// Fails if the entry is not from a published table.
     pub fn of(entry: &Entry) -> Result<&Plan, Refusal> {
         entry.attached().ok_or_else(closed)
     }
@@ -95,7 +101,8 @@ impl PlannedSplit {
     }
 }
 
-/// The reason is not for the client: it may name the balancer's settings.
+/// Builds the response for a route that cannot be used. The response omits the reason, which could
+/// reveal the balancer's settings to the client.
 pub(crate) fn closed() -> Refusal {
     let text = "this route is closed: `tribune lb routes` says why";
     Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text)

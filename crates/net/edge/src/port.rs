@@ -1,4 +1,4 @@
-//! One listener of a front door.
+//! One listener of an edge proxy, with access to the state that all listeners share.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Turns the settings for access logs, traces and request ids into what records requests.
+//! Builds the `Recorder` from the settings for access logs, traces and request ids.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,17 +8,19 @@ use tribune_request_log::{
 };
 use tribune_routes::settings::{AccessLogSettings, LogFormat, Settings, TracingSettings};
 
-/// None if the settings ask for nothing.
+/// Starts the recorder. Returns `None` if access logs, traces and request ids are all off.
 pub(crate) fn start(settings: &Settings) -> Result<Option<Arc<Recorder>>, SetupError> {
     let access_log = settings.access_log.as_ref().map(open_log).transpose()?;
     let tracer = settings.tracing.as_ref().map(start_tracer).transpose()?;
-    let is_used = access_log.is_some() || tracer.is_some() || settings.request_id;
+    if access_log.is_none() && tracer.is_none() && !settings.request_id {
+        return Ok(None);
+    }
     let recorder = Recorder {
         access_log,
         tracer,
         sets_request_id: settings.request_id,
     };
-    Ok(is_used.then(|| Arc::new(recorder)))
+    Ok(Some(Arc::new(recorder)))
 }
 
 fn open_log(settings: &AccessLogSettings) -> Result<AccessLog, SetupError> {

@@ -1,4 +1,5 @@
-//! One connection of a client. It keeps nothing of the table, so each request sees the newest.
+//! The session of one client connection. An HTTP session holds no reference to the route table, so
+//! each request sees the newest routes.
 
 use std::cell::OnceCell;
 use std::net::IpAddr;
@@ -10,7 +11,7 @@ use hyper::HeaderMap;
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use tribune_balancer::proxy::router::{
-    Addresses, Choice, Direction, Director, Dispatch, Exchange, Session,
+    Addresses, Backend, Choice, Direction, Director, Dispatch, Exchange, Session,
 };
 use tribune_balancer::proxy::{Refusal, random};
 use tribune_request_log::{Client, Record};
@@ -19,7 +20,7 @@ use tribune_routes::table::Entry;
 
 use crate::config::Config;
 use crate::exchange::OpenExchange;
-use crate::passage::Passage;
+use crate::passage::RequestHandler;
 use crate::plan::{Plan, closed};
 use crate::port::Port;
 use crate::steps::{PlannedStep, forbidden};
@@ -29,9 +30,9 @@ use crate::{forwarded, split};
 pub(crate) struct HttpSession {
     pub port: Arc<Port>,
     pub addresses: Addresses,
-    /// None without TLS.
+    /// The result of the TLS handshake, or `None` if the connection does not use TLS.
     pub tls: Option<Handshake>,
-    /// The client's own address as a header.
+    /// Caches the peer's IP address as a header value, so that it is formatted only once.
     address_header: OnceCell<Option<HeaderValue>>,
 }
 
@@ -87,7 +88,7 @@ impl Session for HttpSession {
         true
     }
 
-    /// Its director gets all requests.
+    /// Refuses every request. The balancer sends this session's requests to its `Director` instead.
     fn route(self: Rc<Self>, _: Option<&mut Parts>, _: IpAddr) -> Result<Choice, Refusal> {
         Err(closed())
     }
@@ -112,7 +113,7 @@ impl Director for HttpSession {
         origin: IpAddr,
         dispatch: Dispatch<'a>,
     ) -> Direction<'a> {
-        Passage::new(self, origin, dispatch).direct(head)
+        RequestHandler::new(self, origin, dispatch).direct(head)
     }
 
     fn observe(self: Rc<Self>, head: &mut Parts) -> Option<Rc<dyn Exchange>> {
@@ -121,10 +122,10 @@ impl Director for HttpSession {
     }
 }
 
-/// Takes a whole connection through the steps of its route.
+/// Runs the steps of a TCP route for a whole connection, and chooses its backend.
 ///
 /// # Errors
-/// If the route refuses it.
+/// Fails if the route refuses the connection.
 pub(crate) fn choose_for_connection(
     port: &Port,
     entry: &Arc<Entry>,
@@ -132,37 +133,19 @@ pub(crate) fn choose_for_connection(
 ) -> Result<Choice, Refusal> {
     let client = addresses.client.ip();
     let recorder = port.shared.routing.load().config.recorder.clone();
-    let exchange = recorder.map_or_else(Rc::default, |recorder| {
-        let client = Client {
-            address: client,
-            is_trusted: false,
-            is_tls: false,
-        };
-        OpenExchange::recording(Record::begin(recorder, client, None))
-    });
-    exchange.set_route(entry);
-    let choose = || {
-        let plan = Plan::of(entry)?;
-        for step in &plan.steps {
-            match step {
-                PlannedStep::Addresses(list) if list.refuses_client(client) => {
-                    return Err(forbidden());
-                }
-                PlannedStep::Addresses(_) => {}
-                PlannedStep::InFlight(limit) => {
-                    exchange.hold(limit.enter(client, &HeaderMap::new())?)
-                }
-                _ => return Err(closed()),
-            }
+    let exchange = match recorder {
+        Some(recorder) => {
+            let client = Client {
+                address: client,
+                is_trusted: false,
+                is_tls: false,
+            };
+            OpenExchange::recording(Record::begin(recorder, client, None))
         }
-        let Action::Forward(forward) = &entry.route.action else {
-            return Err(closed());
-        };
-        let position = split::choose(forward, &plan.splits, random(), None);
-        exchange.set_split(position);
-        plan.splits.get(position).ok_or_else(closed)?.slot.backend()
+        None => Rc::default(),
     };
-    let backend = choose().inspect_err(|refusal| {
+    exchange.set_route(entry);
+    let backend = choose_tcp_backend(entry, client, &exchange).inspect_err(|refusal| {
         exchange.answer(refusal.status, &mut HeaderMap::new(), refusal.text());
     })?;
     Ok(Choice {
@@ -171,4 +154,29 @@ pub(crate) fn choose_for_connection(
         exchange,
         retries: None,
     })
+}
+
+fn choose_tcp_backend(
+    entry: &Entry,
+    client: IpAddr,
+    exchange: &OpenExchange,
+) -> Result<Arc<Backend>, Refusal> {
+    let plan = Plan::of(entry)?;
+    for step in &plan.steps {
+        match step {
+            PlannedStep::Addresses(list) if list.refuses_client(client) => {
+                return Err(forbidden());
+            }
+            PlannedStep::Addresses(_) => {}
+            PlannedStep::InFlight(limit) => exchange.hold(limit.enter(client, &HeaderMap::new())?),
+            _ => return Err(closed()),
+        }
+    }
+
+    let Action::Forward(forward) = &entry.route.action else {
+        return Err(closed());
+    };
+    let position = split::choose(forward, &plan.splits, random(), None);
+    exchange.set_split(position);
+    plan.splits.get(position).ok_or_else(closed)?.slot.backend()
 }

@@ -1,4 +1,5 @@
-//! What the threads that serve requests read. All of it is replaced whole, or has its own locks.
+//! The state that the threads serving requests share. Each part is either replaced as a whole, or
+//! has its own locks.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -24,16 +25,16 @@ pub(crate) struct Shared {
     pub hashers: Hashers,
     is_complete: AtomicBool,
     completed: Notify,
-    /// True once a wait for the table has been in vain.
+    /// True once a wait for the complete route table has timed out.
     is_late: AtomicBool,
 }
 
-/// The routes and the settings in force.
+/// The routes and the settings that are currently in effect.
 #[derive(Clone)]
 pub(crate) struct Routing {
     pub table: Table,
     pub config: Arc<Config>,
-    /// None without certificates.
+    /// The settings for TLS handshakes with clients, or `None` if no certificates are configured.
     pub tls: Option<Arc<ServerTls>>,
     pub challenges: Option<Arc<dyn Challenges>>,
 }
@@ -42,7 +43,8 @@ pub(crate) struct Routing {
 ///
 /// Source: RFC 8555, section 8.3.
 pub trait Challenges: Send + Sync {
-    /// None leaves the request to the routes, since a service may order certificates itself.
+    /// Returns the response body for an HTTP-01 token. `None` passes the request on to the routes,
+    /// since a service may order certificates itself.
     fn http_01<'a>(
         &'a self,
         token: &'a str,
@@ -62,7 +64,8 @@ impl Shared {
         }
     }
 
-    /// False until the tags of all services have been read. Ask this before you load the table.
+    /// Returns true once the tags of all services have been read. Call this before loading the
+    /// route table, so that a true result also applies to the table that was loaded.
     pub fn is_complete(&self) -> bool {
         self.is_complete.load(Acquire)
     }
@@ -72,19 +75,22 @@ impl Shared {
         self.completed.notify_waiters();
     }
 
-    /// Waits a while for the table to be complete. False if it is not. After one wait in vain
-    /// nobody waits, so that a request does not wait again after its handshake.
+    /// Waits a limited time for the route table to be complete, and returns whether it is. After
+    /// the first timeout nobody waits anymore, so that a request does not wait a second time after
+    /// its handshake has already waited.
     pub async fn completion(&self) -> bool {
         let completed = self.completed.notified();
-        if !self.is_complete()
-            && !self.is_late.load(Acquire)
-            && timeout(COMPLETION_TIME_MAX, completed).await.is_err()
-        {
+        if self.is_complete() || self.is_late.load(Acquire) {
+            return self.is_complete();
+        }
+        let has_timed_out = timeout(COMPLETION_TIME_MAX, completed).await.is_err();
+        if has_timed_out {
             self.is_late.store(true, Release);
         }
         self.is_complete()
     }
 }
 
-/// The first read of the catalog takes longer only if no server can be reached.
+/// How long a request waits for the first read of the catalog. That read takes longer only if no
+/// server can be reached.
 const COMPLETION_TIME_MAX: Duration = Duration::from_secs(5);

@@ -1,5 +1,5 @@
-//! Chooses among the backends of a route. One without a working instance leaves its share to the
-//! others, and one without a share gets nothing.
+//! Chooses among the backends of a route, which are called splits. A split without a working
+//! instance leaves its share to the others, and a split without a share gets no requests.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use tribune_routes::model::Forward;
 
 use crate::plan::PlannedSplit;
 
-/// How many instances count, for a split of this age.
+/// Counts the usable instances of a split, given its selection and the time since it was planned.
 type InstanceCount<'a> = &'a dyn Fn(&Selection, Duration) -> usize;
 
-/// The position of the split for a random number or a hash. `preferred` wins if it gets any
-/// requests now.
+/// Returns the index of the split that `random`, a random number or a hash, selects. The
+/// `preferred` split is chosen instead if its current weight is not zero.
 pub(crate) fn choose(
     forward: &Forward,
     splits: &[PlannedSplit],
@@ -23,10 +23,12 @@ pub(crate) fn choose(
 ) -> usize {
     let now = now();
     let working = |selection: &Selection, age| working(selection, age, now);
-    let doubtful =
+    let possible =
         |selection: &Selection, _| selection.targets().count() + usize::from(!selection.is_known);
-    // Without any instance, the client learns that from a split that should have had one.
-    let counters: [InstanceCount<'_>; 3] = [&working, &doubtful, &|_, _| 1];
+    // Count only the working instances first, and then all that might work. If there are none at
+    // all, choose by the shares alone, so that the client gets its error from a split that should
+    // have had an instance.
+    let counters: [InstanceCount<'_>; 3] = [&working, &possible, &|_, _| 1];
     for counter in counters {
         let count = |split: &PlannedSplit| {
             let age = now.saturating_sub(split.planned_at);
@@ -37,25 +39,25 @@ pub(crate) fn choose(
         };
         let counts: SmallVec<[usize; 8]> = splits.iter().map(count).collect();
         let count_at = |position: usize| counts.get(position).copied().unwrap_or(0);
-        let has_weight = |position: &usize| {
-            forward
-                .weights(count_at)
-                .nth(*position)
-                .is_some_and(|weight| weight > 0)
-        };
-        if forward.weights(count_at).any(|weight| weight > 0) {
-            return preferred
-                .filter(has_weight)
-                .unwrap_or_else(|| forward.pick(random, count_at));
+        if !forward.weights(count_at).any(|weight| weight > 0) {
+            continue;
         }
+
+        if let Some(position) = preferred {
+            let weight = forward.weights(count_at).nth(position);
+            if weight.is_some_and(|weight| weight > 0) {
+                return position;
+            }
+        }
+        return forward.pick(random, count_at);
     }
     0
 }
 
-/// A new split keeps its share while its instances are being read, or its clients would stick to
-/// whichever split was read first.
+/// Counts the working instances of a split. A new split counts as having one while the catalog is
+/// being read, because clients would otherwise stick to whichever split was read first.
 fn working(selection: &Selection, age: Duration, now: Duration) -> usize {
-    // Nobody checks these instances, and they may be gone.
+    // Instances that have left the catalog have no health checks, and may no longer exist.
     if selection.is_away() {
         return 0;
     }
@@ -64,7 +66,8 @@ fn working(selection: &Selection, age: Duration, now: Duration) -> usize {
     selection.targets().filter(works).count() + usize::from(is_awaited)
 }
 
-/// A read takes longer only if no server can be reached. The other splits then take over.
+/// How long a new split keeps its share while its instances are unknown. Reading the catalog takes
+/// longer only if no server can be reached, and the other splits then take over.
 const UNREAD_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -8,36 +8,38 @@ use tribune_routes::model::{BackendKey, Forward, SameSite, StickyCookie, Subset}
 
 pub(crate) struct Sticky {
     name: String,
-    /// What follows the value in `Set-Cookie`.
+    /// The cookie attributes, such as `; Path=/`, that follow the value in `Set-Cookie`.
     attributes: String,
-    /// What stands for each split.
-    marks: Vec<u64>,
+    /// The hash that represents each split in the cookie, in the order of the route's splits.
+    split_hashes: Vec<u64>,
 }
 
-/// What a cookie says.
+/// The split and the instance to which a sticky cookie ties a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Affinity {
-    /// Its position.
+    /// The index of the split among the route's splits.
     pub split: usize,
+    /// The hash that identifies the instance.
     pub pin: u64,
 }
 
 impl Sticky {
     pub fn new(forward: &Forward) -> Option<Sticky> {
         let cookie = forward.sticky.as_ref()?;
-        let marks = forward
+        let split_hashes = forward
             .splits
             .iter()
-            .map(|split| mark_of(&split.backend))
+            .map(|split| split_hash(&split.backend))
             .collect();
         Some(Sticky {
             name: cookie.name.clone(),
             attributes: attributes(cookie),
-            marks,
+            split_hashes,
         })
     }
 
-    /// A client may have cookies of this name for other routes too.
+    /// Returns the affinity from the first cookie that refers to one of this route's splits. A
+    /// client may also send cookies with the same name that belong to other routes.
     pub fn read(&self, headers: &HeaderMap) -> Option<Affinity> {
         let pairs = headers.get(COOKIE)?.as_bytes().split(|byte| *byte == b';');
         let mut values = pairs.filter_map(|pair| {
@@ -46,66 +48,70 @@ impl Sticky {
                 .strip_prefix(b"=")
         });
         values.find_map(|value| {
-            let (mark, pin) = str::from_utf8(value).ok()?.split_at_checked(MARK_DIGITS)?;
-            let [mark, pin] = [mark, pin].map(|digits| u64::from_str_radix(digits, 16).ok());
-            let split = self.marks.iter().position(|known| Some(*known) == mark)?;
-            Some(Affinity { split, pin: pin? })
+            let (hash, pin) = str::from_utf8(value)
+                .ok()?
+                .split_at_checked(SPLIT_HASH_DIGITS)?;
+            let hash = u64::from_str_radix(hash, 16).ok()?;
+            let pin = u64::from_str_radix(pin, 16).ok()?;
+            let split = self.split_hashes.iter().position(|known| *known == hash)?;
+            Some(Affinity { split, pin })
         })
     }
 
     pub fn write(&self, affinity: Affinity, headers: &mut HeaderMap) {
-        let Some(mark) = self.marks.get(affinity.split) else {
+        let Some(hash) = self.split_hashes.get(affinity.split) else {
             return;
         };
         let name = &self.name;
         let pin = affinity.pin;
         let attributes = &self.attributes;
-        let cookie = format!("{name}={mark:0MARK_DIGITS$x}{pin:016x}{attributes}");
+        let cookie = format!("{name}={hash:0SPLIT_HASH_DIGITS$x}{pin:016x}{attributes}");
         if let Ok(cookie) = HeaderValue::try_from(cookie) {
             drop(headers.try_append(SET_COOKIE, cookie));
         }
     }
 }
 
-/// It stays the same when the shares or the order of the splits change.
-fn mark_of(key: &BackendKey) -> u64 {
+/// Returns the 32-bit hash that represents a split in the cookie. The hash depends only on the
+/// backend, so it survives changes to the shares or to the order of the splits.
+fn split_hash(key: &BackendKey) -> u64 {
     let subset = match &key.subset {
         Subset::All => Vec::new(),
         Subset::Selected { tags, filter } => tags.iter().chain([filter]).collect(),
         Subset::Declared(name) => vec![name],
     };
-    let names = [&key.service].into_iter().chain(subset);
-    names.fold(key.port.unwrap_or(0).into(), |hash, name| {
-        hash_of(name.as_bytes(), hash)
-    }) >> 32
+    let mut hash = hash_of(key.service.as_bytes(), key.port.unwrap_or(0).into());
+    for name in subset {
+        hash = hash_of(name.as_bytes(), hash);
+    }
+    hash >> 32
 }
 
 /// Source: RFC 6265, section 4.1.
 fn attributes(cookie: &StickyCookie) -> String {
-    let same_site = |site| match site {
-        SameSite::None => "; SameSite=None",
-        SameSite::Lax => "; SameSite=Lax",
-        SameSite::Strict => "; SameSite=Strict",
-    };
     let mut text = format!("; Path={}", cookie.path.as_deref().unwrap_or("/"));
-    text.extend(
-        cookie
-            .domain
-            .iter()
-            .map(|domain| format!("; Domain={domain}")),
-    );
-    text.extend(
-        cookie
-            .max_age
-            .map(|age| format!("; Max-Age={}", age.as_secs())),
-    );
-    text.extend(cookie.is_http_only.then_some("; HttpOnly"));
-    text.extend(cookie.is_secure.then_some("; Secure"));
-    text.extend(cookie.same_site.map(same_site));
+    if let Some(domain) = &cookie.domain {
+        text.push_str(&format!("; Domain={domain}"));
+    }
+    if let Some(age) = cookie.max_age {
+        text.push_str(&format!("; Max-Age={}", age.as_secs()));
+    }
+    if cookie.is_http_only {
+        text.push_str("; HttpOnly");
+    }
+    if cookie.is_secure {
+        text.push_str("; Secure");
+    }
+    match cookie.same_site {
+        Some(SameSite::None) => text.push_str("; SameSite=None"),
+        Some(SameSite::Lax) => text.push_str("; SameSite=Lax"),
+        Some(SameSite::Strict) => text.push_str("; SameSite=Strict"),
+        None => {}
+    }
     text
 }
 
-const MARK_DIGITS: usize = 8;
+const SPLIT_HASH_DIGITS: usize = 8;
 
 #[cfg(test)]
 mod tests {

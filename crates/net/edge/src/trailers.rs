@@ -1,5 +1,7 @@
-//! Some servers merge the trailers of a request into its headers. Invariant: a header that the
-//! front door writes or removes never reaches an instance as a trailer from the client.
+//! Filters the trailers of requests, because some servers merge trailers into the headers.
+//!
+//! Invariant: a header that the edge proxy writes or removes never reaches an instance as a trailer
+//! from the client.
 
 use std::sync::Arc;
 
@@ -23,16 +25,17 @@ pub(crate) fn filter(
             let recorded = recorder
                 .iter()
                 .flat_map(|recorder| recorder.written_headers());
-            RESERVED
+            let is_reserved = RESERVED
                 .into_iter()
                 .chain(recorded)
-                .any(|known| are_alike(name, known))
-                || plan.steps.iter().any(|step| decides_on(step, name))
+                .any(|known| are_alike(name, known));
+            is_reserved || plan.steps.iter().any(|step| controls_header(step, name))
         });
     })
 }
 
-fn decides_on(step: &PlannedStep, name: &str) -> bool {
+/// Returns true if the step may set or remove the request header `name`.
+fn controls_header(step: &PlannedStep, name: &str) -> bool {
     match step {
         PlannedStep::RequestHeaders(edits) => edits.touches(name),
         PlannedStep::Authentication(Authentication::Basic(auth)) => auth
@@ -51,5 +54,6 @@ fn decides_on(step: &PlannedStep, name: &str) -> bool {
     }
 }
 
-/// On every route. The balancer removes `Authorization`, `X-Forwarded-For` and similar ones.
+/// The trailers that are removed on every route. The balancer itself already removes
+/// `Authorization`, `X-Forwarded-For` and similar ones.
 const RESERVED: [&str; 2] = ["x-client-subject", "x-replaced-path"];

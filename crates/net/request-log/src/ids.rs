@@ -1,4 +1,4 @@
-//! Random ids without a system call, and the request id.
+//! Generates random ids without a system call, and sets the `X-Request-Id` header.
 
 use std::cell::RefCell;
 
@@ -10,7 +10,8 @@ use tribune_base::entropy::random_bytes;
 
 pub(crate) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
-/// Clients see these numbers, so one must not reveal the next.
+/// Returns a random number. The generator is cryptographic, because clients see these numbers and
+/// must not be able to predict the next one.
 pub(crate) fn random() -> u64 {
     thread_local! {
         static RANDOM: RefCell<ChaCha8Rng> = RefCell::new(ChaCha8Rng::from_seed(random_bytes()));
@@ -22,9 +23,10 @@ pub(crate) fn random_u128() -> u128 {
     u128::from(random()) << 64 | u128::from(random())
 }
 
-/// Leaves the request with exactly one id, and returns it.
+/// Makes sure that the request has exactly one `X-Request-Id`, and returns it. A valid id from a
+/// trusted client is kept, and any other is replaced.
 pub(crate) fn set_request_id(headers: &mut HeaderMap, is_trusted: bool) -> Option<HeaderValue> {
-    // Some frameworks read `X_Request_Id` as the same header.
+    // Other spellings are removed, because some frameworks read `X_Request_Id` as the same header.
     while let Some(name) = headers
         .keys()
         .find(|name| is_other_spelling(name.as_str()))
@@ -32,10 +34,10 @@ pub(crate) fn set_request_id(headers: &mut HeaderMap, is_trusted: bool) -> Optio
     {
         headers.remove(name);
     }
-    let sent = is_trusted
-        .then(|| only_value(headers, &X_REQUEST_ID))
-        .flatten();
-    if let Some(sent) = sent.filter(|sent| is_request_id(sent.as_bytes())) {
+    if is_trusted
+        && let Some(sent) = only_value(headers, &X_REQUEST_ID)
+        && is_request_id(sent.as_bytes())
+    {
         return Some(sent.clone());
     }
     let id = HeaderValue::from_bytes(&new_uuid()).ok()?;
@@ -43,13 +45,17 @@ pub(crate) fn set_request_id(headers: &mut HeaderMap, is_trusted: bool) -> Optio
     Some(id)
 }
 
-/// None if the header is missing or repeated.
+/// Returns the value of a header, or `None` if the header is missing or repeated.
 pub(crate) fn only_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a HeaderValue> {
     let mut values = headers.get_all(name).iter();
-    values.next().filter(|_| values.next().is_none())
+    let first = values.next()?;
+    if values.next().is_some() {
+        return None;
+    }
+    Some(first)
 }
 
-/// Fills the digits with the lowest bits of the number.
+/// Writes the lowest bits of `number` into `digits` in hexadecimal, the most significant first.
 pub(crate) fn write_hex<'a>(digits: impl DoubleEndedIterator<Item = &'a mut u8>, mut number: u128) {
     for digit in digits.rev() {
         let [lowest, ..] = number.to_le_bytes();
@@ -78,9 +84,11 @@ fn is_request_id(id: &[u8]) -> bool {
     (1..=REQUEST_ID_BYTES_MAX).contains(&id.len()) && id.iter().all(is_allowed)
 }
 
-/// Source: RFC 9562, section 5.4.
+/// Generates a random (version 4) UUID as text. Source: RFC 9562, section 5.4.
 fn new_uuid() -> [u8; 36] {
-    let number = random_u128() & !(0xf << 76 | 0b11 << 62) | 4 << 76 | 0b10 << 62;
+    let fixed_bits: u128 = 0xf << 76 | 0b11 << 62;
+    let version_and_variant: u128 = 4 << 76 | 0b10 << 62;
+    let number = (random_u128() & !fixed_bits) | version_and_variant;
     let mut text = *b"00000000-0000-0000-0000-000000000000";
     write_hex(text.iter_mut().filter(|digit| **digit != b'-'), number);
     text

@@ -1,7 +1,7 @@
 //! What a proxy records about each request: a line in the access log, a request id, and a span.
 //!
-//! Invariant: a request never waits for a disk or a collector. What finds no room in a bounded
-//! queue is dropped, counted and reported.
+//! Invariant: a request never waits for a disk or a collector. A line or span that does not fit
+//! into its bounded queue is dropped, counted and reported.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
@@ -26,8 +26,8 @@ pub use self::trace::{
     Collector, Sampling, SpanKind, TraceSettings, Tracer, traces_of_environment,
 };
 
-/// Blocks until the lines and spans of one proxy have left the process, or for three seconds. It
-/// also waits for dropped logs and tracers, but leaves the other proxies of the process alone.
+/// Blocks until the lines and spans of one proxy have left the process, for at most three seconds.
+/// This also waits for logs and tracers that were dropped, but not for other running proxies.
 pub fn flush(recorder: Option<&Recorder>, lines: Option<&LineWriter>) {
     let log = recorder.and_then(|recorder| recorder.access_log.as_ref());
     let writers = log.map(|log| &log.writer).into_iter().chain(lines);
@@ -39,7 +39,8 @@ pub fn flush(recorder: Option<&Recorder>, lines: Option<&LineWriter>) {
     );
 }
 
-/// No variant repeats a value that may be secret.
+/// The reason why an access log or a tracer cannot start. No variant quotes a value that may be
+/// secret.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
     #[error("cannot write the access log {0:?}: {1}")]

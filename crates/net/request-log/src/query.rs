@@ -13,7 +13,7 @@ pub(crate) fn redact(url: &[u8], write: &mut dyn FnMut(&[u8])) {
         .map_or(url.len(), |mark| mark + 1);
     let (path, query) = url.split_at(start);
     write(path);
-    // A value may be another URL, with its own query.
+    // Split at `?` as well, because a parameter's value may be another URL with its own query.
     for parameter in query.split_inclusive(|byte| matches!(byte, b'&' | b'?')) {
         let name = parameter
             .split_inclusive(|byte| *byte == b'=')
@@ -27,29 +27,30 @@ pub(crate) fn redact(url: &[u8], write: &mut dyn FnMut(&[u8])) {
         write(b"REDACTED");
         match parameter.last() {
             Some(b'&') => write(b"&"),
-            // The rest may belong to the secret.
+            // The `?` may be part of the secret value, so the rest of the URL is left out.
             Some(b'?') => return,
             _ => {}
         }
     }
 }
 
-/// A `Referer` or a `Host` with `REDACTED` for its login. Secrets in the query go first, since one
-/// of them may contain an `@`.
+/// Replaces the user and password in a `Referer` or `Host` value with `REDACTED`. Secrets in the
+/// query are redacted first, since one of them may contain an `@`.
 pub(crate) fn without_login(url: &[u8]) -> Cow<'_, [u8]> {
     if !url.contains(&b'@') {
         return url.into();
     }
     let text = String::from_utf8_lossy(url);
     let parts = Url::split(&text);
-    // The `@` is in the path or the query.
+    // A URL with a valid host and no login has its `@` in the path or the query, which is harmless.
     if parts.login.is_none() && parts.has_valid_host() {
         return url.into();
     }
     let mut shown = Vec::new();
     redact(url, &mut |piece| shown.extend_from_slice(piece));
     let shown = String::from_utf8_lossy(&shown);
-    // If no `@` is left, the start of a password may be.
+    // If redacting the query has removed the `@`, the remaining text may still contain the start of
+    // a password, so the whole value is hidden.
     let hidden = if shown.contains('@') {
         replace_login(&shown, "REDACTED@")
     } else {
@@ -59,13 +60,11 @@ pub(crate) fn without_login(url: &[u8]) -> Cow<'_, [u8]> {
 }
 
 fn is_secret(name: &[u8]) -> bool {
-    let ends_with = |ending: &&str| {
-        let start = name.len().saturating_sub(ending.len());
-        name.split_at(start)
-            .1
-            .eq_ignore_ascii_case(ending.as_bytes())
-    };
-    SECRET_ENDINGS.iter().any(ends_with)
+    let has_secret_ending = SECRET_ENDINGS.iter().any(|ending| {
+        let (_, tail) = name.split_at(name.len().saturating_sub(ending.len()));
+        tail.eq_ignore_ascii_case(ending.as_bytes())
+    });
+    has_secret_ending
         || SECRET_NAMES
             .iter()
             .any(|secret| name.eq_ignore_ascii_case(secret.as_bytes()))

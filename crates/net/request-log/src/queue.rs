@@ -1,5 +1,5 @@
-//! Encoded lines or spans that wait for a worker, and the count of those that are lost. Threads
-//! use different shards, so that they rarely meet at a lock.
+//! A bounded queue of encoded lines or spans that wait for a worker thread, with a count of those
+//! that were lost. Threads use different shards, so that they rarely contend for a lock.
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
@@ -13,7 +13,7 @@ pub(crate) struct Queue {
     shards: Box<[Shard]>,
 }
 
-/// Each has its own cache lines.
+/// One part of the queue. The alignment gives each shard its own cache lines.
 #[derive(Default)]
 #[repr(align(128))]
 pub(crate) struct Shard(Mutex<Batch>);
@@ -22,11 +22,11 @@ pub(crate) struct Shard(Mutex<Batch>);
 pub(crate) struct Batch {
     pub bytes: Vec<u8>,
     pub count: u64,
-    /// The items that found no room.
+    /// The number of items that were dropped because the shard was full.
     pub dropped: u64,
 }
 
-/// Lost items that the log has not mentioned yet.
+/// Counts the lost lines or spans that have not been reported in a warning yet.
 #[derive(Default)]
 pub(crate) struct Losses {
     count: u64,
@@ -43,8 +43,8 @@ impl Queue {
         }
     }
 
-    /// False if there is no room. Only the first item of a batch, and the one that fills it, cost a
-    /// system call.
+    /// Queues an item, or returns false if the queue is full. Only the first item of a batch and
+    /// the item that fills it wake the worker, which costs a system call.
     pub fn push(&self, item: &[u8], worker: &Worker) -> bool {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static THREAD: usize = THREADS.fetch_add(1, Relaxed));
@@ -76,7 +76,7 @@ impl Queue {
 }
 
 impl Shard {
-    /// Replaces the batch with the waiting items. Its memory takes the next ones.
+    /// Moves the waiting items into `batch`. The shard reuses the batch's old buffer for new items.
     pub fn take(&self, batch: &mut Batch) {
         batch.bytes.clear();
         batch.bytes.shrink_to(2 * BATCH_BYTES);
@@ -94,12 +94,14 @@ impl Losses {
         }
     }
 
-    /// The count and the last reason, if it is time to log them.
+    /// Returns the number of lost items and the last reason if it is time to log them, and then
+    /// resets the count.
     pub fn take_report(&mut self, urgency: Urgency) -> Option<(u64, &str)> {
         let is_due = self
             .last_report
             .is_none_or(|last| last.elapsed() >= REPORT_INTERVAL);
-        if self.is_empty() || !is_due && urgency < Urgency::Flush {
+        let may_report = is_due || urgency >= Urgency::Flush;
+        if self.is_empty() || !may_report {
             return None;
         }
         self.last_report = Some(Instant::now());
@@ -112,9 +114,10 @@ impl Losses {
 }
 
 const SHARDS_MAX: usize = 16;
-/// A batch of this size does not wait for more.
+/// Once a batch reaches this size, the worker takes it without waiting for more items.
 const BATCH_BYTES: usize = 128 << 10;
-/// About 8,000 lines or 5,000 spans. Collectors accept 4 MiB in one request.
+/// The capacity of one shard, which is about 8,000 lines or 5,000 spans. A shard's spans are sent
+/// in one request, and collectors accept up to 4 MiB.
 pub(crate) const SHARD_BYTES_MAX: usize = 2 << 20;
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 

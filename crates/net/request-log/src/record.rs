@@ -16,7 +16,8 @@ use crate::ids::{X_REQUEST_ID, set_request_id};
 use crate::query::without_login;
 use crate::trace::{SpanContext, SpanKind, Tracer};
 
-/// What a proxy records. A proxy that records nothing needs none.
+/// The destinations to which a proxy records requests. A proxy that records nothing does not need
+/// a `Recorder`.
 #[derive(Default)]
 pub struct Recorder {
     pub access_log: Option<AccessLog>,
@@ -26,19 +27,20 @@ pub struct Recorder {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Client {
-    /// Its own, or the one that a trusted proxy names.
+    /// The client's address. Behind a trusted proxy, this is the address that the proxy reports.
     pub address: IpAddr,
-    /// True if its request id and its decision to record a trace count.
+    /// True if the client's request id and its trace sampling decision are accepted.
     pub is_trusted: bool,
     pub is_tls: bool,
 }
 
+/// Collects the facts about one request or TCP connection while it is in progress.
 pub struct Record {
     recorder: Arc<Recorder>,
     client: Client,
     request: Option<RequestHead>,
     began: Instant,
-    /// The status, and the time until it was known.
+    /// The response status, and the time from the start of the request until it was known.
     response: Cell<Option<(StatusCode, Duration)>>,
     received_bytes: Cell<u64>,
     sent_bytes: Cell<u64>,
@@ -46,7 +48,7 @@ pub struct Record {
     problem: RefCell<String>,
 }
 
-/// A request as its client sent it. It shares the request's memory.
+/// The head of a request as its client sent it. The values share memory with the request.
 pub(crate) struct RequestHead {
     pub method: Method,
     pub uri: Uri,
@@ -58,7 +60,8 @@ pub(crate) struct RequestHead {
     pub span: Option<SpanContext>,
 }
 
-/// What only the proxy knows about a request. An empty string is left out.
+/// The facts about a request that the proxy supplies at its end. Empty strings are left out of log
+/// lines and spans.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Labels<'a> {
     pub kind: SpanKind,
@@ -72,37 +75,37 @@ pub struct Labels<'a> {
 /// A request or a connection that has ended.
 pub(crate) struct Summary<'a> {
     pub client: Client,
-    /// None for a connection.
+    /// The head of the request, or `None` if this summary describes a TCP connection.
     pub request: Option<&'a RequestHead>,
     pub labels: Labels<'a>,
-    /// Since 1970.
+    /// When the request or connection ended, as the time since 1970.
     pub end: Duration,
     pub duration: Duration,
-    /// None if the client left first.
+    /// The response status and the time until it was known. `None` if the client left before that.
     pub response: Option<(StatusCode, Duration)>,
     pub received_bytes: u64,
     pub sent_bytes: u64,
-    /// The address of the last one that was tried.
+    /// The address of the last instance that was tried.
     pub instance: &'a [u8],
     pub problem: &'a str,
 }
 
 impl Recorder {
-    /// The request headers that it writes, and that an instance may therefore trust.
+    /// Returns the request headers that the recorder writes, which an instance may therefore trust.
     pub fn written_headers(&self) -> impl Iterator<Item = &'static str> {
-        let of_traces = self
-            .tracer
-            .iter()
-            .flat_map(|_| ["traceparent", "tracestate"]);
-        self.sets_request_id
-            .then_some("x-request-id")
-            .into_iter()
-            .chain(of_traces)
+        let headers: &[&str] = match (self.sets_request_id, &self.tracer) {
+            (true, Some(_)) => &["x-request-id", "traceparent", "tracestate"],
+            (true, None) => &["x-request-id"],
+            (false, Some(_)) => &["traceparent", "tracestate"],
+            (false, None) => &[],
+        };
+        headers.iter().copied()
     }
 }
 
 impl Record {
-    /// Gives the request its id and its trace context. Without one, it records a whole connection.
+    /// Starts a record, and adds the request id and the trace context to the request's headers. If
+    /// `head` is `None`, the record describes a whole TCP connection.
     pub fn begin(recorder: Arc<Recorder>, client: Client, head: Option<&mut Parts>) -> Record {
         Record {
             request: head.map(|head| RequestHead::new(&recorder, client.is_trusted, head)),
@@ -138,12 +141,13 @@ impl Record {
             self.problem.replace(problem.to_owned());
         }
         if let Some(id) = self.request.as_ref().and_then(|request| request.id.clone()) {
-            // This fails only beyond many thousands of headers.
+            // Inserting fails only if the response already has many thousands of headers.
             drop(headers.try_insert(X_REQUEST_ID, id));
         }
     }
 
-    /// The instance has failed. Before the response, its status will say so.
+    /// Records that the instance has failed. This matters only once the response has begun, because
+    /// an earlier failure shows in the response status.
     pub fn fail(&self) {
         if self.response.get().is_some() {
             self.problem
@@ -151,7 +155,7 @@ impl Record {
         }
     }
 
-    /// Queues the line and the span.
+    /// Queues the access log line and the span for the finished request.
     pub fn end(&self, labels: Labels<'_>) {
         let instance = self.instance.borrow();
         let problem = self.problem.borrow();
@@ -167,14 +171,12 @@ impl Record {
             instance: &instance,
             problem: &problem,
         };
-        self.recorder
-            .access_log
-            .iter()
-            .for_each(|log| log.write(&summary));
-        self.recorder
-            .tracer
-            .iter()
-            .for_each(|tracer| tracer.end(&summary));
+        if let Some(log) = &self.recorder.access_log {
+            log.write(&summary);
+        }
+        if let Some(tracer) = &self.recorder.tracer {
+            tracer.end(&summary);
+        }
     }
 }
 
@@ -188,10 +190,11 @@ impl RequestHead {
             host: headers.get(HOST).map(hide_login),
             referer: headers.get(REFERER).map(hide_login),
             user_agent: headers.get(USER_AGENT).cloned(),
-            id: recorder
-                .sets_request_id
-                .then(|| set_request_id(headers, is_trusted))
-                .flatten(),
+            id: if recorder.sets_request_id {
+                set_request_id(headers, is_trusted)
+            } else {
+                None
+            },
             span: recorder
                 .tracer
                 .as_ref()
@@ -224,7 +227,7 @@ fn hide_login(url: &HeaderValue) -> HeaderValue {
     }
 }
 
-/// Empty for a header that is missing.
+/// Returns the bytes of a header value, or an empty slice if the header is missing.
 pub(crate) fn bytes_of(header: &Option<HeaderValue>) -> &[u8] {
     header
         .as_ref()
@@ -232,8 +235,8 @@ pub(crate) fn bytes_of(header: &Option<HeaderValue>) -> &[u8] {
         .unwrap_or_default()
 }
 
-/// Limits a value from a client, so that one request cannot fill a queue.
-pub(crate) fn cut(text: &[u8]) -> &[u8] {
+/// Truncates a value from a client, so that one request cannot fill a queue.
+pub(crate) fn truncate(text: &[u8]) -> &[u8] {
     text.get(..FIELD_BYTES_MAX).unwrap_or(text)
 }
 

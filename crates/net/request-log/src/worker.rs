@@ -1,5 +1,6 @@
-//! A thread that empties a queue in rounds. It sleeps while there is nothing to do, and otherwise
-//! lets a batch gather first. To drop its handle asks for a last round, and never waits.
+//! A worker is a thread that empties a queue in rounds. It sleeps while there is nothing to do, and
+//! otherwise lets a batch accumulate first. Dropping its handle requests a last round, but does not
+//! wait for it.
 
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
@@ -24,29 +25,33 @@ struct State {
     rounds_done: u64,
 }
 
+/// How soon a worker should start its next round, from the least to the most urgent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Urgency {
     #[default]
     Idle,
-    /// After a batch has gathered.
+    /// Start a round after the time that lets a batch accumulate.
     Soon,
-    /// At once, except during a back-off.
+    /// Start a round immediately, unless the worker is backing off after a failure.
     Now,
+    /// Start a round immediately, even during a back-off.
     Flush,
+    /// Run a last round immediately, and then stop the thread.
     End,
 }
 
-/// When a round wants the next one.
+/// The result of a round, which tells the worker when to start the next one.
 pub(crate) enum NextRound {
     OnDemand,
     Soon,
     AfterBackoff(Duration),
 }
 
-/// The workers whose handles are gone, until their threads end.
+/// The workers whose handles have been dropped, but whose threads may still run their last round.
 static ENDING: Mutex<Vec<Weak<Signal>>> = Mutex::new(Vec::new());
 
-/// Waits for a round of each worker, and for the last round of all that are ending.
+/// Makes each worker run a round, and waits for these rounds and for the last round of every
+/// dropped worker.
 pub(crate) fn flush<'a>(workers: impl Iterator<Item = &'a Worker>) {
     let mut signals: Vec<_> = workers.map(|worker| worker.signal.clone()).collect();
     signals.extend(lock(&ENDING).iter().filter_map(Weak::upgrade));
@@ -55,8 +60,11 @@ pub(crate) fn flush<'a>(workers: impl Iterator<Item = &'a Worker>) {
         .map(|signal| signal.raise(Urgency::Flush))
         .collect();
     let deadline = Instant::now() + LAST_ROUND_TIME_MAX;
-    let is_done = |(signal, round): (&Arc<Signal>, u64)| signal.wait_for(round, deadline);
-    if !signals.iter().zip(rounds).all(is_done) {
+    let all_finished = signals
+        .iter()
+        .zip(rounds)
+        .all(|(signal, round)| signal.wait_for(round, deadline));
+    if !all_finished {
         tracing::warn!("a disk or a collector is too slow for the last access log lines or spans");
     }
 }
@@ -109,7 +117,8 @@ impl Drop for Worker {
 }
 
 impl Signal {
-    /// Returns the number of the round that will see what is in the queue now.
+    /// Raises the worker's urgency, and returns the number of the round that will process what is
+    /// in the queue now.
     fn raise(&self, urgency: Urgency) -> u64 {
         let mut state = lock(&self.state);
         if urgency > state.urgency {
@@ -149,7 +158,7 @@ impl Signal {
         self.changed.notify_all();
     }
 
-    /// False if the deadline comes first.
+    /// Waits until the given round has finished. Returns false if the deadline passes first.
     fn wait_for(&self, round: u64, deadline: Instant) -> bool {
         let time = deadline.saturating_duration_since(Instant::now());
         let is_open = |state: &mut State| state.rounds_done < round;
@@ -160,7 +169,8 @@ impl Signal {
     }
 }
 
-/// Well within the time that service managers give a process to end.
+/// How long a flush waits. This is well within the time that service managers give a process to
+/// stop.
 const LAST_ROUND_TIME_MAX: Duration = Duration::from_secs(3);
 
 #[cfg(test)]

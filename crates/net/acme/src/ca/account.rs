@@ -1,4 +1,4 @@
-//! The one account that all balancers have at a CA.
+//! Creates, loads and deletes the single ACME account that all balancers share at a CA.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::error::AcmeError;
 use crate::records::{AccountSecret, Versioned};
 use crate::shared::Shared;
 
-/// Between looks at the account while another balancer creates it.
+/// How long to wait before reading the account again while another balancer is creating it.
 const LOCK_PAUSE: Duration = Duration::from_millis(250);
 
-/// Reads the account, or creates it. The caller limits the time.
+/// Reads the ACME account, or creates it if there is none. The caller must apply a timeout.
 pub(crate) async fn open(
     shared: &Shared,
     transport: &Transport,
@@ -28,14 +28,15 @@ pub(crate) async fn open(
         value: mut secret,
         index,
     } = {
-        let _turn = shared.account_turn.lock().await;
+        let _guard = shared.account_mutex.lock().await;
         loop {
             match read_secret::<AccountSecret>(&shared.cluster, &key, Consistency::Newest).await? {
                 Some(found) => break found,
-                None => create_alone(shared, transport, session).await?,
+                None => create_with_lock(shared, transport, session).await?,
             }
         }
     };
+
     let damaged = |_| AcmeError::Damaged(key.clone());
     let private_key = KeyPair::from_pem(&secret.key)
         .map_err(damaged)?
@@ -47,21 +48,19 @@ pub(crate) async fn open(
         .from_parts(url, private_key.into(), directory)
         .await;
     let account = account.map_err(|error| transport.explain(error))?;
+
     if secret.email != config.email {
         let contact = contact(shared);
         match account.update_contacts(contact.as_deref().as_slice()).await {
             Ok(()) => {
                 secret.email.clone_from(&config.email);
                 shared.require_no_history(&key).await?;
-                // Another order may have done the same.
-                drop(
-                    shared
-                        .cluster
-                        .commit(&[txn::cas(&key, to_json(&secret), index)])
-                        .await,
-                );
+                // The result is ignored, since another order may have stored the new address first.
+                let ops = [txn::cas(&key, to_json(&secret), index)];
+                drop(shared.cluster.commit(&ops).await);
             }
-            // That is no reason to let a certificate expire.
+            // The order continues, because an outdated contact address is not a reason to let a
+            // certificate expire.
             Err(error) => {
                 tracing::warn!(error = %transport.explain(error), "cannot change acme.email");
             }
@@ -87,9 +86,9 @@ pub(crate) async fn forget(shared: &Shared, index: u64) -> Result<(), AcmeError>
     }
 }
 
-/// Creates the account, or waits a moment for the balancer that does. A lock is needed, because
-/// the key of an external account may work only once.
-async fn create_alone(
+/// Creates the account under a lock, or pauses briefly if another balancer holds the lock. The lock
+/// is needed because the key for external account binding may work only once.
+async fn create_with_lock(
     shared: &Shared,
     transport: &Transport,
     session: &str,
@@ -107,12 +106,10 @@ async fn create_alone(
         }
         outcome => outcome?,
     }
+
     let created = async {
-        if cluster
-            .read(&keys.account(), Consistency::Newest)
-            .await?
-            .is_none()
-        {
+        let existing = cluster.read(&keys.account(), Consistency::Newest).await?;
+        if existing.is_none() {
             let secret = create(shared, transport).await?;
             cluster
                 .commit(&[txn::cas(keys.account(), to_json(&secret), 0)])
@@ -122,6 +119,7 @@ async fn create_alone(
         Ok(())
     }
     .await;
+
     let unlock = [
         txn::check_session(keys.account_lock(), session),
         txn::delete(keys.account_lock()),

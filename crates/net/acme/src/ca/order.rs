@@ -15,14 +15,14 @@ use super::Transport;
 use super::transport::detail;
 use crate::error::AcmeError;
 use crate::records::{CertificateSecret, ChallengeKind, OpenChallenge};
-use crate::schedule::Issued;
+use crate::schedule::IssuedCertificate;
 use crate::store::Certificate;
 
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(200);
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(3);
 
-/// `replaced` is the renewal identifier of the old certificate. With it, a renewal is exempt from
-/// the CA's limits.
+/// Places a new order at the CA. `replaced` is the renewal identifier of the old certificate, which
+/// exempts a renewal from the CA's rate limits.
 pub(crate) async fn place(
     account: &Account,
     transport: &Transport,
@@ -44,11 +44,12 @@ pub(crate) async fn place(
             Ok(order) => return Ok(order),
             Err(error) => error,
         };
-        // The CA may lack the feature, ignore the field, or know of another replacement.
+        // If the `replaces` field may have caused the error, order again without it. The CA may
+        // lack the feature, ignore the field, or already know of another replacement.
         let status = transport.last_response().status;
         let is_about_field = matches!(error, Error::Unsupported(_))
             || status == StatusCode::CREATED
-            || is_verdict(status);
+            || is_permanent_refusal(status);
         if !is_about_field {
             return Err(transport.explain(error));
         }
@@ -59,7 +60,8 @@ pub(crate) async fn place(
         .map_err(|error| transport.explain(error))
 }
 
-/// None if the CA no longer has the order, or it belongs to an earlier account.
+/// Fetches an existing order. Returns `None` if the CA no longer has the order, or if it belongs to
+/// an earlier account.
 pub(crate) async fn find(
     account: &Account,
     transport: &Transport,
@@ -71,13 +73,15 @@ pub(crate) async fn find(
         .map_err(|error| transport.explain(error))
     {
         Ok(order) => Ok(Some(order)),
-        Err(AcmeError::Refusal(_)) if is_verdict(transport.last_response().status) => Ok(None),
+        Err(AcmeError::Refusal(_)) if is_permanent_refusal(transport.last_response().status) => {
+            Ok(None)
+        }
         Err(error) => Err(error),
     }
 }
 
-/// The challenge to answer: the one that the CA is validating, or the first of `kinds` that it
-/// offers. None if the name needs no proof.
+/// Returns the challenge to answer: the one that the CA is validating, or else the first of `kinds`
+/// that the CA offers. Returns `None` if the name needs no validation.
 pub(crate) async fn challenge(
     order: &mut Order,
     transport: &Transport,
@@ -94,18 +98,19 @@ pub(crate) async fn challenge(
     if authorization.status != AuthorizationStatus::Pending {
         return Ok(None);
     }
-    let offered = |kind: ChallengeKind| {
-        let found = authorization
-            .challenges
-            .iter()
-            .find(|it| it.r#type == type_of(kind));
-        found.map(|challenge| (kind, challenge.status))
-    };
-    let offers = kinds.iter().filter_map(|kind| offered(*kind));
+
+    let offers = kinds.iter().filter_map(|kind| {
+        let mut challenges = authorization.challenges.iter();
+        let offered = challenges.find(|challenge| challenge.r#type == type_of(*kind))?;
+        Some((*kind, offered.status))
+    });
     let chosen = offers.min_by_key(|(_, status)| *status != ChallengeStatus::Processing);
-    let none = || AcmeError::Refusal("it offers no challenge that a listener answers".to_owned());
-    let (kind, _) = chosen.ok_or_else(none)?;
-    let challenge = authorization.challenge(type_of(kind)).ok_or_else(none)?;
+    let no_offer =
+        || AcmeError::Refusal("it offers no challenge that a listener answers".to_owned());
+    let (kind, _) = chosen.ok_or_else(no_offer)?;
+    let challenge = authorization
+        .challenge(type_of(kind))
+        .ok_or_else(no_offer)?;
     let answer = challenge.key_authorization().as_str().to_owned();
     Ok(Some(OpenChallenge {
         kind,
@@ -123,18 +128,21 @@ pub(crate) async fn request_validation(
     let Some(Ok(mut authorization)) = authorizations.next().await else {
         return Ok(());
     };
-    let challenge = authorization.challenge(type_of(kind));
-    let Some(mut challenge) = challenge.filter(|it| it.status == ChallengeStatus::Pending) else {
+    let Some(mut challenge) = authorization.challenge(type_of(kind)) else {
         return Ok(());
     };
+    if challenge.status != ChallengeStatus::Pending {
+        return Ok(());
+    }
     match challenge.set_ready().await {
-        // The CA has validated at once, and the order has the verdict.
+        // An error inside a successful response means that the CA has validated immediately. The
+        // caller learns the result from the status of the order.
         Err(Error::Api(_)) if transport.last_response().status.is_success() => Ok(()),
         outcome => outcome.map_err(|error| transport.explain(error)),
     }
 }
 
-/// Waits while the CA validates or signs. The caller limits the time.
+/// Polls the order while the CA validates or signs. The caller must apply a timeout.
 pub(crate) async fn wait(
     order: &mut Order,
     transport: &Transport,
@@ -144,11 +152,11 @@ pub(crate) async fn wait(
         order.state().status,
         OrderStatus::Pending | OrderStatus::Processing
     ) {
-        let asked = transport
+        let retry_after = transport
             .last_response()
             .retry_after_ms
             .map(Duration::from_millis);
-        sleep(pause.max(asked.unwrap_or_default())).await;
+        sleep(pause.max(retry_after.unwrap_or_default())).await;
         pause = POLL_PAUSE_MAX.min(pause * 3 / 2);
         order
             .refresh()
@@ -176,17 +184,19 @@ pub(crate) async fn finalize(
     wait(order, transport).await.map(drop)
 }
 
-/// The chain of an order that has ended, or why it has none.
+/// Downloads the certificate chain of a finished order, or returns the reason why the order failed.
 pub(crate) async fn certificate(
     order: &mut Order,
     transport: &Transport,
     challenge: ChallengeKind,
 ) -> Result<String, AcmeError> {
     if order.state().status == OrderStatus::Invalid {
-        let of_order = order.state().error.as_ref().map(detail);
+        let order_error = order.state().error.as_ref().map(detail);
         return Err(match validation_error(order).await {
             Some(reason) => AcmeError::Validation { challenge, reason },
-            None => AcmeError::Refusal(of_order.unwrap_or_else(|| "the order has expired".into())),
+            None => {
+                AcmeError::Refusal(order_error.unwrap_or_else(|| "the order has expired".into()))
+            }
         });
     }
     let chain = order
@@ -196,8 +206,11 @@ pub(crate) async fn certificate(
     chain.ok_or_else(|| AcmeError::Outage("it has not signed the certificate".to_owned()))
 }
 
-/// Makes sure that a new certificate can replace the old one.
-pub(crate) fn describe(secret: &CertificateSecret, now_ms: u64) -> Result<Issued, AcmeError> {
+/// Checks that a certificate is well-formed and matches its private key, and plans its renewal.
+pub(crate) fn describe(
+    secret: &CertificateSecret,
+    now_ms: u64,
+) -> Result<IssuedCertificate, AcmeError> {
     let unusable = || AcmeError::Refusal("its certificate is damaged, or for another key".into());
     let Certificate { key, info } = Certificate::parse(secret).ok_or_else(unusable)?;
     let id = key
@@ -210,7 +223,7 @@ pub(crate) fn describe(secret: &CertificateSecret, now_ms: u64) -> Result<Issued
             .saturating_mul(1000)
     };
     let validity_ms = to_ms(info.not_before_s)..to_ms(info.not_after_s);
-    Ok(Issued::new(
+    Ok(IssuedCertificate::new(
         info.serial,
         validity_ms,
         id.map(|id| id.to_string()),
@@ -228,8 +241,8 @@ async fn validation_error(order: &mut Order) -> Option<String> {
         .map(detail)
 }
 
-/// True if the same request would be refused later too.
-fn is_verdict(status: StatusCode) -> bool {
+/// Returns true if the status means that the CA would also refuse the same request later.
+fn is_permanent_refusal(status: StatusCode) -> bool {
     status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS
 }
 

@@ -1,5 +1,5 @@
-//! Asks the CA when a certificate should be renewed, which is early if it is about to revoke it.
-//! The request needs no account. Source: RFC 9773, section 4.
+//! Asks the CA when a certificate should be renewed. The CA suggests an early renewal if it is
+//! about to revoke the certificate. The request needs no account. Source: RFC 9773, section 4.
 
 use std::ops::Range;
 
@@ -30,7 +30,8 @@ struct Window {
     end: GoTime,
 }
 
-/// In milliseconds since 1970. None if the CA has no such information.
+/// Returns the renewal window that the CA suggests, in milliseconds since 1970. Returns `None` if
+/// the CA offers no renewal information.
 pub(crate) async fn renewal_window(
     transport: &Transport,
     directory: &str,

@@ -1,5 +1,6 @@
-//! Sends the requests of one attempt with the client for outside servers, so that proxies and
-//! `ca_file` apply. It notes `Retry-After`, which the library leaves out of its errors.
+//! Sends the requests of one attempt with Tribune's HTTP client for external servers, so that
+//! proxies and `ca_file` apply. The transport also records the `Retry-After` header, which
+//! `instant-acme` leaves out of its errors.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,12 +19,12 @@ use tribune_client::tls::Credentials;
 
 use crate::error::AcmeError;
 
-/// A chain of certificates has a few kilobytes.
+/// The limits for one request to the CA. Even a certificate chain takes only a few kilobytes.
 const LIMITS: Limits = Limits {
     time: Duration::from_secs(30),
     bytes: 64 << 10,
 };
-/// The CA's messages go into shared keys and logs.
+/// Error messages from the CA are cut to this length, because they go into shared keys and logs.
 const DETAIL_CHARS_MAX: usize = 500;
 
 #[derive(Clone)]
@@ -32,7 +33,8 @@ pub(crate) struct Transport {
     last: Arc<Mutex<LastResponse>>,
 }
 
-/// The default stands for no response.
+/// The status and `Retry-After` of the CA's last response. The default value means that no
+/// response has arrived.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LastResponse {
     pub status: StatusCode,
@@ -72,7 +74,7 @@ impl Transport {
         response.map_err(Error::Other)
     }
 
-    /// For an error of the last request.
+    /// Converts an error of the most recent request, taking its response status into account.
     pub fn explain(&self, error: Error) -> AcmeError {
         classify(&error, self.last_response().status)
     }
@@ -87,14 +89,14 @@ impl HttpClient for Transport {
         Box::pin(async move {
             let (mut head, body) = request.into_parts();
             let Ok(body) = body.collect().await;
-            // RFC 8555 asks for the name of the program, and that of its library.
+            // RFC 8555 asks for a `User-Agent` that names both the program and its library.
             let library = head
                 .headers
                 .get(USER_AGENT)
                 .and_then(|value| value.to_str().ok());
-            if let Ok(both) = format!("{} {}", *OWN_USER_AGENT, library.unwrap_or_default()).parse()
-            {
-                head.headers.insert(USER_AGENT, both);
+            let user_agent = format!("{} {}", *OWN_USER_AGENT, library.unwrap_or_default());
+            if let Ok(user_agent) = user_agent.parse() {
+                head.headers.insert(USER_AGENT, user_agent);
             }
             let response = transport
                 .send(Request::from_parts(head, body.to_bytes()))
@@ -108,6 +110,7 @@ impl HttpClient for Transport {
     }
 }
 
+/// Decides whether an error is a refusal, an outage of the CA, or a lost account.
 /// Source: RFC 8555, section 6.7.
 fn classify(error: &Error, status: StatusCode) -> AcmeError {
     let is_refusal = status.is_client_error();
@@ -125,7 +128,8 @@ fn classify(error: &Error, status: StatusCode) -> AcmeError {
     }
 }
 
-/// CAs use the same type and status for a name that they refuse, so only the detail tells.
+/// CAs report a deactivated account with the same error type and status as a refused name, so only
+/// the text of the detail can tell them apart.
 ///
 /// Source: RFC 8555, section 7.3.6.
 fn is_about_deactivated_account(problem: &Problem) -> bool {
@@ -161,7 +165,7 @@ fn shorten(text: &str) -> String {
     text.chars().take(DETAIL_CHARS_MAX).map(plain).collect()
 }
 
-/// `Retry-After` has seconds or a date.
+/// Parses a `Retry-After` header, which contains either a number of seconds or a date.
 fn pause_ms(text: &str, now: SystemTime) -> Option<u64> {
     match text.trim().parse::<u64>() {
         Ok(seconds) => Some(seconds.saturating_mul(1000)),

@@ -1,7 +1,7 @@
 //! A key that exists only while this balancer runs and has a value for it.
 //!
-//! The key is named after its session. When that ends, the servers delete the key, and every lock
-//! that was taken with the same session.
+//! The key is named after its session. When the session expires or is destroyed, the servers delete
+//! the key and every lock that was taken with the same session.
 
 use std::time::Duration;
 
@@ -18,39 +18,47 @@ use tribune_client::txn;
 use super::{Cluster, RETRY_PAUSE, decode, lock, to_json, unexpected};
 use crate::error::AcmeError;
 
-/// The shortest that servers accept by default. It decides how soon another balancer takes over.
+/// The shortest session TTL that servers accept by default. The TTL determines how soon another
+/// balancer takes over the orders of one that has crashed.
 const SESSION_TTL: Duration = Duration::from_secs(10);
 const RENEWAL_PAUSE: Duration = Duration::from_secs(3);
-/// An agent that starts needs a moment for its node, and the servers for an election.
+/// How many failures in a row are not reported. After a start, an agent needs a moment to register
+/// its node, and the servers need one to elect a leader.
 const QUIET_FAILURES_MAX: u32 = 2;
-/// Without servers, a balancer must still stop at once.
+/// The timeout for destroying a session, so that a balancer stops promptly even without servers.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct HeldKey {
     cluster: Cluster,
     value: watch::Sender<Option<Vec<u8>>>,
-    holding: watch::Sender<Holding>,
+    status: watch::Sender<KeyStatus>,
     task: JoinHandle<()>,
 }
 
+/// The result of the last attempt to keep a `HeldKey` in the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Holding {
+pub(crate) struct KeyStatus {
     session: Option<String>,
     is_current: bool,
-    /// Why the key may not exist or be outdated, if that has lasted or needs an operator.
+    /// The reason why the key may be missing or outdated. The error is set only once it has
+    /// persisted, or if it needs an operator.
     pub error: Option<AcmeError>,
 }
 
-impl Holding {
-    /// The session, as long as the cluster accepts it.
+impl KeyStatus {
+    /// Returns the session id, but only if the last attempt to renew the key has succeeded.
     pub fn session(&self) -> Option<&str> {
-        self.session.as_deref().filter(|_| self.is_current)
+        if self.is_current {
+            self.session.as_deref()
+        } else {
+            None
+        }
     }
 }
 
 impl HeldKey {
-    /// `purpose` continues "a load balancer cannot" in the log. While it fails, its pauses double
-    /// up to `retry_pause_max`.
+    /// Starts the task that maintains the key. `purpose` completes the log message "a load balancer
+    /// cannot …". While the task fails, the pauses between retries double up to `retry_pause_max`.
     pub fn start(
         cluster: Cluster,
         folder: String,
@@ -58,18 +66,18 @@ impl HeldKey {
         retry_pause_max: Duration,
     ) -> HeldKey {
         let (value, values) = watch::channel(None);
-        let holding = watch::Sender::new(Holding::default());
+        let status = watch::Sender::new(KeyStatus::default());
         let holder = Holder {
             cluster: cluster.clone(),
             folder,
             purpose,
             retry_pause_max,
-            holding: holding.clone(),
+            status: status.clone(),
         };
         HeldKey {
             cluster,
             value,
-            holding,
+            status,
             task: tokio::spawn(boxed(holder.run(values))),
         }
     }
@@ -80,13 +88,13 @@ impl HeldKey {
         }
     }
 
-    pub fn holding(&self) -> watch::Receiver<Holding> {
-        self.holding.subscribe()
+    pub fn status(&self) -> watch::Receiver<KeyStatus> {
+        self.status.subscribe()
     }
 
     pub async fn release(&self) {
         self.task.abort();
-        if let Some(session) = self.holding.send_replace(Holding::default()).session {
+        if let Some(session) = self.status.send_replace(KeyStatus::default()).session {
             destroy(self.cluster.clone(), session).await;
         }
     }
@@ -95,19 +103,20 @@ impl HeldKey {
 impl Drop for HeldKey {
     fn drop(&mut self) {
         self.task.abort();
-        let session = self.holding.borrow().session.clone();
+        let session = self.status.borrow().session.clone();
         if let (Some(session), Ok(runtime)) = (session, Handle::try_current()) {
             runtime.spawn(boxed(destroy(self.cluster.clone(), session)));
         }
     }
 }
 
+/// The background task of a `HeldKey`, which renews the session and writes the key.
 struct Holder {
     cluster: Cluster,
     folder: String,
     purpose: &'static str,
     retry_pause_max: Duration,
-    holding: watch::Sender<Holding>,
+    status: watch::Sender<KeyStatus>,
 }
 
 impl Holder {
@@ -121,30 +130,33 @@ impl Holder {
                 if let Some(session) = session.take() {
                     destroy(self.cluster.clone(), session).await;
                 }
-                self.publish(Holding::default());
+                self.publish(KeyStatus::default());
                 failures = 0;
                 if values.changed().await.is_err() {
                     return;
                 }
                 continue;
             };
+
             let is_written = session.is_some() && written.as_ref() == Some(&value);
             let error = self.hold(&mut session, &value, is_written).await.err();
             let is_current = error.is_none();
-            written = is_current.then_some(value);
-            failures = if is_current {
-                0
+            if is_current {
+                written = Some(value);
+                failures = 0;
             } else {
-                failures.saturating_add(1)
-            };
+                written = None;
+                failures = failures.saturating_add(1);
+            }
             let error = error.filter(|error| {
                 failures > QUIET_FAILURES_MAX || matches!(error, AcmeError::Denied(_))
             });
-            self.publish(Holding {
+            self.publish(KeyStatus {
                 session: session.clone(),
                 is_current,
                 error,
             });
+
             let factor = 2_u32.saturating_pow(failures.saturating_sub(QUIET_FAILURES_MAX));
             let retry_pause = RETRY_PAUSE.saturating_mul(factor).min(self.retry_pause_max);
             let pause = if is_current {
@@ -159,6 +171,7 @@ impl Holder {
         }
     }
 
+    /// Renews or creates the session, and makes sure that the key holds `value`.
     async fn hold(
         &self,
         session: &mut Option<String>,
@@ -174,15 +187,13 @@ impl Holder {
             }
         };
         let key = format!("{}{id}", self.folder);
-        // Somebody may have deleted it. The check is a read, and so adds nothing to the log.
-        if is_written
-            && self
-                .cluster
-                .commit(&[txn::check_session(&key, &id)])
-                .await
-                .is_ok()
-        {
-            return Ok(());
+        // Somebody may have deleted the key since it was written. Checking that is only a read, so
+        // it adds nothing to the Raft log.
+        if is_written {
+            let checked = self.cluster.commit(&[txn::check_session(&key, &id)]).await;
+            if checked.is_ok() {
+                return Ok(());
+            }
         }
         self.cluster
             .commit(&[lock(&key, value.to_vec(), &id)])
@@ -203,7 +214,8 @@ impl Holder {
         }
     }
 
-    /// The session depends on no check, since the balancer may outlive its agent's.
+    /// Requests a session that depends on no health check, since the balancer may keep running
+    /// after its agent's check has failed.
     async fn request_session(&self, ttl: Duration) -> Result<Fetched, AcmeError> {
         let session = SessionCreate {
             name: "load balancer".to_owned(),
@@ -217,7 +229,7 @@ impl Holder {
             .await
     }
 
-    /// False if the session has ended, or the token may no longer use it.
+    /// Renews the session. Returns false if it has expired, or if the token may no longer use it.
     async fn renew(&self, id: &str) -> Result<bool, AcmeError> {
         let answer = self
             .cluster
@@ -230,27 +242,34 @@ impl Holder {
         }
     }
 
-    /// Logs each kind of error once, and each missing permission.
-    fn publish(&self, new: Holding) {
-        let old = self.holding.borrow().clone();
-        let kind = |holding: &Holding| {
-            let refusal = holding
-                .error
-                .clone()
-                .filter(|it| matches!(it, AcmeError::Denied(_)));
-            (holding.error.as_ref().map(std::mem::discriminant), refusal)
-        };
-        if let Some(error) = new.error.as_ref().filter(|_| kind(&old) != kind(&new)) {
+    /// Publishes the new status, and logs its error unless that repeats the previous one.
+    fn publish(&self, new: KeyStatus) {
+        let old = self.status.borrow().clone();
+        if let Some(error) = &new.error
+            && !repeats(error, old.error.as_ref())
+        {
             tracing::warn!(%error, "a load balancer cannot {}", self.purpose);
         }
         if old != new {
-            self.holding.send_replace(new);
+            self.status.send_replace(new);
         }
     }
 }
 
-/// The value of `session_ttl_min`, if the answer refuses a TTL. To read the setting itself would
-/// need another permission.
+/// Returns true if both errors are of the same kind. Errors about different missing permissions
+/// count as different, so that each permission is logged.
+fn repeats(error: &AcmeError, previous: Option<&AcmeError>) -> bool {
+    let Some(previous) = previous else {
+        return false;
+    };
+    match error {
+        AcmeError::Denied(_) => error == previous,
+        _ => std::mem::discriminant(error) == std::mem::discriminant(previous),
+    }
+}
+
+/// Extracts the servers' `session_ttl_min` from a response that refuses a session's TTL. Reading
+/// the setting directly would need another permission.
 fn shortest_ttl(answer: &Fetched) -> Option<Duration> {
     let (_, refusal) = str::from_utf8(&answer.body)
         .ok()?
@@ -261,6 +280,6 @@ fn shortest_ttl(answer: &Fetched) -> Option<Duration> {
 
 async fn destroy(cluster: Cluster, session: String) {
     let request = cluster.put(format!("/v1/session/destroy/{session}"), Vec::new());
-    // Otherwise it expires.
+    // A failure is ignored, because the session then expires by itself.
     drop(timeout(RELEASE_TIME_MAX, request).await);
 }

@@ -1,4 +1,5 @@
-//! Keys and transactions by the HTTP API, either of the own agent in this process or of another.
+//! Reads keys and commits transactions through an agent's HTTP API. The agent may run in this
+//! process or in another one.
 
 mod held_key;
 mod secrets;
@@ -22,10 +23,11 @@ pub(crate) use self::held_key::HeldKey;
 pub(crate) use self::secrets::{read_secret, require_no_history};
 use crate::error::AcmeError;
 
-/// An agent fails a request sooner by itself.
+/// The timeout for a request to the agent, in addition to any blocking wait. A working agent fails
+/// a request sooner by itself.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
 const WAIT: Duration = Duration::from_secs(60);
-/// Between attempts while the cluster does not answer, or refuses the token.
+/// The pause between attempts while the cluster is unreachable or refuses the token.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// A request to the HTTP API.
@@ -43,7 +45,8 @@ type Exchange = dyn Fn(ClusterRequest) -> Task<Result<Fetched, Error>> + Send + 
 pub struct Cluster(Arc<Exchange>);
 
 impl Cluster {
-    /// `send` adds the token. It must not answer from a cache.
+    /// Creates a connection to the cluster from a function that sends requests. `send` must add the
+    /// ACL token, and must not answer from a cache.
     pub fn new<F>(send: impl Fn(ClusterRequest) -> F + Send + Sync + 'static) -> Cluster
     where
         F: Future<Output = Result<Fetched, Error>> + Send + 'static,
@@ -52,31 +55,7 @@ impl Cluster {
     }
 
     pub fn of_client(client: Client) -> Cluster {
-        Cluster::new(
-            move |ClusterRequest {
-                      method,
-                      target,
-                      body,
-                  }| {
-                let client = client.clone();
-                async move {
-                    if method == Method::GET {
-                        return raw::fetch(&client, target).await;
-                    }
-                    let (status, body) = match client.put(&target, body).await {
-                        Ok(body) => (200, body),
-                        Err(Error::Status { status, body }) => (status, body.into()),
-                        Err(error) => return Err(error),
-                    };
-                    Ok(Fetched {
-                        status,
-                        index: 0,
-                        is_filtered: false,
-                        body,
-                    })
-                }
-            },
-        )
+        Cluster::new(move |request| send_with_client(client.clone(), request))
     }
 
     async fn send(&self, request: ClusterRequest, wait: Duration) -> Result<Fetched, AcmeError> {
@@ -121,7 +100,8 @@ impl Cluster {
         Ok(pairs(&answer, key)?.pop())
     }
 
-    /// The keys of a folder with their index, once that is higher than `index` or after a while.
+    /// Lists the keys under a prefix, and returns them with their index. The query blocks until
+    /// that index exceeds `index`, or until `WAIT` has passed.
     pub(crate) async fn list(
         &self,
         folder: &str,
@@ -137,8 +117,8 @@ impl Cluster {
     /// Applies all operations or none.
     pub(crate) async fn commit(&self, ops: &[TxnOp]) -> Result<(), AcmeError> {
         let answer = self.put("/v1/txn".to_owned(), to_json(&ops)).await?;
-        let denied = |place: usize| {
-            let op = ops.get(place).and_then(|op| op.kv.as_ref());
+        let denied = |op_index: usize| {
+            let op = ops.get(op_index).and_then(|op| op.kv.as_ref());
             denied_key(op.map_or("", |op| &op.key))
         };
         match answer.status {
@@ -147,7 +127,7 @@ impl Cluster {
             409 => {
                 let refusal = decode::<TxnAnswer>(&answer)
                     .ok()
-                    .and_then(|it| it.errors?.pop());
+                    .and_then(|outcome| outcome.errors?.pop());
                 Err(match refusal {
                     Some(error) if error.what.contains("Permission denied") => {
                         denied(error.op_index.try_into().unwrap_or_default())
@@ -164,11 +144,11 @@ impl Cluster {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Consistency {
     Newest,
-    /// Also without a leader.
+    /// Allows a stale read, which works even while the cluster has no leader.
     Any,
 }
 
-/// Shows the parameter of the HTTP API.
+/// Formats the consistency mode as a query parameter of the HTTP API.
 impl fmt::Display for Consistency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -176,6 +156,23 @@ impl fmt::Display for Consistency {
             Consistency::Any => "stale",
         })
     }
+}
+
+async fn send_with_client(client: Client, request: ClusterRequest) -> Result<Fetched, Error> {
+    if request.method == Method::GET {
+        return raw::fetch(&client, request.target).await;
+    }
+    let (status, body) = match client.put(&request.target, request.body).await {
+        Ok(body) => (200, body),
+        Err(Error::Status { status, body }) => (status, body.into()),
+        Err(error) => return Err(error),
+    };
+    Ok(Fetched {
+        status,
+        index: 0,
+        is_filtered: false,
+        body,
+    })
 }
 
 /// Writes a key, and takes or keeps its lock.
@@ -201,7 +198,7 @@ fn pairs(answer: &Fetched, key: &str) -> Result<Vec<KvPair>, AcmeError> {
     }
 }
 
-/// The error leaves out the body, which may contain a private key.
+/// Decodes a JSON response. The error leaves out the body, which may contain a private key.
 fn decode<T: DeserializeOwned>(answer: &Fetched) -> Result<T, AcmeError> {
     serde_json::from_slice(&answer.body)
         .map_err(|_| AcmeError::Cluster("its response cannot be decoded".to_owned()))
@@ -218,7 +215,8 @@ fn denied_key(key: &str) -> AcmeError {
     ))
 }
 
-/// Only for a status other than 200.
+/// Builds an error that quotes the response body. Do not call this for status 200, where the body
+/// may contain a private key.
 fn unexpected(answer: &Fetched) -> AcmeError {
     let text = String::from_utf8_lossy(&answer.body);
     AcmeError::Cluster(format!("status {}: {}", answer.status, text.trim()))

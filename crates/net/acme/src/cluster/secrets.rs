@@ -1,4 +1,4 @@
-//! Keys whose values contain a private key.
+//! Reads the KV keys whose values contain a private key, and keeps those values out of the history.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::{Cluster, Consistency, denied_key, unexpected};
 use crate::error::AcmeError;
 use crate::records::Versioned;
 
-/// The error leaves out why the value cannot be decoded, since that would quote it.
+/// Reads and decodes a secret. The error omits the decoder's message, which could quote the secret.
 pub(crate) async fn read_secret<T: DeserializeOwned>(
     cluster: &Cluster,
     key: &str,
@@ -25,8 +25,9 @@ pub(crate) async fn read_secret<T: DeserializeOwned>(
     }))
 }
 
-/// Must succeed before each write or deletion of such a key, since both put the old value into
-/// the history. If the history is on and the token allows it, this turns it off for `prefix`.
+/// Makes sure that the KV history is off for `key`, and turns it off for `prefix` if necessary.
+/// This must succeed before each write or deletion of a secret, since both would put the old value
+/// into the history.
 pub(crate) async fn require_no_history(
     cluster: &Cluster,
     prefix: &str,
@@ -58,8 +59,9 @@ pub(crate) async fn require_no_history(
     })
 }
 
-/// Asks for the key's past, because the limits themselves need operator permission. The servers
-/// never reword this refusal.
+/// Finds out whether the history is off by requesting an old version of the key, because reading
+/// the limits directly needs operator permission. Matching the refusal's text is safe, since the
+/// servers never reword it.
 async fn is_history_off(cluster: &Cluster, key: &str) -> Result<bool, AcmeError> {
     let answer = cluster
         .get(format!("/v1/kv/{key}?at=1&consistent"), Duration::ZERO)
@@ -82,7 +84,7 @@ mod tests {
 
     const OFF: (u16, &str) = (400, "the history of \"p/key\" is off");
 
-    /// The cluster gives these answers in turn.
+    /// Runs the check against a mock cluster that gives these responses in turn.
     async fn outcome(answers: &'static [(u16, &'static str)]) -> Result<(), String> {
         let answers = Mutex::new(answers.iter());
         let cluster = Cluster::new(move |_| {

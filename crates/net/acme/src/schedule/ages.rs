@@ -1,4 +1,4 @@
-//! How long this balancer has seen each record unchanged, on a clock that nobody can set. The times
+//! Measures on a monotonic clock how long this balancer has seen each record unchanged. The times
 //! inside a record come from the wall clock of some balancer, which may have been wrong.
 
 use std::collections::HashMap;

@@ -5,13 +5,14 @@ use tribune_ordering::Order as _;
 
 use super::early::{AttemptContext, FailedValidations};
 use super::ledger::OrderKind;
-use super::renewal::Issued;
+use super::renewal::IssuedCertificate;
 use super::units::{DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS};
 use crate::error::AcmeError;
 use crate::records::ChallengeKind;
 
-/// The CA allows five failed validations of a name in an hour, and one a day for ever. The first
-/// pause is short, because the next attempt uses the other challenge.
+/// The pauses after successive refusals. The CA allows five failed validations of a name per hour,
+/// and one per day indefinitely. The first pause is short, because the next attempt uses the other
+/// challenge type.
 const REFUSAL_PAUSES_MS: &[u64] = &[
     3 * SECOND_MS,
     2 * MINUTE_MS,
@@ -26,7 +27,8 @@ const REFUSAL_PAUSES_MS: &[u64] = &[
     12 * HOUR_MS,
     DAY_MS,
 ];
-/// The next attempt continues the same order, so these use up no limit.
+/// The pauses after successive outages. They can be short, because the next attempt continues the
+/// same order and so does not count against the CA's rate limits.
 const OUTAGE_PAUSES_MS: &[u64] = &[
     SECOND_MS,
     5 * SECOND_MS,
@@ -37,32 +39,33 @@ const OUTAGE_PAUSES_MS: &[u64] = &[
 ];
 /// A failure is reported once the pause after it is longer than this.
 const QUICK_PAUSE_MS_MAX: u64 = 10 * SECOND_MS;
-/// No limit of the CA lasts longer.
+/// Caps the CA's `Retry-After`, since none of its rate limits lasts longer than a week.
 const RETRY_AFTER_MS_MAX: u64 = 7 * DAY_MS;
 
-/// The certificate of a name, and the attempts since that was issued.
+/// The shared record of one host name: its certificate, and the attempts since that was issued.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct NameRecord {
-    pub certificate: Option<Issued>,
-    /// True if it had a certificate whose key is gone.
+    pub certificate: Option<IssuedCertificate>,
+    /// True if the name had a certificate, but the KV key that stored it is missing or damaged.
     pub has_lost_key: bool,
-    /// The attempts that the CA has refused. They count against its limits.
+    /// The number of attempts that the CA has refused. Refusals count against its rate limits.
     pub refusals: usize,
-    /// The attempts since then that got no verdict, including the one under way.
+    /// The number of attempts since the last refusal that the CA has neither granted nor refused,
+    /// including the attempt in progress.
     pub outages: usize,
     pub last_attempt_ms: u64,
     pub retry_ms: u64,
-    /// Empty while failures are followed by a quick retry.
+    /// The last error to report. The string stays empty as long as failures are retried quickly.
     pub error: String,
-    /// The one that has worked, or is tried next.
+    /// The challenge type that has worked last, or that is to be tried next.
     pub challenge: Option<ChallengeKind>,
     pub validations: FailedValidations,
 }
 
 impl NameRecord {
-    /// When the next order is due. `age_ms` is how long the record is known to be unchanged. So a
-    /// pause ends after its length, even if the balancer that began it had a clock that was ahead.
+    /// Returns when the next order is due. `age_ms` is how long the record is known to have been
+    /// unchanged. That lets a pause end on time even if it was set by a clock that was ahead.
     pub fn due_ms(&self, age_ms: u64, now_ms: u64) -> u64 {
         let pause_length_ms = self.retry_ms.saturating_sub(self.last_attempt_ms);
         let remaining_ms = pause_length_ms.saturating_sub(age_ms);
@@ -74,14 +77,17 @@ impl NameRecord {
     }
 
     pub fn order_kind(&self) -> OrderKind {
-        match self.refusals {
-            _ if self.certificate.is_some() || self.has_lost_key => OrderKind::Renewal,
-            0 => OrderKind::First,
-            _ => OrderKind::Retry,
+        if self.certificate.is_some() || self.has_lost_key {
+            OrderKind::Renewal
+        } else if self.refusals == 0 {
+            OrderKind::First
+        } else {
+            OrderKind::Retry
         }
     }
 
-    /// Counts the attempt as lost until it ends, so that restarts do not shorten the pauses.
+    /// Records the start of an attempt. The attempt counts as an outage until it finishes, so that
+    /// restarting a balancer does not shorten the pauses.
     pub fn begin(&mut self, now_ms: u64) {
         self.last_attempt_ms = now_ms;
         self.validations.begin_attempt();
@@ -91,7 +97,7 @@ impl NameRecord {
 
     pub fn fail(&mut self, error: &AcmeError, mut attempt: AttemptContext<'_>, now_ms: u64) {
         attempt.retry_after_ms = attempt.retry_after_ms.min(RETRY_AFTER_MS_MAX);
-        let own_pause_ms = match error {
+        let backoff_ms = match error {
             AcmeError::Refusal(_) | AcmeError::Validation { .. } => {
                 let earlier = self.refusals;
                 self.refusals = earlier.saturating_add(1);
@@ -100,7 +106,7 @@ impl NameRecord {
             }
             _ => pause_ms(OUTAGE_PAUSES_MS, self.outages.saturating_sub(1)),
         };
-        let mut pause_ms = own_pause_ms.max(attempt.retry_after_ms);
+        let mut pause_ms = backoff_ms.max(attempt.retry_after_ms);
         if let AcmeError::Validation { challenge, .. } = error {
             let allowed_at_ms = self.validations.add(&attempt, self.refusals, now_ms);
             pause_ms = pause_ms.max(allowed_at_ms - now_ms);
@@ -115,7 +121,7 @@ impl NameRecord {
         }
     }
 
-    pub fn succeed(&mut self, issued: Issued) {
+    pub fn succeed(&mut self, issued: IssuedCertificate) {
         let NameRecord {
             last_attempt_ms,
             challenge,
@@ -130,7 +136,7 @@ impl NameRecord {
         };
     }
 
-    /// The challenges of a balancer in the order in which to use them.
+    /// Returns the allowed challenge types in the order in which to try them for this name.
     pub fn order_challenges(&self, allowed: &[ChallengeKind]) -> Vec<ChallengeKind> {
         let mut challenges = allowed.to_vec();
         challenges.order_by_key(|kind| Some(*kind) != self.challenge);

@@ -1,7 +1,9 @@
-//! Decides when a name that the CA could not reach is tried before its pause has ended. The CA may
-//! reach it now if a balancer has got port 80 or 443, or if a client has asked for the certificate.
+//! Decides when a name that the CA could not reach is retried before its pause has ended. The CA
+//! may reach the name now if a balancer has started to listen on port 80 or 443, or if a client has
+//! asked for the certificate in a handshake (a "visit").
+//!
 //! Invariants: no number of restarts or clients exceeds the CA's limits on failed validations, and
-//! clients never use up the validation that a move to one of these ports needs.
+//! clients never use up the validation that is needed after a move to one of these ports.
 
 use std::collections::BTreeSet;
 
@@ -19,11 +21,12 @@ const DEBT_MS_MAX: u64 = 5 * DEBT_PER_FAILURE_MS;
 /// How soon a client's handshake may start a retry after the first, the second and each further
 /// failure that the CA still counts.
 const VISIT_PAUSES_MS: [u64; 4] = [3 * SECOND_MS, 3 * SECOND_MS, 20 * SECOND_MS, MINUTE_MS];
-/// After this many refusals, which constant clients cause in a day, the pause is longer.
+/// After this many refusals, a client's handshake triggers a retry only after
+/// `LATE_VISIT_PAUSE_MS`. A steady stream of clients reaches this number in a day.
 const FREQUENT_REFUSALS_MAX: usize = 120;
 const LATE_VISIT_PAUSE_MS: u64 = HOUR_MS;
-/// After this many refusals, which is a further month, clients start no retries. The CA blocks a
-/// name after 1,152 failures in a row, and forgives only one a day.
+/// After this many refusals, which takes about a month, clients no longer trigger retries. The CA
+/// blocks a name after 1,152 failures in a row, and forgives only one failure per day.
 const VISIT_REFUSALS_MAX: usize = 840;
 /// The ports at which the CA validates, each with its challenge.
 const VALIDATION_PORTS: [(u16, ChallengeKind); 2] =
@@ -33,12 +36,12 @@ const VALIDATION_PORTS: [(u16, ChallengeKind); 2] =
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct FailedValidations {
-    /// When their debt has drained.
+    /// When the CA's leaky bucket will have drained, so that none of these failures counts anymore.
     #[serde(rename = "ForgivenMs")]
     forgiven_at_ms: u64,
     /// Which of the ports 80 and 443 a balancer was listening on during a failed validation.
     ports: BTreeSet<u16>,
-    /// None unless the last attempt has ended with a failed validation.
+    /// Details of the last attempt if it ended with a failed validation, and `None` otherwise.
     last: Option<LastFailure>,
 }
 
@@ -48,16 +51,17 @@ struct LastFailure {
     /// When the CA allows the next validation.
     #[serde(rename = "AllowedMs")]
     allowed_at_ms: u64,
-    /// When a client may cause that validation. None if clients have no effect any more.
+    /// The earliest time at which a client's handshake may trigger a retry, or `None` if handshakes
+    /// no longer trigger retries.
     #[serde(rename = "VisitMs")]
     visit_at_ms: Option<u64>,
     was_early: bool,
 }
 
-/// What one balancer has seen that may let the CA reach a name.
+/// A balancer's local observations that suggest that the CA can reach a name now.
 #[derive(Clone, Copy)]
-pub(crate) struct Signs<'a> {
-    /// The ports of its listeners for HTTP and HTTPS.
+pub(crate) struct ReachabilityHints<'a> {
+    /// The ports of the balancer's HTTP and HTTPS listeners.
     pub ports: &'a BTreeSet<u16>,
     /// True if a client has asked for the certificate since the last attempt.
     pub is_visited: bool,
@@ -66,15 +70,15 @@ pub(crate) struct Signs<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EarlyRetry {
     pub at_ms: u64,
-    /// The challenge on the port that seems to work now. None to take turns as usual.
+    /// The challenge type whose port seems to work now. `None` alternates the types as usual.
     pub challenge: Option<ChallengeKind>,
-    /// What its order counts as, instead of [`OrderKind::Retry`].
+    /// The kind that decides this retry's order limit, in place of [`OrderKind::Retry`].
     pub order_kind: OrderKind,
 }
 
 /// The circumstances of an attempt that has failed.
 pub(crate) struct AttemptContext<'a> {
-    /// The ports of the balancer that has made it.
+    /// The listener ports of the balancer that made the attempt.
     pub ports: &'a BTreeSet<u16>,
     pub was_early: bool,
     /// The pause that the CA has asked for, or 0.
@@ -86,7 +90,8 @@ impl FailedValidations {
         self.last = None;
     }
 
-    /// Returns the time at which the CA allows the next validation. `refusals` includes this one.
+    /// Records a failed validation, and returns the time at which the CA allows the next one.
+    /// `refusals` includes this failure.
     pub fn add(&mut self, attempt: &AttemptContext<'_>, refusals: usize, now_ms: u64) -> u64 {
         // An earlier failure may have been recorded by a clock that was far ahead.
         let earlier_debt_ms = self.forgiven_at_ms.saturating_sub(now_ms).min(DEBT_MS_MAX);
@@ -96,7 +101,8 @@ impl FailedValidations {
             .extend(validation_ports(attempt.ports).map(|(port, _)| port));
 
         let allowed_at_ms = now_ms + wait_for_room_ms(debt_ms, 1).max(attempt.retry_after_ms);
-        // While a port may still move to the balancer, clients leave one validation for that move.
+        // As long as port 80 or 443 is untried, retries that clients trigger keep one validation in
+        // reserve, in case a balancer starts to listen on that port.
         let reserved_failures = u64::from(self.ports.len() < VALIDATION_PORTS.len());
         let room_at_ms = now_ms + wait_for_room_ms(debt_ms, 1 + reserved_failures);
         let visit_at_ms = visit_pause_ms(debt_ms, refusals)
@@ -116,9 +122,9 @@ impl FailedValidations {
             .is_some_and(|last| last.visit_at_ms.is_some())
     }
 
-    pub fn early_retry(&self, signs: Signs<'_>) -> Option<EarlyRetry> {
+    pub fn early_retry(&self, hints: ReachabilityHints<'_>) -> Option<EarlyRetry> {
         let last = self.last.as_ref()?;
-        let new_port = validation_ports(signs.ports).find(|(port, _)| !self.ports.contains(port));
+        let new_port = validation_ports(hints.ports).find(|(port, _)| !self.ports.contains(port));
         if let Some((_, challenge)) = new_port {
             return Some(EarlyRetry {
                 at_ms: last.allowed_at_ms,
@@ -126,10 +132,11 @@ impl FailedValidations {
                 order_kind: OrderKind::First,
             });
         }
-        if !signs.is_visited {
+        if !hints.is_visited {
             return None;
         }
-        // The client has reached the port for HTTPS. If that did not help, the other port is next.
+        // A client has reached the HTTPS port, so try the challenge on that port. If an early retry
+        // has just failed, alternate the challenge types as usual.
         let challenge = if last.was_early {
             None
         } else {
@@ -143,7 +150,7 @@ impl FailedValidations {
     }
 }
 
-/// How long it takes until the CA has room for this many further failures.
+/// Returns how long it takes until the CA allows `failures` more failed validations.
 fn wait_for_room_ms(debt_ms: u64, failures: u64) -> u64 {
     (debt_ms + failures * DEBT_PER_FAILURE_MS).saturating_sub(DEBT_MS_MAX)
 }

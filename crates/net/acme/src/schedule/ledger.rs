@@ -1,5 +1,5 @@
-//! The limits that all names share. Tags choose the names, so a mistake in one service must not
-//! use up what the CA allows.
+//! The rate limits that all host names share. The names come from service tags, so a mistake in one
+//! service must not use up everything that the CA allows.
 
 use std::collections::BTreeMap;
 
@@ -9,16 +9,18 @@ use super::early::EarlyRetry;
 use super::units::{DAY_MS, HOUR_MS};
 use crate::error::AcmeError;
 
-/// The CA allows an account 300 orders in three hours.
+/// The order limit for renewals, which stays below the CA's 300 orders per account in three hours.
 pub(super) const ORDERS_MAX: usize = 250;
-/// Names without a certificate leave room for renewals, and refused names leave room for new ones.
+/// The order limit for a name's first certificate. It is below `ORDERS_MAX` to leave room for
+/// renewals, and above the limits for retries so that refused names leave room for new ones.
 pub(super) const FIRST_ORDERS_MAX: usize = 200;
-/// Retries that clients cause leave room for the retries after a move of the ports.
+/// The order limit for retries that clients trigger. It leaves room for the retries that follow
+/// when a balancer starts to listen on port 80 or 443.
 pub(super) const CLIENT_RETRY_ORDERS_MAX: usize = 150;
 pub(super) const RETRY_ORDERS_MAX: usize = 100;
 pub(super) const ORDERS_WINDOW_MS: u64 = 3 * HOUR_MS;
 pub(super) const NAMES_WINDOW_MS: u64 = 7 * DAY_MS;
-/// One response of the CA stops all orders for at most this long.
+/// The longest time for which the CA's `Retry-After` in a 503 response pauses all orders.
 const PAUSE_MS_MAX: u64 = HOUR_MS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,26 +44,28 @@ impl OrderKind {
     }
 }
 
+/// A shared limit that delays an order, and the time until which it applies.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Hold {
+pub(crate) struct OrderDelay {
     pub until_ms: u64,
     pub reason: AcmeError,
 }
 
-/// What all balancers have used of the CA's limits.
+/// Records how much of the CA's rate limits all balancers together have used.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Ledger {
     pub orders_ms: Vec<u64>,
-    /// The names that have got their first certificate, or whose order may still succeed.
+    /// When each name began to count against the weekly limit on new names. A name counts if it has
+    /// received its first certificate, or if its order may still succeed.
     pub new_names_ms: BTreeMap<String, u64>,
     pub paused_until_ms: u64,
 }
 
 impl Ledger {
-    pub fn hold_of_order(&self, kind: OrderKind, now_ms: u64) -> Option<Hold> {
+    pub fn order_delay(&self, kind: OrderKind, now_ms: u64) -> Option<OrderDelay> {
         if is_running(self.paused_until_ms, PAUSE_MS_MAX, now_ms) {
-            return Some(Hold {
+            return Some(OrderDelay {
                 until_ms: self.paused_until_ms,
                 reason: AcmeError::Paused,
             });
@@ -73,13 +77,13 @@ impl Ledger {
             OrderKind::Retry => RETRY_ORDERS_MAX,
         };
         let until_ms = full_until(self.orders_ms.iter(), orders_max, ORDERS_WINDOW_MS, now_ms)?;
-        Some(Hold {
+        Some(OrderDelay {
             until_ms,
             reason: AcmeError::OrderLimit,
         })
     }
 
-    pub fn hold_of_new_name(&self, name: &str, names_max: usize, now_ms: u64) -> Option<Hold> {
+    pub fn new_name_delay(&self, name: &str, names_max: usize, now_ms: u64) -> Option<OrderDelay> {
         if self.new_names_ms.contains_key(name) {
             return None;
         }
@@ -89,15 +93,16 @@ impl Ledger {
             NAMES_WINDOW_MS,
             now_ms,
         )?;
-        Some(Hold {
+        Some(OrderDelay {
             until_ms,
             reason: AcmeError::NameLimit,
         })
     }
 
     pub fn add_order(&mut self, kind: OrderKind, now_ms: u64) -> Result<(), AcmeError> {
-        self.hold_of_order(kind, now_ms)
-            .map_or(Ok(()), |hold| Err(hold.reason))?;
+        if let Some(delay) = self.order_delay(kind, now_ms) {
+            return Err(delay.reason);
+        }
         self.orders_ms
             .retain(|time_ms| now_ms < time_ms.saturating_add(ORDERS_WINDOW_MS));
         self.orders_ms.push(now_ms);
@@ -105,8 +110,9 @@ impl Ledger {
     }
 
     pub fn add_name(&mut self, name: &str, names_max: usize, now_ms: u64) -> Result<(), AcmeError> {
-        self.hold_of_new_name(name, names_max, now_ms)
-            .map_or(Ok(()), |hold| Err(hold.reason))?;
+        if let Some(delay) = self.new_name_delay(name, names_max, now_ms) {
+            return Err(delay.reason);
+        }
         self.new_names_ms
             .retain(|_, time_ms| now_ms < time_ms.saturating_add(NAMES_WINDOW_MS));
         self.new_names_ms.entry(name.to_owned()).or_insert(now_ms);
@@ -119,24 +125,32 @@ impl Ledger {
     }
 }
 
-/// True if a period has not ended. One that ends more than twice its length from now was recorded
-/// by a clock that was far ahead, and does not count.
+/// Returns true if a period has not ended yet. A period that ends more than twice its length from
+/// now was recorded by a clock that was far ahead, and is ignored.
 fn is_running(end_ms: u64, length_ms: u64, now_ms: u64) -> bool {
     now_ms < end_ms && end_ms - now_ms <= 2 * length_ms
 }
 
-/// The earliest time at which a sliding window may have room again; none if it has room now.
+/// Returns the earliest time at which a full sliding window may have room again, or `None` if it
+/// has room now.
 fn full_until<'a>(
     times_ms: impl Iterator<Item = &'a u64>,
     count_max: usize,
     window_ms: u64,
     now_ms: u64,
 ) -> Option<u64> {
-    let ends_ms = times_ms.map(|time_ms| time_ms.saturating_add(window_ms));
-    let (count, first_ms) = ends_ms
-        .filter(|end_ms| is_running(*end_ms, window_ms, now_ms))
-        .fold((0, now_ms + window_ms), |(count, first_ms), end| {
-            (count + 1, end.min(first_ms))
-        });
-    (count >= count_max).then_some(first_ms)
+    let mut count = 0;
+    let mut first_end_ms = now_ms + window_ms;
+    for time_ms in times_ms {
+        let end_ms = time_ms.saturating_add(window_ms);
+        if is_running(end_ms, window_ms, now_ms) {
+            count += 1;
+            first_end_ms = first_end_ms.min(end_ms);
+        }
+    }
+    if count >= count_max {
+        Some(first_end_ms)
+    } else {
+        None
+    }
 }

@@ -1,5 +1,5 @@
-//! Decides when a certificate is ordered. It is pure: times are arguments, in milliseconds since
-//! 1970, and all that it remembers over a restart is in the shared records.
+//! Decides when a certificate is ordered. The module is pure: times are arguments, in milliseconds
+//! since 1970, and everything that must survive a restart is in the shared records.
 //!
 //! Source of the limits: Let's Encrypt's page "Rate Limits" (2025).
 
@@ -19,22 +19,24 @@ use tribune_routes::table::is_dns_name;
 
 pub(crate) use self::ages::Ages;
 pub(crate) use self::backoff::NameRecord;
-use self::early::Signs;
+use self::early::ReachabilityHints;
 pub(crate) use self::early::{AttemptContext, EarlyRetry};
-pub(crate) use self::ledger::{Hold, Ledger, OrderKind};
-pub(crate) use self::renewal::Issued;
+pub(crate) use self::ledger::{Ledger, OrderDelay, OrderKind};
+pub(crate) use self::renewal::IssuedCertificate;
 pub(crate) use self::units::DAY_MS;
 use crate::snapshot::Snapshot;
 
-/// The keys of a name stay this long after its certificate has expired and its last attempt.
+/// How long the KV keys of an unused name are kept, counted from the expiry of its certificate or
+/// from its last attempt, whichever is later.
 const KEPT_DAYS: u64 = 30;
-/// No weekly limit bounds the names that never get a certificate, so their keys go sooner.
+/// How long the KV keys of an unused name are kept if it never got a certificate. The time is short
+/// because no weekly limit bounds the number of such names.
 const FAILED_KEPT_DAYS: u64 = 1;
 /// A balancer deletes only keys that it has seen unchanged for this long, whatever its clock says.
 const UNCHANGED_BEFORE_DELETION_MS: u64 = DAY_MS;
 
-/// What one balancer knows.
-pub(crate) struct Situation<'a> {
+/// Everything that one balancer knows when it plans its next steps.
+pub(crate) struct PlanInput<'a> {
     pub wanted: &'a BTreeSet<String>,
     pub snapshot: &'a Snapshot,
     pub session: &'a str,
@@ -42,10 +44,10 @@ pub(crate) struct Situation<'a> {
     pub observations: &'a Observations,
 }
 
-/// What only this balancer has seen.
+/// The facts that are local to this balancer, and not part of the shared records.
 #[derive(Default)]
 pub(crate) struct Observations {
-    /// The ports of its listeners for HTTP and HTTPS.
+    /// The ports of this balancer's HTTP and HTTPS listeners.
     pub ports: BTreeSet<u16>,
     /// The names whose certificate a client has asked for since their last attempt.
     pub visited: BTreeSet<String>,
@@ -54,15 +56,15 @@ pub(crate) struct Observations {
 
 impl Observations {
     pub fn early_retry(&self, name: &str, record: &NameRecord) -> Option<EarlyRetry> {
-        let signs = Signs {
+        let hints = ReachabilityHints {
             ports: &self.ports,
             is_visited: self.visited.contains(name),
         };
-        record.validations.early_retry(signs)
+        record.validations.early_retry(hints)
     }
 }
 
-/// In the order of urgency.
+/// An action for one host name. The variants are declared from the most to the least urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
     /// Releases a lock that an interrupted attempt of this balancer has left.
@@ -71,62 +73,61 @@ pub(crate) enum Step {
     Order,
     /// Asks the CA when to renew.
     Ask,
+    /// Deletes the KV keys of a name that is no longer used.
     Forget,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan<'a> {
-    /// The most urgent is first. The caller skips the names on which it is working.
+    /// The steps that are due, with the most urgent first. The caller skips the names on which it
+    /// is already working.
     pub steps: Vec<(Step, &'a str)>,
     /// When the next step is due.
     pub wake_ms: Option<u64>,
 }
 
-pub(crate) fn plan<'a>(situation: &Situation<'a>, now_ms: u64) -> Plan<'a> {
-    let Situation {
+impl<'a> Plan<'a> {
+    /// Adds the step if it is due. Otherwise, makes sure that the caller wakes up in time for it.
+    fn add(&mut self, step: Step, name: &'a str, due_ms: u64, now_ms: u64) {
+        if due_ms <= now_ms {
+            self.steps.push((step, name));
+        } else {
+            self.wake_ms = Some(self.wake_ms.map_or(due_ms, |wake_ms| wake_ms.min(due_ms)));
+        }
+    }
+}
+
+pub(crate) fn plan<'a>(input: &PlanInput<'a>, now_ms: u64) -> Plan<'a> {
+    let PlanInput {
         wanted,
         snapshot,
         session,
         new_names_max,
         observations,
-    } = *situation;
+    } = *input;
     let mut plan = Plan::default();
-    let mut add = |step, name: &'a String, due_ms: u64| {
-        if due_ms <= now_ms {
-            plan.steps.push((step, name))
-        } else {
-            plan.wake_ms = Some(plan.wake_ms.map_or(due_ms, |wake_ms| wake_ms.min(due_ms)))
+    for (name, lock) in &snapshot.orders {
+        if lock.session == session {
+            plan.add(Step::Unlock, name, now_ms, now_ms);
         }
-    };
-    for (name, _) in snapshot
-        .orders
-        .iter()
-        .filter(|(_, lock)| lock.session == session)
-    {
-        add(Step::Unlock, name, now_ms);
     }
+
     let is_free = |name: &String| !snapshot.orders.contains_key(name);
     for name in wanted.iter().filter(|name| is_free(name)) {
         let record = snapshot.names.get(name).map(|record| &record.value);
         let due_ms = next_order(name, snapshot, observations, new_names_max, now_ms).at_ms;
         let issued = record.and_then(|record| record.certificate.as_ref());
-        add(
-            if issued.is_some() {
-                Step::Renew
-            } else {
-                Step::Order
-            },
-            name,
-            due_ms,
-        );
-        if let Some(issued) = issued.filter(|it| it.renewal_id.is_some() && now_ms < it.renew_ms) {
-            add(
-                Step::Ask,
-                name,
-                issued.ask_ms.max(snapshot.ledger.paused_until_ms),
-            );
+        let Some(issued) = issued else {
+            plan.add(Step::Order, name, due_ms, now_ms);
+            continue;
+        };
+        plan.add(Step::Renew, name, due_ms, now_ms);
+        if issued.renewal_id.is_some() && now_ms < issued.renew_ms {
+            let ask_ms = issued.ask_ms.max(snapshot.ledger.paused_until_ms);
+            plan.add(Step::Ask, name, ask_ms, now_ms);
         }
     }
+
     let ca_time_ms = ca_time_ms(snapshot);
     for (name, record) in &snapshot.names {
         let NameRecord {
@@ -148,18 +149,16 @@ pub(crate) fn plan<'a>(situation: &Situation<'a>, now_ms: u64) -> Plan<'a> {
                 OrderKind::Renewal => KEPT_DAYS,
                 OrderKind::First | OrderKind::Retry | OrderKind::RetryForClient => FAILED_KEPT_DAYS,
             };
-            add(
-                Step::Forget,
-                name,
-                end_ms.max(*last_attempt_ms).saturating_add(days * DAY_MS),
-            );
+            let forget_ms = end_ms.max(*last_attempt_ms).saturating_add(days * DAY_MS);
+            plan.add(Step::Forget, name, forget_ms, now_ms);
         }
     }
     plan.steps.order();
     plan
 }
 
-/// A time that has passed by the clock of the CA: the start of the newest certificate.
+/// Returns the start date of the newest certificate, which is a time that has certainly passed on
+/// the CA's clock.
 fn ca_time_ms(snapshot: &Snapshot) -> u64 {
     let all = snapshot
         .names
@@ -171,10 +170,11 @@ fn ca_time_ms(snapshot: &Snapshot) -> u64 {
 pub(crate) struct NextOrder {
     pub at_ms: u64,
     /// The shared limit that delays an order which is due.
-    pub hold: Option<Hold>,
+    pub delay: Option<OrderDelay>,
 }
 
-/// A name without a record has never been tried.
+/// Returns when the next order for a name may be placed. A name without a record has never been
+/// tried, so only the shared limits can delay it.
 pub(crate) fn next_order(
     name: &str,
     snapshot: &Snapshot,
@@ -191,20 +191,24 @@ pub(crate) fn next_order(
     if let Some(early) = early {
         due_ms = due_ms.min(early.at_ms);
     }
+    if due_ms > now_ms {
+        return NextOrder {
+            at_ms: due_ms,
+            delay: None,
+        };
+    }
+
     let kind = record
         .map_or(OrderKind::First, NameRecord::order_kind)
         .with_early_retry(early);
-    let of_name = || ledger.hold_of_new_name(name, new_names_max, now_ms);
-    let is_new = kind != OrderKind::Renewal;
-    let hold = || {
-        is_new
-            .then(of_name)
-            .flatten()
-            .or_else(|| ledger.hold_of_order(kind, now_ms))
+    let name_delay = if kind == OrderKind::Renewal {
+        None
+    } else {
+        ledger.new_name_delay(name, new_names_max, now_ms)
     };
-    let hold = (due_ms <= now_ms).then(hold).flatten();
+    let delay = name_delay.or_else(|| ledger.order_delay(kind, now_ms));
     NextOrder {
-        at_ms: hold.as_ref().map_or(due_ms, |hold| hold.until_ms),
-        hold,
+        at_ms: delay.as_ref().map_or(due_ms, |delay| delay.until_ms),
+        delay,
     }
 }

@@ -1,4 +1,5 @@
-//! When a certificate is renewed. All times are shares of its life, which may be hours or a year.
+//! Decides when a certificate is renewed. Times are fractions of the certificate's lifetime, which
+//! may be anything from hours to a year.
 
 use std::ops::Range;
 
@@ -7,40 +8,45 @@ use serde::{Deserialize, Serialize};
 use super::units::{DAY_MS, HOUR_MS, MINUTE_MS};
 use crate::records::short_hash;
 
-/// The CA's own pause between questions counts within these bounds. Source: RFC 9773, 4.3.2.
+/// The CA's `Retry-After` between requests for renewal information is clamped to the following
+/// minimum and maximum. Source: RFC 9773, 4.3.2.
 const ASK_PAUSE_MS_MIN: u64 = MINUTE_MS;
 const ASK_PAUSE_MS_MAX: u64 = DAY_MS;
 const ASK_PAUSE_MS: u64 = 6 * HOUR_MS;
 
+/// The public facts about an issued certificate, and the plan for its renewal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(crate) struct Issued {
+pub(crate) struct IssuedCertificate {
     pub serial: String,
     pub not_before_ms: u64,
     pub not_after_ms: u64,
-    /// By the clock of the balancer.
+    /// When the certificate arrived, by the clock of the balancer that ordered it.
     pub received_ms: u64,
     pub renew_ms: u64,
-    /// Its identifier for the CA's renewal information. Source: RFC 9773, section 4.1.
+    /// Identifies the certificate in requests for renewal information.
+    /// Source: RFC 9773, section 4.1.
     pub renewal_id: Option<String>,
-    /// When to ask for that information next.
+    /// When to request renewal information from the CA next.
     pub ask_ms: u64,
 }
 
-impl Issued {
-    /// It is renewed with a third of its life left. If this machine's clock is far ahead, every
-    /// certificate looks old, so a third of its life must also have passed since it arrived.
+impl IssuedCertificate {
+    /// Plans the renewal for when a third of the certificate's lifetime is left. If this machine's
+    /// clock is far ahead, every certificate looks old, so a third of the lifetime must also have
+    /// passed since the certificate arrived.
     pub fn new(
         serial: String,
         validity_ms: Range<u64>,
         renewal_id: Option<String>,
         now_ms: u64,
-    ) -> Issued {
+    ) -> IssuedCertificate {
         let Range {
             start: not_before_ms,
             end: not_after_ms,
         } = validity_ms;
-        // Some CAs backdate even a short certificate by an hour.
+        // Some CAs backdate even a short-lived certificate by an hour. The backdated time does not
+        // count as part of the lifetime.
         let left_ms = not_after_ms.saturating_sub(now_ms);
         let life_ms = not_after_ms.saturating_sub(not_before_ms);
         let is_backdated = left_ms > 0 && life_ms.saturating_sub(left_ms) <= 2 * HOUR_MS;
@@ -49,7 +55,7 @@ impl Issued {
         } else {
             life_ms
         };
-        Issued {
+        IssuedCertificate {
             serial,
             not_before_ms,
             not_after_ms,
@@ -70,17 +76,15 @@ impl Issued {
         self.renew_ms.min(self.not_after_ms - life_ms / 3)
     }
 
-    /// Half of the time from its renewal to its end has passed.
+    /// Returns true once half of the time between the planned renewal and the expiry has passed.
     pub fn is_overdue(&self, now_ms: u64) -> bool {
-        now_ms
-            >= self
-                .renew_ms
-                .midpoint(self.not_after_ms)
-                .min(self.not_after_ms)
+        let halfway_ms = self.renew_ms.midpoint(self.not_after_ms);
+        now_ms >= halfway_ms.min(self.not_after_ms)
     }
 
-    /// Renews at a point of the CA's window that depends only on the certificate. The window can
-    /// neither cause a stream of orders, nor leave less than a tenth of the life for retries.
+    /// Moves the renewal to a point in the CA's suggested window that depends only on the serial
+    /// number. The point is clamped, so that a bad window can neither cause a stream of orders nor
+    /// leave less than a tenth of the lifetime for retries.
     pub fn follow_window(&mut self, window_ms: Range<u64>) {
         let Some(offset_ms) = u64::from(short_hash(&self.serial))
             .checked_rem(window_ms.end.saturating_sub(window_ms.start))
@@ -95,7 +99,8 @@ impl Issued {
         }
     }
 
-    pub fn note_question(&mut self, retry_after_ms: Option<u64>, now_ms: u64) {
+    /// Plans the next request for renewal information, honouring the CA's `Retry-After`.
+    pub fn schedule_renewal_info(&mut self, retry_after_ms: Option<u64>, now_ms: u64) {
         let pause_ms = retry_after_ms.unwrap_or(ASK_PAUSE_MS);
         self.ask_ms = now_ms + pause_ms.clamp(ASK_PAUSE_MS_MIN, ASK_PAUSE_MS_MAX);
     }

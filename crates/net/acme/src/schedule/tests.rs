@@ -12,8 +12,8 @@ use crate::snapshot::OrderLock;
 
 const START_MS: u64 = 20_000 * DAY_MS;
 
-fn issued(life_ms: u64) -> Issued {
-    Issued::new(
+fn issued(life_ms: u64) -> IssuedCertificate {
+    IssuedCertificate::new(
         "01".to_owned(),
         START_MS..START_MS + life_ms,
         None,
@@ -28,7 +28,7 @@ fn invalid(challenge: ChallengeKind) -> AcmeError {
     }
 }
 
-fn with_certificate(snapshot: &mut Snapshot, name: &str, issued: Issued) {
+fn with_certificate(snapshot: &mut Snapshot, name: &str, issued: IssuedCertificate) {
     let value = NameRecord {
         certificate: Some(issued),
         ..NameRecord::default()
@@ -59,14 +59,14 @@ fn steps_after(snapshot: &Snapshot, wanted: &[&str], age_ms: u64, now_ms: u64) -
     observations.ages.observe(snapshot, 0);
     observations.ages.observe(snapshot, age_ms);
     let observations = &observations;
-    let situation = Situation {
+    let input = PlanInput {
         wanted,
         snapshot,
         session: "own",
         new_names_max: 50,
         observations,
     };
-    let plan = plan(&situation, now_ms);
+    let plan = plan(&input, now_ms);
     plan.steps
         .iter()
         .map(|(step, name)| format!("{step:?} {name}"))
@@ -94,7 +94,8 @@ fn a_certificate_is_renewed_with_a_third_of_its_life_left() {
 
 #[test]
 fn neither_backdating_nor_a_wrong_clock_delays_or_repeats_a_renewal() {
-    let new = |validity_ms| Issued::new(String::new(), validity_ms, None, START_MS).renew_ms;
+    let new =
+        |validity_ms| IssuedCertificate::new(String::new(), validity_ms, None, START_MS).renew_ms;
     assert_eq!(
         new(START_MS - HOUR_MS..START_MS + 3 * MINUTE_MS),
         START_MS + 2 * MINUTE_MS
@@ -125,7 +126,7 @@ fn renewals_come_before_new_names_and_a_lock_keeps_others_out() {
 fn a_name_that_nobody_wants_is_not_renewed_and_is_forgotten_long_after_its_end() {
     let mut snapshot = Snapshot::default();
     with_certificate(&mut snapshot, "a.test", issued(90 * DAY_MS));
-    let later = Issued {
+    let later = IssuedCertificate {
         not_before_ms: START_MS + 91 * DAY_MS,
         ..issued(181 * DAY_MS)
     };
@@ -412,7 +413,7 @@ fn clients_before_a_move_of_the_ports_leave_orders_for_it() {
     let now_ms = START_MS + MINUTE_MS;
     let is_held = |name: &Unreachable| {
         next_order("a", &name.snapshot, &name.observations, 50, now_ms)
-            .hold
+            .delay
             .is_some()
     };
     assert!(is_held(&name));
@@ -498,7 +499,7 @@ fn times_from_a_clock_that_was_far_ahead_delay_no_order() {
     with_certificate(
         &mut snapshot,
         "old",
-        Issued::new(String::new(), validity_ms, None, wrong_ms),
+        IssuedCertificate::new(String::new(), validity_ms, None, wrong_ms),
     );
     let mut value = NameRecord {
         refusals: 1,

@@ -24,24 +24,26 @@ use crate::tls::{lifetime_until_expiry, proxy_protocol};
 
 pub(super) struct Families {
     config: Arc<Config>,
-    known: HashMap<Way, (Weak<Family>, Option<ServerNameSource>)>,
-    /// The TLS configurations for instances outside the mesh: one that verifies them (true), and
-    /// one that does not. Families share these, because each has a copy of all trusted roots.
+    known: HashMap<FamilyKey, (Weak<Family>, Option<ServerNameSource>)>,
+    /// The TLS configurations for instances outside the mesh, by whether they verify certificates.
+    /// Families share them, because each configuration holds a copy of all trusted roots.
     instance_tls: HashMap<bool, Arc<ClientConfig>>,
 }
 
-/// How a backend reaches its instances.
+/// Describes how a backend connects to its instances. Backends with equal keys share a family.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-struct Way {
+struct FamilyKey {
     is_tcp: bool,
     is_http2: bool,
     security: Security,
-    /// For the handshake and the certificate, if the balancer has no `instance_server_name`.
+    /// The name to send in the TLS handshake and to expect in the instance's certificate. It is set
+    /// only if the balancer has no `instance_server_name`.
     server_name: Option<String>,
     proxy_protocol: Option<ProxyProtocol>,
     /// True for a server outside the catalog, to which the settings for instances do not apply.
     is_external: bool,
-    /// A family's settings name these when it has no instance.
+    /// The service, tags and filter that select the instances. The family quotes them in its error
+    /// message when no instance is available.
     selected: Option<Selected>,
 }
 
@@ -94,7 +96,7 @@ impl Families {
         &self.config
     }
 
-    /// Returns the earlier configuration.
+    /// Replaces the configuration, and returns the previous one.
     pub fn set_config(&mut self, config: Arc<Config>) -> Arc<Config> {
         if !config.reaches_instances_like(&self.config) {
             self.known.clear();
@@ -103,13 +105,13 @@ impl Families {
         std::mem::replace(&mut self.config, config)
     }
 
-    /// A backend without instances.
+    /// Creates a backend that has no instances yet. Logs the error and returns `None` on failure.
     pub fn backend(&mut self, key: &BackendKey, is_tcp: bool) -> Option<Arc<Backend>> {
-        let way = Way {
+        let family_key = FamilyKey {
             is_tcp,
-            ..Way::of(key, &self.config.balancer)
+            ..FamilyKey::of(key, &self.config.balancer)
         };
-        let mut backend = logged(&key.service, self.member(&way, &key.service))?;
+        let mut backend = logged(&key.service, self.member(&family_key, &key.service))?;
         backend.sends_address_as_host = key.host == HostHeader::Instance;
         Some(Arc::new(backend))
     }
@@ -120,12 +122,12 @@ impl Families {
         } else {
             Security::Plain
         };
-        let way = Way {
+        let family_key = FamilyKey {
             security,
             is_external: true,
-            ..Way::default()
+            ..FamilyKey::default()
         };
-        let backend = logged(address, self.member(&way, address))?;
+        let backend = logged(address, self.member(&family_key, address))?;
         let id = address.to_owned();
         let address = address.to_owned();
         let server = Instance {
@@ -138,45 +140,51 @@ impl Families {
         Some(Arc::new(backend))
     }
 
-    /// None without `service = "*"`. The receiver gets each service that a request names.
+    /// Creates the backend for `service = "*"`, or returns `None` without that setting. The
+    /// receiver yields each service that the host of a request asks for.
     pub fn by_host(&self) -> Option<(Arc<Backend>, mpsc::Receiver<Instances>)> {
+        if self.config.balancer.service != BY_HOST {
+            return None;
+        }
+        logged(BY_HOST, self.create_by_host())
+    }
+
+    fn create_by_host(&self) -> Result<(Arc<Backend>, mpsc::Receiver<Instances>), BackendError> {
         let Config {
             balancer,
             own_place,
             ..
         } = &*self.config;
-        let create = || {
-            let way = Way::of(&BackendKey::of(BY_HOST), balancer);
-            let trust = tls_of(&self.config, &way)?;
-            let tls = trust.map(|trust| trust.config);
-            let (family, named) = Family::new(balancer.clone(), tls, own_place.clone())?;
-            let mut backend = Backend::member(&family, BY_HOST);
-            backend.lifetimes = self.lifetimes(&way);
-            Ok((Arc::new(backend), named))
-        };
-        (balancer.service == BY_HOST)
-            .then(|| logged(BY_HOST, create()))
-            .flatten()
+        let family_key = FamilyKey::of(&BackendKey::of(BY_HOST), balancer);
+        let trust = tls_of(&self.config, &family_key)?;
+        let tls = trust.map(|trust| trust.config);
+        let (family, named) = Family::new(balancer.clone(), tls, own_place.clone())?;
+        let mut backend = Backend::member(&family, BY_HOST);
+        backend.lifetimes = self.lifetimes(&family_key);
+        Ok((Arc::new(backend), named))
     }
 
-    fn member(&mut self, way: &Way, service: &str) -> Result<Backend, BackendError> {
-        let known = self.known.get(way);
-        let (family, server_name) =
-            match known.and_then(|(family, name)| Some((family.upgrade()?, name.clone()))) {
-                Some(known) => known,
-                None => self.create(way)?,
-            };
+    fn member(&mut self, family_key: &FamilyKey, service: &str) -> Result<Backend, BackendError> {
+        let known = self
+            .known
+            .get(family_key)
+            .and_then(|(family, name)| Some((family.upgrade()?, name.clone())));
+        let (family, server_name) = match known {
+            Some(known) => known,
+            None => self.create(family_key)?,
+        };
         let mut backend = Backend::member(&family, service);
-        backend.is_http2 = way.is_http2;
+        backend.is_http2 = family_key.is_http2;
         backend.server_name = server_name;
-        backend.lifetimes = self.lifetimes(way);
-        backend.preamble = way.proxy_protocol.map(proxy_protocol::writer);
+        backend.lifetimes = self.lifetimes(family_key);
+        backend.preamble = family_key.proxy_protocol.map(proxy_protocol::writer);
         Ok(backend)
     }
 
-    /// None if no certificate authenticates the instances.
-    fn lifetimes(&self, way: &Way) -> Option<LifetimeSource> {
-        match way.security {
+    /// Returns the source of the connections' time limits, which follow the expiry of certificates.
+    /// Returns `None` if no certificate authenticates the instances.
+    fn lifetimes(&self, family_key: &FamilyKey) -> Option<LifetimeSource> {
+        match family_key.security {
             Security::Plain | Security::Tls { verifies: false } => None,
             Security::Tls { verifies: true } => Some(Arc::new(lifetime_until_expiry)),
             Security::Mesh { .. } => self.config.mesh_lifetimes.clone(),
@@ -185,28 +193,31 @@ impl Families {
 
     fn create(
         &mut self,
-        way: &Way,
+        family_key: &FamilyKey,
     ) -> Result<(Arc<Family>, Option<ServerNameSource>), BackendError> {
-        let trust = self.trust(way)?;
+        let trust = self.trust(family_key)?;
         let (tls, server_name) = trust.map(|trust| (trust.config, trust.server_name)).unzip();
-        let settings = way.settings(&self.config.balancer);
+        let settings = family_key.settings(&self.config.balancer);
         let (family, _) = Family::new(settings, tls, self.config.own_place.clone())?;
         let server_name = server_name.flatten();
-        // Only now and then, since each service of the mesh has a family.
+        // Unused families are removed only occasionally. The map can be large, since each service
+        // in the mesh has its own family.
         if self.known.len().is_power_of_two() {
             self.known
                 .retain(|_, (family, _)| family.strong_count() > 0);
         }
-        self.known
-            .insert(way.clone(), (Arc::downgrade(&family), server_name.clone()));
+        self.known.insert(
+            family_key.clone(),
+            (Arc::downgrade(&family), server_name.clone()),
+        );
         Ok((family, server_name))
     }
 
-    /// None without TLS.
-    fn trust(&mut self, way: &Way) -> Result<Option<InstanceTrust>, BackendError> {
-        let verifies = match way.security {
-            Security::Tls { verifies } if !way.is_external => verifies,
-            _ => return tls_of(&self.config, way),
+    /// Returns the TLS settings for a family, from the cache if possible, or `None` without TLS.
+    fn trust(&mut self, family_key: &FamilyKey) -> Result<Option<InstanceTrust>, BackendError> {
+        let verifies = match family_key.security {
+            Security::Tls { verifies } if !family_key.is_external => verifies,
+            _ => return tls_of(&self.config, family_key),
         };
         if let Some(config) = self.instance_tls.get(&verifies) {
             return Ok(Some(InstanceTrust {
@@ -214,7 +225,7 @@ impl Families {
                 server_name: None,
             }));
         }
-        let trust = tls_of(&self.config, way)?;
+        let trust = tls_of(&self.config, family_key)?;
         if let Some(trust) = &trust {
             self.instance_tls.insert(verifies, trust.config.clone());
         }
@@ -222,26 +233,33 @@ impl Families {
     }
 }
 
-impl Way {
-    fn of(key: &BackendKey, balancer: &LoadBalancer) -> Way {
+impl FamilyKey {
+    fn of(key: &BackendKey, balancer: &LoadBalancer) -> FamilyKey {
         let has_tls = match key.protocol {
             InstanceProtocol::Default => balancer.instance_tls,
             InstanceProtocol::Http | InstanceProtocol::H2c => false,
             InstanceProtocol::Https => true,
         };
         let service = key.service.clone();
-        Way {
-            security: match (key.is_mesh, has_tls) {
-                (true, _) => Security::Mesh {
-                    service: service.clone(),
-                },
-                (false, true) => Security::Tls {
-                    verifies: !key.skips_verify && !balancer.instance_skip_verify,
-                },
-                (false, false) => Security::Plain,
+        let security = if key.is_mesh {
+            Security::Mesh {
+                service: service.clone(),
+            }
+        } else if has_tls {
+            Security::Tls {
+                verifies: !key.skips_verify && !balancer.instance_skip_verify,
+            }
+        } else {
+            Security::Plain
+        };
+        let uses_tagged_name = has_tls && !key.is_mesh && balancer.instance_server_name.is_empty();
+        FamilyKey {
+            security,
+            server_name: if uses_tagged_name {
+                tagged_name(key)
+            } else {
+                None
             },
-            server_name: tagged_name(key)
-                .filter(|_| has_tls && !key.is_mesh && balancer.instance_server_name.is_empty()),
             is_http2: key.protocol == InstanceProtocol::H2c,
             proxy_protocol: key.proxy_protocol,
             selected: match &key.subset {
@@ -252,7 +270,7 @@ impl Way {
                 }),
                 _ => None,
             },
-            ..Way::default()
+            ..FamilyKey::default()
         }
     }
 
@@ -289,18 +307,20 @@ impl Way {
     }
 }
 
-/// Fabio's `host=NAME` is also the name of the instance in TLS.
+/// Returns the TLS server name from Fabio's tag option `host=NAME`, which sets both the `Host`
+/// header and the name that the instance must have in TLS.
 fn tagged_name(key: &BackendKey) -> Option<String> {
     let (Subset::Declared(_), HostHeader::Fixed(fixed)) = (&key.subset, &key.host) else {
         return None;
     };
     let name = host::name(fixed);
-    ServerName::try_from(name).is_ok().then(|| name.to_owned())
+    ServerName::try_from(name).ok()?;
+    Some(name.to_owned())
 }
 
-/// None without TLS.
-fn tls_of(config: &Config, way: &Way) -> Result<Option<InstanceTrust>, BackendError> {
-    let (mut tls, unread) = match way.security {
+/// Builds the TLS settings for connections to instances. Returns `None` if they do not use TLS.
+fn tls_of(config: &Config, family_key: &FamilyKey) -> Result<Option<InstanceTrust>, BackendError> {
+    let (mut tls, roots_error) = match family_key.security {
         Security::Plain => return Ok(None),
         Security::Mesh { ref service } => {
             let mesh = config.mesh.as_ref().ok_or(BackendError::NoIdentity)?;
@@ -310,16 +330,16 @@ fn tls_of(config: &Config, way: &Way) -> Result<Option<InstanceTrust>, BackendEr
                 server_name: Some(server_name),
             }));
         }
-        Security::Tls { verifies } if way.is_external => {
+        Security::Tls { verifies } if family_key.is_external => {
             Credentials::load(&TlsFiles::default())?.client_config(verifies)
         }
         Security::Tls { verifies } => config.instance_roots.client_config(verifies),
     };
-    if way.security == (Security::Tls { verifies: true }) {
+    if family_key.security == (Security::Tls { verifies: true }) {
         // A resumed session would rely on an earlier certificate, which may have expired.
         tls.resumption = Resumption::disabled();
     }
-    match unread {
+    match roots_error {
         Some(error) => Err(error.into()),
         None => Ok(Some(InstanceTrust {
             config: Arc::new(tls),
@@ -329,11 +349,12 @@ fn tls_of(config: &Config, way: &Way) -> Result<Option<InstanceTrust>, BackendEr
 }
 
 fn logged<T>(service: &str, built: Result<T, BackendError>) -> Option<T> {
-    let log = |error: &BackendError| {
+    if let Err(error) = &built {
         tracing::error!(service, %error, "a load balancer cannot call a service; its routes fail");
-    };
-    built.inspect_err(log).ok()
+    }
+    built.ok()
 }
 
-/// It includes a DNS lookup and a handshake, perhaps with another continent.
+/// The connect timeout for a server outside the catalog. The timeout covers a DNS lookup and a
+/// handshake, possibly with another continent.
 const EXTERNAL_CONNECT_TIME_MAX: GoDuration = GoDuration::from_secs(5);

@@ -1,4 +1,4 @@
-//! One query of the catalog that the owner of a front door runs for its backends.
+//! A feed is one catalog query that the caller of this crate runs on behalf of the backends.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, Weak};
@@ -12,7 +12,7 @@ use super::{Backends, Rows, SharedRow};
 use crate::edge::State;
 use crate::lock;
 
-/// Takes the rows that one query returns.
+/// Passes the results of one catalog query to the backends that need them.
 pub struct Feed {
     source: Source,
     receiver: Receiver,
@@ -23,7 +23,7 @@ enum Receiver {
         needed: watch::Receiver<()>,
         state: Weak<Mutex<State>>,
     },
-    /// A service that the host of a request has named.
+    /// A service that the host of a request has asked for, with `service = "*"`.
     Host(Instances),
 }
 
@@ -45,7 +45,7 @@ impl Feed {
         &self.source
     }
 
-    /// Waits until no backend needs it any more.
+    /// Waits until no backend needs this feed anymore.
     pub async fn unused(&self) {
         match &self.receiver {
             Receiver::Backends { needed, .. } => drop(needed.clone().changed().await),
@@ -53,7 +53,8 @@ impl Feed {
         }
     }
 
-    /// The nodes to look up before [`Feed::set_rows`] with these rows.
+    /// Returns the nodes whose instances are missing from `rows`. Before [`Feed::set_rows`], the
+    /// caller looks these nodes up in the catalog to learn whether they have left the cluster.
     pub fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         match &self.receiver {
             Receiver::Backends { .. } => self
@@ -63,7 +64,8 @@ impl Feed {
         }
     }
 
-    /// `left` has the nodes that have left the cluster. False if no backend needs more rows.
+    /// Passes on a query result. `left` contains the nodes that have left the cluster. Returns
+    /// false if no backend needs this feed anymore.
     pub fn set_rows(&self, rows: Vec<CheckServiceNode>, left: &BTreeSet<String>) -> bool {
         match &self.receiver {
             Receiver::Backends { .. } => self.set(Rows::new(
@@ -74,7 +76,8 @@ impl Feed {
         }
     }
 
-    /// The same if the agent does not let the balancer read any instance.
+    /// Removes all instances, because the agent does not let the balancer read any. Returns false
+    /// if no backend needs this feed anymore.
     pub fn hide(&self) -> bool {
         match &self.receiver {
             Receiver::Backends { .. } => self.set(Rows::hidden()),
@@ -87,16 +90,18 @@ impl Feed {
             .is_some()
     }
 
-    /// None if no backend needs this feed any more. A newer one may have the same source.
+    /// Applies `update` to the backends, or returns `None` if this feed is no longer needed. An
+    /// outdated feed must change nothing, because a newer feed may have the same source.
     fn update<T>(&self, update: impl FnOnce(&mut Backends) -> T) -> Option<T> {
         let Receiver::Backends { needed, state } = &self.receiver else {
             return None;
         };
         let state = state.upgrade()?;
         let mut state = lock(&state);
-        needed
-            .has_changed()
-            .is_ok()
-            .then(|| state.update_backends(update))
+        let is_needed = needed.has_changed().is_ok();
+        if !is_needed {
+            return None;
+        }
+        Some(state.update_backends(update))
     }
 }

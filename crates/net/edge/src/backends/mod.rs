@@ -1,6 +1,7 @@
 //! The backends that routes use, and the instances that each of them has.
-//! Invariant: a backend lasts as long as any route has its key, and what is known of an instance
-//! passes on to the next backend that reaches it in the same way.
+//!
+//! Invariant: a backend lasts as long as any route uses its key. What has been learned about an
+//! instance carries over to the next backend that connects to it in the same way.
 
 mod families;
 mod feed;
@@ -39,33 +40,36 @@ use crate::config::Config;
 
 pub(crate) struct Backends {
     families: Families,
-    /// By key, and by whether they carry whole connections.
+    /// The backends, by their key and by whether they carry TCP connections instead of requests.
     slots: SortedMap<(BackendKey, bool), Arc<Slot>>,
-    /// For `service = "*"`.
+    /// The backend for `service = "*"`, where the host of each request selects the service.
     by_host: Arc<Slot>,
+    /// Receives each service that a request to the `by_host` backend asks for.
     named_by_host: Option<mpsc::Receiver<Instances>>,
     /// The instances whose tags declare routes, by service.
     declared: SortedMap<String, Rows>,
     followed: SortedMap<Source, Followed>,
-    /// The sources that the owner does not follow yet.
+    /// The catalog queries that are needed, but have not been handed out as a `Feed` yet.
     new_sources: VecDeque<Source>,
+    /// Wakes the task that waits for the next `Feed`.
     owner: Option<Waker>,
-    /// The services whose backends must be filled again, each with the slots that it just lost.
+    /// The services whose backends need their instances updated. Each comes with its slots that
+    /// were just removed, so that their knowledge about instances can carry over.
     stale: SortedMap<String, Vec<Arc<Slot>>>,
 }
 
-/// A route's handle to a backend. A reload may put another backend there.
+/// A route's handle to a backend. A reload may replace the backend without changing the slot.
 pub(crate) struct Slot {
     key: BackendKey,
-    /// None if it cannot be reached as its key asks.
+    /// The backend, or `None` if the connection settings that the key asks for cannot be set up.
     backend: ArcSwapOption<Backend>,
 }
 
 #[derive(Default)]
 struct Followed {
-    /// None until the first answer.
+    /// The latest result of the catalog query, or `None` until the first one has arrived.
     rows: Option<Rows>,
-    /// Its feed ends when this is dropped.
+    /// Dropping this sender tells the query's `Feed` that it is no longer needed.
     needed: watch::Sender<()>,
 }
 
@@ -100,10 +104,11 @@ impl Backends {
         }
         for ((key, is_tcp), slot) in &self.slots {
             let backend = self.families.backend(key, *is_tcp);
-            let known = slot
-                .selection()
-                .filter(|known| known.is_known && !has_moved);
-            if let Some((backend, known)) = backend.as_ref().zip(known) {
+            if !has_moved
+                && let Some(backend) = &backend
+                && let Some(known) = slot.selection()
+                && known.is_known
+            {
                 backend.replace(backend.selection().take_over(&known, now()));
             }
             slot.backend.store(backend);
@@ -112,26 +117,24 @@ impl Backends {
         self.renew_by_host();
     }
 
-    /// The backend gets its instances with the next [`Backends::fill`].
+    /// Returns the slot for a backend, and creates it if necessary. A new backend gets its
+    /// instances with the next [`Backends::fill`].
     pub fn slot(&mut self, key: &BackendKey, is_tcp: bool) -> Arc<Slot> {
-        let new = || {
+        let slot = self.slots.entry((key.clone(), is_tcp)).or_insert_with(|| {
             self.stale.entry(key.service.clone()).or_default();
             Arc::new(Slot {
                 key: key.clone(),
                 backend: self.families.backend(key, is_tcp).into(),
             })
-        };
-        self.slots
-            .entry((key.clone(), is_tcp))
-            .or_insert_with(new)
-            .clone()
+        });
+        slot.clone()
     }
 
     pub fn by_host(&self) -> Arc<Slot> {
         self.by_host.clone()
     }
 
-    /// A backend for one server that is not in the catalog. `address` has a host and a port.
+    /// Creates a backend for one server that is not in the catalog. `address` is `host:port`.
     pub fn server(&mut self, address: &str, has_tls: bool, verifies: bool) -> Arc<Slot> {
         let backend = self.families.server(address, has_tls, verifies).into();
         Arc::new(Slot {
@@ -141,11 +144,12 @@ impl Backends {
     }
 
     pub fn remove(&mut self, key: &BackendKey) {
-        let removed = [false, true].map(|is_tcp| self.slots.remove(&(key.clone(), is_tcp)));
-        self.stale
-            .entry(key.service.clone())
-            .or_default()
-            .extend(removed.into_iter().flatten());
+        let lost = self.stale.entry(key.service.clone()).or_default();
+        for is_tcp in [false, true] {
+            if let Some(slot) = self.slots.remove(&(key.clone(), is_tcp)) {
+                lost.push(slot);
+            }
+        }
     }
 
     pub fn find(&self, key: &BackendKey) -> Option<Arc<Backend>> {
@@ -168,7 +172,7 @@ impl Backends {
         self.declared.keys().cloned().collect()
     }
 
-    /// The instances of all services that the table leaves out.
+    /// Returns the instances, across all services, that the route table excludes for their tags.
     pub fn left_out_rows<'a>(&'a self, table: &'a Table) -> Vec<LeftOutRow<'a>> {
         self.declared
             .iter()
@@ -186,7 +190,7 @@ impl Backends {
         instances
     }
 
-    /// None if the service is gone.
+    /// Sets the instances whose tags declare a service's routes. `None` removes the service.
     pub fn set_declared(&mut self, service: &str, rows: Option<Rows>) {
         match rows {
             Some(rows) => self.declared.insert(service.to_owned(), rows),
@@ -195,18 +199,19 @@ impl Backends {
         self.stale.entry(service.to_owned()).or_default();
     }
 
-    /// The next [`Backends::fill`] asks the table again which backends the instances belong to.
+    /// Makes the next [`Backends::fill`] assign the service's instances to backends again.
     pub fn mark_stale(&mut self, service: &str) {
         self.stale.entry(service.to_owned()).or_default();
     }
 
-    /// How long the instances that declare a service's routes stay in use, if the rows have none of
-    /// them because their agents are away.
+    /// Returns how much longer a service's earlier instances stay in use, if `rows` is empty and
+    /// their agents may only be restarting. Returns `None` otherwise.
     pub fn away_time(&self, service: &str, rows: &Rows) -> Option<Duration> {
+        if !rows.is_empty() {
+            return None;
+        }
         let now = now();
-        let slots = self
-            .slots_of(service)
-            .filter(|slot| rows.is_empty() && slot.is_declared());
+        let slots = self.slots_of(service).filter(|slot| slot.is_declared());
         let ends =
             slots.filter_map(|slot| slot.selection()?.follow(&[], &rows.left, now).away_until());
         ends.max().map(|until| until.saturating_sub(now))
@@ -221,7 +226,7 @@ impl Backends {
             .collect_set()
     }
 
-    /// Gives the backends that have changed their instances, and starts or ends their feeds.
+    /// Updates the instances of all stale backends, and starts or stops their catalog queries.
     pub fn fill(&mut self, table: &Table) {
         for (service, lost) in std::mem::take(&mut self.stale) {
             self.follow_sources(&service);
@@ -229,6 +234,7 @@ impl Backends {
         }
     }
 
+    /// Returns the next catalog query that a backend needs and that is not running yet.
     pub fn poll_demand(&mut self, context: &mut Context<'_>) -> Poll<Demand> {
         while let Some(source) = self.new_sources.pop_front() {
             if let Some(followed) = self.followed.get(&source)
@@ -270,6 +276,7 @@ impl Backends {
         Source::of(&slot.key, &self.families.config().balancer.datacenter)
     }
 
+    /// Requests the catalog queries that the service's backends need, and stops all its others.
     fn follow_sources(&mut self, service: &str) {
         let needed = self
             .slots_of(service)
@@ -284,7 +291,7 @@ impl Backends {
             .iter_from(Bound::Included(&first))
             .map(|(source, _)| source);
         let known: SortedSet<Source> = known
-            .take_while(|of| of.service == service)
+            .take_while(|source| source.service == service)
             .cloned()
             .collect();
         for source in known.iter().filter(|source| !needed.contains(*source)) {
@@ -293,13 +300,22 @@ impl Backends {
         for source in needed.iter().filter(|source| !known.contains(*source)) {
             self.followed.insert(source.clone(), Followed::default());
             self.new_sources.push_back(source.clone());
-            self.owner.take().into_iter().for_each(Waker::wake);
+            self.wake_owner();
         }
     }
 
+    fn wake_owner(&mut self) {
+        if let Some(owner) = self.owner.take() {
+            owner.wake();
+        }
+    }
+
+    /// Gives each backend of a service its instances. `lost` are the slots that were just removed.
     fn fill_service(&self, service: &str, lost: &[Arc<Slot>], table: &Table) {
+        // Backends with the same family and port share what is known about each instance.
         let mut known = HashMap::<_, BTreeMap<String, Target>>::new();
-        let way = |slot: &Slot, backend: &Backend| (Arc::as_ptr(backend.family()), slot.key.port);
+        let sharing_key =
+            |slot: &Slot, backend: &Backend| (Arc::as_ptr(backend.family()), slot.key.port);
         for slot in lost.iter().chain(self.slots_of(service)) {
             let Some(backend) = slot.backend.load_full() else {
                 continue;
@@ -308,16 +324,16 @@ impl Backends {
             let targets = selection.all_targets();
             let targets = targets.map(|target| (target.instance.id.clone(), target.clone()));
             known
-                .entry(way(slot, &backend))
+                .entry(sharing_key(slot, &backend))
                 .or_default()
                 .extend(targets);
         }
+
         let declared = self.declared.get(service);
-        let declarations = declared
-            .map(|rows| rows.declarations(service, table))
-            .unwrap_or_default();
-        let by_backend = declared.map(|rows| rows.by_backend((service, table), &declarations));
-        let by_backend = by_backend.unwrap_or_default();
+        let by_backend = match declared {
+            Some(rows) => rows.by_backend(service, table, &rows.declarations(service, table)),
+            None => HashMap::new(),
+        };
         for slot in self.slots_of(service) {
             let rows = match self.source_of(slot) {
                 Some(source) => self
@@ -330,10 +346,12 @@ impl Backends {
                 continue;
             };
             let instances = by_backend.get(&slot.key).map_or(&[][..], Vec::as_slice);
-            let among = declared.filter(|_| slot.is_declared());
-            let declaring = among.map(|among| Declaring { instances, among });
+            let declaring = match declared {
+                Some(among) if slot.is_declared() => Some(Declaring { instances, among }),
+                _ => None,
+            };
             let mut selection = rows.follow(&backend.selection(), &slot.key, declaring);
-            selection.share(known.entry(way(slot, &backend)).or_default());
+            selection.share(known.entry(sharing_key(slot, &backend)).or_default());
             backend.replace(selection);
         }
     }
@@ -345,13 +363,15 @@ impl Backends {
         }
         self.by_host.backend.store(backend);
         self.named_by_host = named;
-        self.owner.take().into_iter().for_each(Waker::wake);
+        self.wake_owner();
     }
 }
 
 impl Slot {
+    /// Returns the current backend.
+    ///
     /// # Errors
-    /// If there is none.
+    /// Fails with status 503 if the backend could not be set up.
     pub fn backend(&self) -> Result<Arc<Backend>, Refusal> {
         self.backend.load_full().ok_or_else(|| {
             let text = format!(

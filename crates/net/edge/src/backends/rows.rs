@@ -1,4 +1,4 @@
-//! The last answer of the catalog for a service, and the part of it that one backend gets.
+//! Stores the catalog's latest rows for a service, and selects the rows that each backend gets.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -16,30 +16,30 @@ pub(crate) struct Rows {
     rows: Vec<SharedRow>,
     /// The nodes that have left the cluster.
     pub left: BTreeSet<String>,
-    /// True if the token may not read them.
+    /// True if the balancer's ACL token may not read the service's instances.
     is_hidden: bool,
 }
 
-/// An instance, without what neither routes nor selections read. So a new output of a check is not
-/// a change. A clone shares its memory.
+/// A catalog row of one instance, stripped of the fields that routing does not use. A new output of
+/// a health check therefore does not count as a change. Clones share their memory.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SharedRow(Arc<TaggedRow>);
 
 #[derive(Debug, PartialEq)]
 struct TaggedRow {
     row: CheckServiceNode,
-    /// They are kept apart, so that a copy of the row is cheap.
+    /// The service tags, which are kept outside `row` so that copying the row is cheap.
     tags: Box<[String]>,
 }
 
 /// The instances whose tags declare one backend.
 pub(super) struct Declaring<'a> {
     pub instances: &'a [&'a CheckServiceNode],
-    /// All rows of their service.
+    /// All rows of the service to which `instances` belong.
     pub among: &'a Rows,
 }
 
-/// An instance that gets no requests from tags, because of its own tags.
+/// An instance that is excluded from the routes that tags declare, because of its own tags.
 pub(crate) struct LeftOutRow<'a> {
     pub row: &'a CheckServiceNode,
     pub warnings: &'a [Warning],
@@ -61,11 +61,16 @@ impl SharedRow {
         let destination = std::mem::take(&mut service.proxy).destination_service_id;
         service.proxy.destination_service_id = destination;
         service.tagged_addresses = None;
-        (node.tagged_addresses, node.meta, node.modify_index) = Default::default();
+        node.tagged_addresses = Default::default();
+        node.meta = Default::default();
+        node.modify_index = Default::default();
         checks.shrink_to_fit();
         for check in checks {
-            (check.service_tags, check.notes, check.definition) = Default::default();
-            // It only matters whether a check has run, and whether it has ever changed.
+            check.service_tags = Default::default();
+            check.notes = Default::default();
+            check.definition = Default::default();
+            // The output and the index are reduced to the two facts that matter: whether the check
+            // has run, and whether it has ever changed.
             check.output = if check.output.is_empty() {
                 String::new()
             } else {
@@ -76,7 +81,7 @@ impl SharedRow {
         SharedRow(Arc::new(TaggedRow { row, tags }))
     }
 
-    /// Without its tags.
+    /// Returns the catalog row, from which the service tags have been removed.
     pub fn row(&self) -> &CheckServiceNode {
         &self.0.row
     }
@@ -144,33 +149,37 @@ impl Rows {
         left_out
     }
 
-    /// The rows of each backend in their [declarations](Rows::declarations).
+    /// Groups the rows by the backends in their [declarations](Rows::declarations).
     ///
-    /// Below a panic threshold, critical instances get requests. One whose tags do not count would
-    /// get them without its protections, so it stays out of the backends of healthy instances.
+    /// Below a panic threshold, even critical instances get requests. If no healthy instance has a
+    /// critical instance's tags, the protections in those tags do not apply, so that instance is
+    /// kept out of the backends of healthy instances.
     pub fn by_backend<'a>(
         &'a self,
-        (service, table): (&str, &Table),
+        service: &str,
+        table: &Table,
         declarations: &[&'a [BackendKey]],
     ) -> HashMap<&'a BackendKey, Vec<&'a CheckServiceNode>> {
         let rows = self.rows.iter().map(|shared| &*shared.0).zip(declarations);
-        let mut of_healthy: HashSet<&BackendKey> = HashSet::new();
-        for (one, keys) in rows.clone() {
-            if !table.is_down(service, &one.tags) {
-                of_healthy.extend(keys.iter());
+        let mut healthy_backends: HashSet<&BackendKey> = HashSet::new();
+        for (tagged, keys) in rows.clone() {
+            if !table.is_down(service, &tagged.tags) {
+                healthy_backends.extend(keys.iter());
             }
         }
         let has_threshold = self
             .rows
             .iter()
             .any(|shared| shared.row().service.meta.is_some());
-        // In the mesh, the threshold may be in the rows of the proxies.
+        // A mesh backend may always have a panic threshold, because that can be set in the rows of
+        // the proxies, which are not known here.
         let may_panic = |key: &BackendKey| has_threshold || key.is_mesh;
         let mut all = HashMap::<_, Vec<_>>::new();
         for (TaggedRow { row, tags }, keys) in rows {
             let is_down = table.is_down(service, tags);
             for key in keys.iter() {
-                if !(is_down && may_panic(key) && of_healthy.contains(key)) {
+                let is_excluded = is_down && may_panic(key) && healthy_backends.contains(key);
+                if !is_excluded {
                     all.entry(key).or_default().push(row);
                 }
             }
@@ -178,8 +187,8 @@ impl Rows {
         all
     }
 
-    /// The selection of a backend after these rows. Without `declaring`, the catalog has selected
-    /// them.
+    /// Returns a backend's new selection, given its `earlier` one and these rows. `declaring`
+    /// restricts the rows to certain instances. Without it, the catalog query has already done so.
     pub(super) fn follow(
         &self,
         earlier: &Selection,
@@ -207,22 +216,23 @@ impl Rows {
             .iter()
             .chain(declared.iter().flat_map(|declared| &declared.left));
         let left = left.cloned().collect_set();
-        let mut selection = match key.port.filter(|_| !key.is_mesh) {
-            None => earlier.follow_borrowed(&rows, &left, now()),
-            Some(port) => {
+        let mut selection = match key.port {
+            Some(port) if !key.is_mesh => {
                 let mut rows: Vec<_> = rows.into_iter().cloned().collect();
-                rows.iter_mut()
-                    .for_each(|row| row.service.port = port.into());
+                for row in &mut rows {
+                    row.service.port = port.into();
+                }
                 earlier.follow(&rows, &left, now())
             }
+            _ => earlier.follow_borrowed(&rows, &left, now()),
         };
         selection.is_hidden = self.is_hidden || declared.is_some_and(|declared| declared.is_hidden);
         selection
     }
 }
 
-/// True if a member of the mesh is one of these instances, by node and id, or its proxy. A proxy
-/// need not name an instance. The instances are sorted.
+/// Returns true if a mesh member is one of `instances`, or the proxy of one. `instances` are sorted
+/// pairs of node and service id. A proxy without a destination id matches any instance on its node.
 fn serves(member: &CheckServiceNode, instances: &[(&str, &str)]) -> bool {
     let id = if member.service.kind.is_empty() {
         &member.service.id
@@ -231,7 +241,11 @@ fn serves(member: &CheckServiceNode, instances: &[(&str, &str)]) -> bool {
     };
     let wanted = (&*member.node.node, &**id);
     let first = instances.get(instances.partition_point(|instance| *instance < wanted));
-    first.is_some_and(|(node, own)| *node == member.node.node && (id.is_empty() || own == id))
+    let Some((node, instance_id)) = first else {
+        return false;
+    };
+    let matches_id = id.is_empty() || instance_id == id;
+    *node == member.node.node && matches_id
 }
 
 #[cfg(test)]

@@ -9,11 +9,11 @@ use tribune_routes::model::{BackendKey, Subset};
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Source {
     pub service: String,
-    /// Empty for the agent's own.
+    /// The datacenter to query. An empty string means the agent's own datacenter.
     pub datacenter: String,
     pub tags: Vec<String>,
     pub filter: String,
-    /// True for the service's members of the mesh: `health/connect` instead of `health/service`.
+    /// True to query the service's mesh members, with `health/connect` instead of `health/service`.
     pub is_mesh: bool,
 }
 
@@ -30,7 +30,8 @@ impl Source {
         }
     }
 
-    /// None if the rows that declare the backend are also its instances.
+    /// Returns the catalog query that a backend needs. Returns `None` if it needs none, because the
+    /// rows whose tags declare the backend are also its instances.
     pub(super) fn of(key: &BackendKey, datacenter: &str) -> Option<Source> {
         let (tags, filter) = match &key.subset {
             Subset::Declared(_) if !key.is_mesh => return None,
@@ -49,7 +50,7 @@ impl Source {
     }
 }
 
-/// A source that has no feed yet.
+/// A catalog query that is needed, but for which no `Feed` has been created yet.
 pub(crate) enum Demand {
     Backends {
         source: Source,
@@ -62,7 +63,7 @@ pub(crate) enum Demand {
 }
 
 impl Demand {
-    /// For a service that the host of a request has named.
+    /// Creates the demand for a service that a request's host asks for, with `service = "*"`.
     pub(super) fn of_host(instances: Instances, balancer: &LoadBalancer) -> Demand {
         Demand::Host {
             source: Source::of_service(instances.service(), balancer),

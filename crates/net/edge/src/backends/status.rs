@@ -1,4 +1,5 @@
-//! Reports each instance once, however many backends have it.
+//! Builds the balancer's status report, which lists each instance once even if several backends
+//! contain it.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::SocketAddr;
@@ -16,9 +17,10 @@ use super::{LeftOutRow, Slot};
 struct Report {
     filters: BTreeSet<String>,
     instances: Vec<BalancedInstance>,
-    /// Of each instance, by node and id.
+    /// The index of each instance in `instances`, by node name and service id.
     positions: HashMap<(String, String), usize>,
-    /// Backends of one family count together: the position of an instance, the family, the port.
+    /// The counters that have been added up, as the instance's index, the family's address and the
+    /// port. Backends with the same family and port share their counters, so these are added once.
     counted: HashSet<(usize, usize, Option<u16>)>,
 }
 
@@ -63,19 +65,24 @@ pub(crate) fn of(
         } in services
         {
             let report = reports.entry(service).or_default();
-            report.filters.insert(match &key.subset {
-                _ if key.service == BY_HOST => balancer.filter.clone(),
-                Subset::Selected { filter, .. } => filter.clone(),
-                Subset::All | Subset::Declared(_) => String::new(),
-            });
+            let filter = if key.service == BY_HOST {
+                balancer.filter.clone()
+            } else if let Subset::Selected { filter, .. } = &key.subset {
+                filter.clone()
+            } else {
+                String::new()
+            };
+            report.filters.insert(filter);
             for instance in instances {
                 report.add(instance, Arc::as_ptr(family).addr(), key.port);
             }
         }
     }
+
     for (service, instance) in left_out {
         let report = reports.entry(service).or_default();
-        // The routes of the settings ignore tags, so they may still use the instance.
+        // An excluded instance may be listed already, because routes from the settings ignore tags
+        // and may still use it.
         if !report
             .positions
             .contains_key(&(instance.node.clone(), instance.id.clone()))
@@ -83,26 +90,26 @@ pub(crate) fn of(
             report.instances.push(instance);
         }
     }
-    let describe = |(
-        name,
-        Report {
-            filters, instances, ..
-        },
-    ): (String, Report)| BalancedService {
-        listen: listen.to_string(),
-        service: if datacenter.is_empty() {
-            name
-        } else {
-            format!("{name}.{datacenter}")
-        },
-        filter: filters
-            .first()
-            .filter(|_| filters.len() == 1)
-            .cloned()
-            .unwrap_or_default(),
-        instances,
-    };
-    reports.into_iter().map(describe).collect()
+
+    let mut services = Vec::new();
+    for (name, report) in reports {
+        // The filter is shown only if all backends of the service have the same one.
+        let filter = match report.filters.first() {
+            Some(filter) if report.filters.len() == 1 => filter.clone(),
+            _ => String::new(),
+        };
+        services.push(BalancedService {
+            listen: listen.to_string(),
+            service: if datacenter.is_empty() {
+                name
+            } else {
+                format!("{name}.{datacenter}")
+            },
+            filter,
+            instances: report.instances,
+        });
+    }
+    services
 }
 
 impl Report {
@@ -117,10 +124,14 @@ impl Report {
             known.open += instance.open;
             known.requests += instance.requests;
             known.errors += instance.errors;
-            (known.p50, known.p99) = (known.p50.max(instance.p50), known.p99.max(instance.p99));
+            known.p50 = known.p50.max(instance.p50);
+            known.p99 = known.p99.max(instance.p99);
         }
-        // A failure by any route is worth reporting, but not that one route prefers others.
-        if instance.retry_in > known.retry_in || instance.out.is_empty() && !is_ejected(known) {
+        // An ejection by any backend is reported, the longest first. Otherwise, an instance counts
+        // as in use if any backend uses it, even if another backend prefers other instances.
+        let is_ejected_longer = instance.retry_in > known.retry_in;
+        let is_in_use = instance.out.is_empty() && !is_ejected(known);
+        if is_ejected_longer || is_in_use {
             known.out = instance.out;
             known.out_for = instance.out_for;
             known.retry_in = instance.retry_in;

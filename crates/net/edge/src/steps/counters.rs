@@ -1,5 +1,7 @@
-//! What the limits of routes have counted. Invariant: a count lasts while a route for the same
-//! requests has a limit, whatever else changes in that route or around it.
+//! Keeps the counters of rate limits and in-flight limits across changes of the routes.
+//!
+//! Invariant: a counter lasts as long as a route that matches the same requests has such a limit,
+//! whatever else changes in that route or in others.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -9,32 +11,35 @@ use tribune_sorted::SortedMap;
 
 #[derive(Default)]
 pub(crate) struct Counters {
-    by_place: SortedMap<LimitPlace, Weak<Counter>>,
-    /// Unused entries are removed each time that the map has doubled.
+    by_identity: SortedMap<LimitIdentity, Weak<Counter>>,
+    /// The size of `by_identity` at which unused entries are next removed, which happens each time
+    /// the map has doubled.
     cleaning_size: usize,
     last_id: u64,
 }
 
 #[derive(Default)]
 pub(crate) struct Counter {
-    /// Tells the buckets of one rate limit from all others.
+    /// Distinguishes the token buckets of this rate limit from those of all other limits.
     pub id: u64,
-    /// The requests under way, by key.
+    /// The number of requests in flight, by their limit key.
     pub open: Mutex<HashMap<u64, u64>>,
 }
 
+/// Identifies a limit by the requests that its route matches, and by its position in that route.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct LimitPlace {
+struct LimitIdentity {
     condition: Condition,
     listeners: Vec<String>,
     transport: Transport,
     is_rate: bool,
-    /// How many limits of this kind come before it in the route.
+    /// How many limits of the same kind come before this one in the route.
     ordinal: usize,
 }
 
 impl Counters {
-    /// For the limit at this position in the route's steps.
+    /// Returns the counter of the limit at `position` in the route's steps. The counter is created
+    /// unless an equivalent limit already has one.
     pub fn of(&mut self, route: &Route, position: usize) -> Arc<Counter> {
         let is_rate = matches!(route.steps.get(position), Some(Step::RateLimit(_)));
         let is_same_kind = |step: &&Step| match step {
@@ -42,7 +47,7 @@ impl Counters {
             Step::InFlightLimit(_) => !is_rate,
             _ => false,
         };
-        let place = LimitPlace {
+        let identity = LimitIdentity {
             condition: route.condition.clone(),
             listeners: route.listeners.clone(),
             transport: route.transport,
@@ -54,20 +59,20 @@ impl Counters {
                 .filter(is_same_kind)
                 .count(),
         };
-        if let Some(counter) = self.by_place.get(&place).and_then(Weak::upgrade) {
+        if let Some(counter) = self.by_identity.get(&identity).and_then(Weak::upgrade) {
             return counter;
         }
-        if self.by_place.len() >= self.cleaning_size {
-            self.by_place
+        if self.by_identity.len() >= self.cleaning_size {
+            self.by_identity
                 .retain(|_, counter| counter.strong_count() > 0);
-            self.cleaning_size = 2 * self.by_place.len();
+            self.cleaning_size = 2 * self.by_identity.len();
         }
         self.last_id += 1;
         let counter = Arc::new(Counter {
             id: self.last_id,
             ..Counter::default()
         });
-        self.by_place.insert(place, Arc::downgrade(&counter));
+        self.by_identity.insert(identity, Arc::downgrade(&counter));
         counter
     }
 }

@@ -30,17 +30,17 @@ pub(crate) struct ForwardAuth {
     settings: model::ForwardAuth,
     server: Arc<Slot>,
     endpoint: Endpoint,
-    /// In seconds since the start of the process.
+    /// When a failure of the server may next be logged, in seconds since the process started.
     next_warning_s: AtomicU64,
 }
 
-/// What a request to the server says about the server.
+/// The parts of each request to the authentication server that come from the server's address.
 struct Endpoint {
-    /// The path and the query.
+    /// The path and the query that are requested from the authentication server.
     target: Uri,
-    /// Empty for the name of the service.
+    /// The `Host` header for the server. If it is empty, the name of the service is used.
     host: HeaderValue,
-    /// The user and the password in the URL.
+    /// The `Authorization` header built from the user and password in the server's URL.
     authorization: Option<HeaderValue>,
 }
 
@@ -49,8 +49,10 @@ struct Endpoint {
 pub struct InvalidUrl(String);
 
 impl ForwardAuth {
+    /// Prepares the step, including the backend for its authentication server.
+    ///
     /// # Errors
-    /// If the address of the server is invalid.
+    /// Fails if the address of the server is invalid.
     pub fn new(
         auth: &model::ForwardAuth,
         backends: &mut Backends,
@@ -74,23 +76,26 @@ impl ForwardAuth {
         })
     }
 
+    /// Asks the authentication server about a request, and copies the configured headers from its
+    /// response into the request.
+    ///
     /// # Errors
-    /// The server's response unless that is 2xx, 503 if there is none, or 400 for a path that the
-    /// server and an instance might read in different ways.
+    /// Returns the server's response if its status is not 2xx, and 503 if it does not respond.
+    /// Returns 400 for a path that the server and an instance might interpret differently.
     pub async fn pass(
         &self,
         head: &mut Parts,
         client: IpAddr,
         dispatch: Dispatch<'_>,
     ) -> Result<(), Refusal> {
-        let target = settle_path(head)?;
+        let target = resolve_target(head)?;
         let server = self
             .server
             .backend()
             .map_err(|refusal| self.unavailable(refusal.text()))?;
         let call = dispatch.call(
             &server,
-            self.question(head, &target, client),
+            self.auth_request(head, &target, client),
             RESPONSE_BYTES_MAX,
         );
         let response = match timeout(RESPONSE_TIME_MAX, call).await {
@@ -101,6 +106,7 @@ impl ForwardAuth {
         if !response.status().is_success() {
             return Err(Refusal::of_response(response));
         }
+
         remove_if(&mut head.headers, |name| self.is_copied(name));
         for (name, value) in response
             .headers()
@@ -112,84 +118,88 @@ impl ForwardAuth {
         Ok(())
     }
 
-    /// The request to the server.
-    fn question(&self, head: &Parts, target: &str, client: IpAddr) -> Parts {
-        let listed = &self.settings.request_headers;
-        let is_sent = |name: &str| {
-            let is_wanted = listed.is_empty() || listed.iter().any(|wanted| wanted == name);
-            let is_claim = DESCRIPTIONS.iter().any(|known| is_spelling_of(name, known));
-            OF_BALANCER.contains(&name)
-                || OF_TRACE.contains(&name)
-                || is_wanted && !is_claim && !OF_MESSAGE.contains(&name)
-        };
+    /// Builds the request to the authentication server.
+    fn auth_request(&self, head: &Parts, target: &str, client: IpAddr) -> Parts {
         let sent = head
             .headers
             .iter()
-            .filter(|(name, _)| is_sent(name.as_str()));
-        let mut headers =
-            HeaderMap::from_iter(sent.map(|(name, value)| (name.clone(), value.clone())));
-        let text = |text: &str| HeaderValue::from_bytes(text.as_bytes()).ok();
-        let Endpoint {
-            host,
-            authorization,
-            ..
-        } = &self.endpoint;
-        for (name, value) in [
-            (HOST, Some(host.clone())),
-            // The one that chose the route, whatever an earlier proxy has passed on.
-            (
-                HeaderName::from_static("x-forwarded-host"),
-                head.headers.get(HOST).cloned(),
-            ),
-            (
-                HeaderName::from_static("x-forwarded-method"),
-                text(head.method.as_str()),
-            ),
-            (HeaderName::from_static("x-forwarded-uri"), text(target)),
-            (X_REAL_IP, text(&client.to_string())),
-            (
-                AUTHORIZATION,
-                authorization
-                    .clone()
-                    .filter(|_| !headers.contains_key(AUTHORIZATION)),
-            ),
-        ] {
-            value
-                .into_iter()
-                .for_each(|value| set(&mut headers, name.clone(), value));
+            .filter(|(name, _)| self.is_sent(name.as_str()));
+        let mut headers: HeaderMap = sent
+            .map(|(name, value)| (name.clone(), value.clone()))
+            .collect();
+
+        set(&mut headers, HOST, self.endpoint.host.clone());
+        // The server must see the host that selected the route, even if an earlier proxy has sent
+        // a different `X-Forwarded-Host`.
+        if let Some(host) = head.headers.get(HOST) {
+            set(&mut headers, X_FORWARDED_HOST, host.clone());
         }
-        let (mut question, ()) = Request::new(()).into_parts();
-        question.uri = self.endpoint.target.clone();
-        question.headers = headers;
-        question
+        set_if_valid(&mut headers, X_FORWARDED_METHOD, head.method.as_str());
+        set_if_valid(&mut headers, X_FORWARDED_URI, target);
+        set_if_valid(&mut headers, X_REAL_IP, &client.to_string());
+        if let Some(authorization) = &self.endpoint.authorization
+            && !headers.contains_key(AUTHORIZATION)
+        {
+            set(&mut headers, AUTHORIZATION, authorization.clone());
+        }
+
+        let (mut request, ()) = Request::new(()).into_parts();
+        request.uri = self.endpoint.target.clone();
+        request.headers = headers;
+        request
     }
 
-    /// True if the server decides on this header of the request, in any spelling.
+    /// Returns true if this header of the client's request is sent to the authentication server.
+    fn is_sent(&self, name: &str) -> bool {
+        if BALANCER_HEADERS.contains(&name) || TRACE_HEADERS.contains(&name) {
+            return true;
+        }
+        let listed = &self.settings.request_headers;
+        let is_wanted = listed.is_empty() || listed.iter().any(|wanted| wanted == name);
+        let describes_request = REQUEST_DESCRIPTION_HEADERS
+            .iter()
+            .any(|known| is_spelling_of(name, known));
+        is_wanted && !describes_request && !PER_MESSAGE_HEADERS.contains(&name)
+    }
+
+    /// Returns true if this header, in any spelling, is copied from the authentication server's
+    /// response into the request. The client's own value of such a header is always removed.
     pub fn is_copied(&self, name: &str) -> bool {
         let model::ForwardAuth {
             response_headers,
             response_headers_pattern,
             ..
         } = &self.settings;
-        let is_listed = |known: &String| are_alike(name, known);
-        let matches = response_headers_pattern.as_ref().is_some_and(|pattern| {
+        if PER_MESSAGE_HEADERS.contains(&name) {
+            return false;
+        }
+        if response_headers
+            .iter()
+            .any(|listed| are_alike(name, listed))
+        {
+            return true;
+        }
+        let matches_pattern = response_headers_pattern.as_ref().is_some_and(|pattern| {
             let usual = capitalized(name);
             pattern.is_match(name)
                 || pattern.is_match(&usual)
                 || pattern.is_match(usual.to_lowercase())
         });
-        !OF_MESSAGE.contains(&name)
-            && (response_headers.iter().any(is_listed) || matches && !OF_BALANCER.contains(&name))
+        matches_pattern && !BALANCER_HEADERS.contains(&name)
     }
 
     fn unavailable(&self, reason: &str) -> Refusal {
         let now_s = now().as_secs();
-        let postpone = |next_s| (now_s >= next_s).then_some(now_s + WARNING_INTERVAL_S);
-        if self
+        let postponed = self
             .next_warning_s
-            .fetch_update(Relaxed, Relaxed, postpone)
-            .is_ok()
-        {
+            .fetch_update(Relaxed, Relaxed, |next_s| {
+                if now_s >= next_s {
+                    Some(now_s + WARNING_INTERVAL_S)
+                } else {
+                    None
+                }
+            });
+        if postponed.is_ok() {
             tracing::warn!(
                 server = %self.settings.server, reason,
                 "an authentication server is failing, so its routes refuse all requests"
@@ -202,44 +212,59 @@ impl ForwardAuth {
     }
 }
 
+/// Validates the settings of a `forward_auth` step.
+///
 /// # Errors
-/// If the address of the server is invalid.
+/// Fails if the address of the authentication server is invalid.
 pub(crate) fn check(auth: &model::ForwardAuth) -> Result<(), InvalidUrl> {
     parse(&auth.server).map(drop)
 }
 
-/// Returns the target to ask about. A server that lets `/public/` pass must not see
-/// `/public/../admin`, which a later step or the instance would resolve.
-fn settle_path(head: &mut Parts) -> Result<String, Refusal> {
-    let refuse = |why: model::UnsafePath| Refusal::new(StatusCode::BAD_REQUEST, why.to_string());
+fn set_if_valid(headers: &mut HeaderMap, name: HeaderName, value: &str) {
+    if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
+        set(headers, name, value);
+    }
+}
+
+/// Resolves the dot segments in the request's path, and returns the path and query for the
+/// authentication server. A server that allows `/public/` must not see `/public/../admin`, which a
+/// later step or the instance would resolve.
+fn resolve_target(head: &mut Parts) -> Result<String, Refusal> {
+    let refuse =
+        |error: model::UnsafePath| Refusal::new(StatusCode::BAD_REQUEST, error.to_string());
     let mut target = resolved_path(head.uri.path()).map_err(refuse)?.into_owned();
     if path::has_dots(head.uri.path()) {
         set_path(head, target.clone())?;
     }
-    target.extend(head.uri.query().into_iter().flat_map(|query| ["?", query]));
+    if let Some(query) = head.uri.query() {
+        target.push('?');
+        target.push_str(query);
+    }
     Ok(target)
 }
 
 fn parse(server: &AuthServer) -> Result<(Url<'_>, Endpoint), InvalidUrl> {
-    let read = || {
-        let url = match server {
-            AuthServer::Url(text) => Url::of_server(text)?,
-            AuthServer::Service { path, .. } => path.starts_with('/').then(|| Url::split(path))?,
-        };
-        let login = url.login.filter(|login| !login.is_empty());
-        let credentials =
-            login.map(|login| STANDARD.encode(Vec::from_iter(percent_decode_str(login))));
-        let endpoint = Endpoint {
-            target: url.target().parse().ok()?,
-            host: url.host.parse().ok()?,
-            authorization: credentials.and_then(|encoded| format!("Basic {encoded}").parse().ok()),
-        };
-        Some((url, endpoint))
-    };
-    read().ok_or_else(|| InvalidUrl(server.to_string()))
+    try_parse(server).ok_or_else(|| InvalidUrl(server.to_string()))
 }
 
-/// A name as people write it, such as `X-User` for `x_user`.
+fn try_parse(server: &AuthServer) -> Option<(Url<'_>, Endpoint)> {
+    let url = match server {
+        AuthServer::Url(text) => Url::of_server(text)?,
+        AuthServer::Service { path, .. } if path.starts_with('/') => Url::split(path),
+        AuthServer::Service { .. } => return None,
+    };
+    let login = url.login.filter(|login| !login.is_empty());
+    let credentials =
+        login.map(|login| STANDARD.encode(percent_decode_str(login).collect::<Vec<u8>>()));
+    let endpoint = Endpoint {
+        target: url.target().parse().ok()?,
+        host: url.host.parse().ok()?,
+        authorization: credentials.and_then(|encoded| format!("Basic {encoded}").parse().ok()),
+    };
+    Some((url, endpoint))
+}
+
+/// Returns the conventional spelling of a header name, such as `X-User` for `x_user`.
 fn capitalized(name: &str) -> String {
     let words = name
         .split(|sign: char| !sign.is_ascii_alphanumeric())
@@ -247,11 +272,16 @@ fn capitalized(name: &str) -> String {
             let (first, rest) = word.split_at_checked(1).unwrap_or_default();
             first.to_ascii_uppercase() + rest
         });
-    Vec::from_iter(words).join("-")
+    words.collect::<Vec<_>>().join("-")
 }
 
-/// These belong to one message, and pass in neither direction.
-const OF_MESSAGE: [&str; 8] = [
+const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const X_FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
+const X_FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
+
+/// Headers that apply to a single HTTP message. They are neither sent to the authentication server
+/// nor copied from its response.
+const PER_MESSAGE_HEADERS: [&str; 8] = [
     "connection",
     "content-length",
     "expect",
@@ -262,8 +292,8 @@ const OF_MESSAGE: [&str; 8] = [
     "upgrade",
 ];
 
-/// The balancer has written or checked these. The server always gets them.
-const OF_BALANCER: [&str; 6] = [
+/// Headers that the balancer has written or checked. The authentication server always gets them.
+const BALANCER_HEADERS: [&str; 6] = [
     "forwarded",
     "via",
     "x-forwarded-for",
@@ -272,11 +302,13 @@ const OF_BALANCER: [&str; 6] = [
     "x-real-ip",
 ];
 
-/// The server always gets these too, so that its span joins the request's trace.
-const OF_TRACE: [&str; 2] = ["traceparent", "tracestate"];
+/// The trace headers, which are always sent so that the authentication server's span joins the
+/// request's trace.
+const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
 
-/// Servers read these as the request that they are asked about, so a client must not supply them.
-const DESCRIPTIONS: [&str; 5] = [
+/// Authentication servers take these headers as the description of the request to authorize, so a
+/// client must not be able to supply them.
+const REQUEST_DESCRIPTION_HEADERS: [&str; 5] = [
     "x-forwarded-method",
     "x-forwarded-uri",
     "x-original-method",
@@ -284,8 +316,9 @@ const DESCRIPTIONS: [&str; 5] = [
     "x-original-url",
 ];
 
-/// With all retries.
+/// How long to wait for the authentication server, including all retries.
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(30);
-/// Enough for a login page. A longer body is left out.
+/// The longest response body that is passed on from the authentication server, which is enough for
+/// a login page. A longer body is left out.
 const RESPONSE_BYTES_MAX: usize = 256 << 10;
 const WARNING_INTERVAL_S: u64 = 10;

@@ -6,7 +6,7 @@ use tribune_balancer::proxy::is_spelling_of;
 use tribune_balancer::proxy::router::HeaderChange;
 use tribune_routes::model::{HeaderAction, HeaderEdit};
 
-/// Each with whether it is only for clients with TLS.
+/// A list of header changes, each with a flag that is true if it applies only to TLS clients.
 pub(crate) struct Edits(Vec<(HeaderChange, bool)>);
 
 impl Edits {
@@ -19,7 +19,7 @@ impl Edits {
         } in edits
         {
             let value = HeaderValue::from_bytes(value.expose().as_bytes());
-            // `HeaderEdit::new` has checked both.
+            // `HeaderEdit::new` has validated the name and the value, so this never skips an edit.
             let (Ok(name), Ok(value)) = (name.parse::<HeaderName>(), value) else {
                 continue;
             };
@@ -34,18 +34,20 @@ impl Edits {
         Edits(changes)
     }
 
-    /// Some applications prefer `Forwarded`, so it goes if it would contradict an edit.
+    /// Prepares edits for request headers. If they change an `X-Forwarded-*` header, `Forwarded` is
+    /// removed too, because some applications prefer it and it would contradict the edit.
     pub fn of_request(edits: &[HeaderEdit]) -> Edits {
-        let mut own = Edits::new(edits);
-        if REPEATED_IN_FORWARDED.iter().any(|name| own.touches(name)) {
-            own.0.insert(0, (HeaderChange::Remove(FORWARDED), false));
+        let mut edits = Edits::new(edits);
+        if REPEATED_IN_FORWARDED.iter().any(|name| edits.touches(name)) {
+            edits.0.insert(0, (HeaderChange::Remove(FORWARDED), false));
         }
-        own
+        edits
     }
 
     pub fn apply_to_response(&self, headers: &mut HeaderMap, is_secure: bool) {
-        self.changes(is_secure)
-            .for_each(|change| change.apply(headers));
+        for change in self.changes(is_secure) {
+            change.apply(headers);
+        }
     }
 
     /// An instance may trust a header that a route sets or removes, so the client's other spellings
@@ -59,13 +61,12 @@ impl Edits {
         }
     }
 
-    /// True if it changes this header, in any spelling.
+    /// Returns true if any of the edits changes the header `name`, in any spelling.
     pub fn touches(&self, name: &str) -> bool {
-        self.0.iter().any(
-            |(HeaderChange::Remove(known) | HeaderChange::Append(known, _), _)| {
-                are_alike(name, known.as_str())
-            },
-        )
+        self.0.iter().any(|(change, _)| {
+            let (HeaderChange::Remove(changed) | HeaderChange::Append(changed, _)) = change;
+            are_alike(name, changed.as_str())
+        })
     }
 
     fn changes(&self, is_secure: bool) -> impl Iterator<Item = &HeaderChange> {
@@ -77,7 +78,8 @@ impl Edits {
     }
 }
 
-/// Removes a header, and those that an application may take for it, such as `X_User` for `X-User`.
+/// Removes a header and all spellings that an application may confuse with it, such as `X_User` for
+/// `X-User`.
 pub(crate) fn remove_spellings(headers: &mut HeaderMap, known: &str) {
     remove_if(headers, |name| are_alike(name, known));
 }
@@ -97,7 +99,7 @@ pub(crate) fn remove_if(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> b
     }
 }
 
-/// Does nothing beyond many thousands of headers.
+/// Sets a header. Does nothing if the map is full, which takes many thousands of headers.
 pub(crate) fn set(headers: &mut HeaderMap, name: HeaderName, value: HeaderValue) {
     drop(headers.try_insert(name, value));
 }
@@ -109,7 +111,8 @@ pub(crate) fn host_of(headers: &HeaderMap) -> &str {
         .unwrap_or_default()
 }
 
-/// Names the port that the client has asked for, unless a trusted proxy has done so.
+/// Sets `X-Forwarded-Port` to the port that the client has asked for, unless a trusted proxy has
+/// already set the header.
 pub(crate) fn add_port(headers: &mut HeaderMap, is_secure: bool) {
     if headers.contains_key(X_FORWARDED_PORT) {
         return;
@@ -117,15 +120,15 @@ pub(crate) fn add_port(headers: &mut HeaderMap, is_secure: bool) {
     let port = host_of(headers)
         .rsplit_once(':')
         .and_then(|(_, port)| port.parse::<u16>().ok());
-    let usual = || HeaderValue::from_static(if is_secure { "443" } else { "80" });
-    set(
-        headers,
-        X_FORWARDED_PORT,
-        port.map_or_else(usual, HeaderValue::from),
-    );
+    let value = match port {
+        Some(port) => HeaderValue::from(port),
+        None if is_secure => HeaderValue::from_static("443"),
+        None => HeaderValue::from_static("80"),
+    };
+    set(headers, X_FORWARDED_PORT, value);
 }
 
-/// `Forwarded` says the same as these.
+/// The headers whose information is repeated in the `Forwarded` header.
 const REPEATED_IN_FORWARDED: [&str; 3] =
     ["x-forwarded-for", "x-forwarded-host", "x-forwarded-proto"];
 const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");

@@ -1,6 +1,7 @@
-//! Limits the requests or connections that are under way at a time.
-//! Invariant: it has an entry only for a key with something under way, so `max_connections` bounds
-//! its memory.
+//! Limits how many requests or connections are in flight at a time.
+//!
+//! Invariant: a key has a counter only while something is in flight for it, so `max_connections`
+//! bounds the memory of the counters.
 
 use std::collections::hash_map::Entry;
 use std::net::IpAddr;
@@ -20,7 +21,7 @@ pub(crate) struct InFlight {
     counter: Arc<Counter>,
 }
 
-/// Counts until it is dropped.
+/// Counts one request or connection against an in-flight limit until the permit is dropped.
 pub(crate) struct Permit {
     counter: Arc<Counter>,
     key: u64,
@@ -34,8 +35,10 @@ impl InFlight {
         }
     }
 
+    /// Counts a request as in flight.
+    ///
     /// # Errors
-    /// If the limit is reached.
+    /// Fails with status 429 if the limit is reached.
     pub fn enter(&self, client: IpAddr, headers: &HeaderMap) -> Result<Permit, Refusal> {
         let key = limit_key(&self.limit.per, 0, client, headers);
         let mut open = lock(&self.counter.open);

@@ -1,4 +1,4 @@
-//! The steps of a route, ready to run. `passage` takes a request through them.
+//! The steps of a route, ready to run. `RequestHandler` takes a request through them.
 
 pub(crate) mod basic_auth;
 pub(crate) mod counters;
@@ -37,11 +37,11 @@ pub(crate) enum PlannedStep {
         bytes_max: u64,
     },
     Authentication(Authentication),
-    /// Refuses everything, in place of a step that protects and cannot run.
+    /// Refuses every request. This replaces an authentication step that could not be set up.
     Closed,
 }
 
-/// The steps that may have to wait.
+/// The authentication steps, which are the only steps that may have to wait.
 pub(crate) enum Authentication {
     Basic(Box<BasicAuth>),
     Forward(Box<ForwardAuth>),
@@ -50,7 +50,8 @@ pub(crate) enum Authentication {
 impl PlannedStep {
     pub fn new(
         step: &Step,
-        (route, position): (&Route, usize),
+        route: &Route,
+        position: usize,
         backends: &mut Backends,
         user_files: &mut UserFiles,
         counters: &mut Counters,
@@ -86,7 +87,7 @@ impl PlannedStep {
     }
 }
 
-/// For a client that a list of addresses keeps out.
+/// Builds the response for a client whose address an allow list or a deny list refuses.
 pub(crate) fn forbidden() -> Refusal {
     Refusal::new(
         StatusCode::FORBIDDEN,
@@ -94,10 +95,11 @@ pub(crate) fn forbidden() -> Refusal {
     )
 }
 
-/// A number that the requests which share a limit have in common. Clients cannot predict it.
+/// Returns the key under which a request is counted by the limit with the id `limit`. Requests with
+/// the same key share one allowance. The hash is seeded randomly, so clients cannot predict it.
 ///
-/// A request without the header counts for its client. One subscriber usually has a whole /64 of
-/// IPv6 addresses, so these count as one client.
+/// If the limit is per header and the header is missing, the client's address is used. An IPv6 /64
+/// counts as one client, because one subscriber usually has the whole block.
 fn limit_key(per: &LimitKey, limit: u64, client: IpAddr, headers: &HeaderMap) -> u64 {
     static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     let by_client = || match client.to_canonical() {

@@ -1,8 +1,8 @@
 //! Rate limits. A token bucket is one number: the time at which it is full again.
 //!
-//! All limits of a front door share one table of a fixed size, which needs no cleaning. A new
-//! bucket replaces the fullest one near it, so a flood of new clients does not reset those that are
-//! limited.
+//! All limits of an edge proxy share one table of a fixed size, which needs no cleaning. A new
+//! bucket replaces the fullest one in its set, so a flood of new clients does not reset the buckets
+//! of clients that are being limited.
 //! Source: the generic cell rate algorithm of ITU-T I.371, annex A.
 
 use std::net::IpAddr;
@@ -21,17 +21,18 @@ use super::limit_key;
 use crate::lock;
 
 pub(crate) struct RateLimit {
-    /// The same for the same numbers and counter, so that buckets survive other changes.
+    /// A hash of the counter's id, the rate and the burst. Buckets are keyed by this id, so they
+    /// survive any other change to the route.
     id: u64,
     _counter: Arc<Counter>,
     per: LimitKey,
-    /// The time in which a bucket gains one request.
+    /// The time in which a bucket gains one token, which pays for one request.
     interval_ns: u64,
-    /// The time in which a bucket with one request becomes full.
+    /// The time in which a bucket that holds one token becomes full.
     tolerance_ns: u64,
 }
 
-/// It takes memory from the first limited request on.
+/// The table of all token buckets. It is allocated when the first rate-limited request arrives.
 #[derive(Default)]
 pub(crate) struct Buckets(OnceLock<Box<[Mutex<[Bucket; BUCKETS_PER_SET]>]>>);
 
@@ -58,8 +59,10 @@ impl RateLimit {
         }
     }
 
+    /// Takes one token from the request's bucket.
+    ///
     /// # Errors
-    /// If the request's bucket is empty.
+    /// Fails with status 429 if the bucket is empty.
     pub fn pass(
         &self,
         buckets: &Buckets,
@@ -74,7 +77,8 @@ impl RateLimit {
         })
     }
 
-    /// The error is the time until the bucket has a request again.
+    /// Takes one token from the bucket for `key`. If the bucket is empty, the error is the time
+    /// until it has a token again.
     fn take(&self, buckets: &Buckets, key: u64, now: Duration) -> Result<(), Duration> {
         let now_ns = whole_ns(now);
         let Some(mut set) = buckets.set_of(key).map(lock) else {
@@ -91,16 +95,15 @@ impl RateLimit {
         } else {
             now_ns
         };
-        match (full_at_ns - now_ns).saturating_sub(self.tolerance_ns) {
-            0 => {
-                *bucket = Bucket {
-                    key,
-                    full_at_ns: full_at_ns.saturating_add(self.interval_ns),
-                };
-                Ok(())
-            }
-            wait_ns => Err(Duration::from_nanos(wait_ns)),
+        let wait_ns = (full_at_ns - now_ns).saturating_sub(self.tolerance_ns);
+        if wait_ns > 0 {
+            return Err(Duration::from_nanos(wait_ns));
         }
+        *bucket = Bucket {
+            key,
+            full_at_ns: full_at_ns.saturating_add(self.interval_ns),
+        };
+        Ok(())
     }
 }
 
@@ -118,7 +121,7 @@ fn whole_ns(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The buckets of all routes that are not full, in 2 MiB.
+/// How many partly drained buckets all routes together can have. The table takes about 2 MiB.
 const BUCKETS_MAX: usize = 131_072;
 const BUCKETS_PER_SET: usize = 8;
 

@@ -1,7 +1,7 @@
-//! Takes a new connection to its session: past a header of the PROXY protocol, and through a TLS
-//! handshake unless the instance makes that itself.
+//! Turns a new connection into a session. This reads the PROXY protocol header, if one is expected,
+//! and performs the TLS handshake unless the route passes TLS through to the instance.
 //!
-//! Invariant: all of it has to end within `handshake_timeout`.
+//! Invariant: all these steps together must finish within `handshake_timeout`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,25 +23,26 @@ use tribune_routes::table::Entry;
 
 use super::expiry::lifetime_until_expiry;
 use super::handshake::{Handshake, needs_certificate};
-use super::opening::{Hello, Opening, OpeningError};
+use super::opening::{ConnectionStart, Hello, StartError};
 use super::proxy_protocol::HeaderError;
 use super::server::{ACME_PROTOCOL, challenge_config};
 use super::tcp_session::TcpSession;
 use crate::port::Port;
 use crate::session::HttpSession;
+use crate::shared::Routing;
 
 pub(crate) struct PortAdmission {
     port: Arc<Port>,
-    /// When it last warned of a connection, in seconds since 1970.
+    /// When a warning about a refused connection was last logged, in seconds since 1970.
     warned_at_s: AtomicI64,
 }
 
 /// A connection that has no session yet.
-struct Newcomer<'a> {
+struct NewConnection<'a> {
     port: &'a Arc<Port>,
-    opening: Opening,
+    start: ConnectionStart,
     addresses: Addresses,
-    /// True if it has asked for TLS in the protocol of PostgreSQL.
+    /// True if the client has requested TLS with PostgreSQL's `SSLRequest` message.
     is_postgres: bool,
 }
 
@@ -76,8 +77,8 @@ impl PortAdmission {
         }
     }
 
-    fn log(&self, peer: SocketAddr, why: &Rejection) {
-        let warning = match why {
+    fn log(&self, peer: SocketAddr, rejection: &Rejection) {
+        let warning = match rejection {
             Rejection::Header(_) => Some(
                 "a proxy: enable the PROXY protocol there, or remove it from proxy_protocol_from",
             ),
@@ -91,9 +92,9 @@ impl PortAdmission {
             && now_s.abs_diff(self.warned_at_s.load(Relaxed)) >= WARNING_INTERVAL_S
         {
             self.warned_at_s.store(now_s, Relaxed);
-            return tracing::warn!(%peer, %why, "a load balancer refused {warning}");
+            return tracing::warn!(%peer, why = %rejection, "a load balancer refused {warning}");
         }
-        tracing::debug!(%peer, %why, "a load balancer closed a new connection");
+        tracing::debug!(%peer, why = %rejection, "a load balancer closed a new connection");
     }
 }
 
@@ -105,40 +106,40 @@ impl Admission for PortAdmission {
                 addresses,
                 handshake_time_max,
             } = arrival;
-            let newcomer = Newcomer {
+            let connection = NewConnection {
                 port: &self.port,
-                opening: Opening::new(socket),
+                start: ConnectionStart::new(socket),
                 addresses,
                 is_postgres: false,
             };
-            let admitted = timeout(handshake_time_max, newcomer.admit()).await;
+            let admitted = timeout(handshake_time_max, connection.admit()).await;
             let admitted = admitted.unwrap_or(Err(Rejection::Late));
             admitted
-                .inspect_err(|why| self.log(addresses.client, why))
+                .inspect_err(|rejection| self.log(addresses.client, rejection))
                 .ok()
         })
     }
 }
 
-impl Newcomer<'_> {
+impl NewConnection<'_> {
     async fn admit(mut self) -> Result<Admitted, Rejection> {
         if self.is_from_proxy() {
             self.addresses = self
-                .opening
+                .start
                 .read_proxy_header()
                 .await?
                 .unwrap_or(self.addresses);
         }
         let listener = &self.port.listener;
         if listener.has_tls {
-            // Boxed, so that other connections do not carry its memory.
+            // The future is boxed, so that plain connections do not need the memory of a handshake.
             Box::pin(self.admit_with_tls(None)).await
         } else if listener.is_tcp {
             Box::pin(self.admit_by_first_byte()).await
         } else {
             let session = HttpSession::open(self.port.clone(), self.addresses, None);
             Ok(Admitted::plain(
-                self.opening.into_socket(),
+                self.start.into_socket(),
                 self.addresses,
                 session,
             ))
@@ -156,19 +157,16 @@ impl Newcomer<'_> {
             .any(|network| network.contains(&peer))
     }
 
-    /// On a TCP listener, a client may start with TLS, with something else, or not at all.
+    /// Routes a connection on a TCP listener, where a client may start with a TLS handshake, start
+    /// with other data, or wait for the server to speak first.
     async fn admit_by_first_byte(mut self) -> Result<Admitted, Rejection> {
         let plain = self.find_route(None).await;
         let name = &self.port.listener.name;
-        let expects_tls = match plain {
-            Some(_) => self
-                .port
-                .shared
-                .routing
-                .load()
-                .table
-                .has_own_tls_routes(name),
-            None => self.port.shared.routing.load().table.has_tls_routes(name),
+        let routing = &self.port.shared.routing;
+        let expects_tls = if plain.is_some() {
+            routing.load().table.has_own_tls_routes(name)
+        } else {
+            routing.load().table.has_tls_routes(name)
         };
         if expects_tls {
             let wait_max = if plain.is_some() {
@@ -176,14 +174,14 @@ impl Newcomer<'_> {
             } else {
                 Duration::MAX
             };
-            if timeout(wait_max, self.opening.starts_with_tls())
+            let starts_with_tls = timeout(wait_max, self.start.starts_with_tls())
                 .await
-                .unwrap_or(Ok(false))?
-            {
+                .unwrap_or(Ok(false))?;
+            if starts_with_tls {
                 return self.admit_with_tls(plain).await;
             }
-            // The instance of a plain route gives its own answer.
-            if plain.is_none() && self.opening.accept_postgres().await? {
+            // If there is a plain TCP route, its instance answers PostgreSQL's request for TLS.
+            if plain.is_none() && self.start.accept_postgres().await? {
                 self.is_postgres = true;
                 return self.admit_with_tls(None).await;
             }
@@ -191,20 +189,21 @@ impl Newcomer<'_> {
         Ok(self.pass_through(plain.ok_or(Rejection::NoRoute)?))
     }
 
-    /// `plain` is the route for a client that only seems to start with TLS.
+    /// Reads the TLS ClientHello, and routes the connection by its server name. If the data turns
+    /// out not to be a valid ClientHello, the `plain` route gets the connection.
     async fn admit_with_tls(mut self, plain: Option<Arc<Entry>>) -> Result<Admitted, Rejection> {
-        let hello = match (self.opening.read_hello().await, plain) {
+        let hello = match (self.start.read_hello().await, plain) {
             (Ok(hello), _) => hello,
-            (Err(OpeningError::Hello(..)), Some(plain)) => return Ok(self.pass_through(plain)),
-            (Err(OpeningError::Hello(error, alert)), None) => {
-                self.opening.refuse(&alert).await?;
+            (Err(StartError::Hello(..)), Some(plain)) => return Ok(self.pass_through(plain)),
+            (Err(StartError::Hello(error, alert)), None) => {
+                self.start.refuse(&alert).await?;
                 return Err(error.into());
             }
             (Err(error), _) => return Err(error.into()),
         };
         if let Some(answer) = self.challenge_answer(&hello.accepted.client_hello()) {
             let mut stream = self
-                .opening
+                .start
                 .decrypt(hello, challenge_config(answer)?.into())
                 .await?;
             stream.shutdown().await?;
@@ -217,17 +216,19 @@ impl Newcomer<'_> {
             .unwrap_or_default()
             .to_owned();
         let listener = &self.port.listener;
-        let is_decrypted = |transport| {
-            transport == Transport::TlsTerminated || transport == Transport::Tcp && listener.has_tls
+        let is_decrypted = |transport| match transport {
+            Transport::TlsTerminated => true,
+            Transport::Tcp => listener.has_tls,
+            _ => false,
         };
         match self.find_route(Some(&name)).await {
             Some(entry) if self.is_postgres && !is_decrypted(entry.route.transport) => {
-                self.opening.refuse(&UNRECOGNIZED_NAME).await?;
+                self.start.refuse(&UNRECOGNIZED_NAME).await?;
                 Err(Rejection::PostgresPassthrough)
             }
             Some(entry) if !is_decrypted(entry.route.transport) => Ok(self.pass_through(entry)),
             None if listener.is_tcp => {
-                self.opening.refuse(&UNRECOGNIZED_NAME).await?;
+                self.start.refuse(&UNRECOGNIZED_NAME).await?;
                 Err(Rejection::NoRoute)
             }
             entry => self.decrypt(hello, &name, entry).await,
@@ -242,7 +243,8 @@ impl Newcomer<'_> {
             .challenge_certificate(hello.server_name()?)
     }
 
-    /// The TCP route. Until all tags are read, only a route of the settings is sure to be right.
+    /// Looks up the connection's TCP route. Until the tags of all services have been read, only a
+    /// route from the settings is certain to be right, so other connections may have to wait.
     async fn find_route(&self, server_name: Option<&str>) -> Option<Arc<Entry>> {
         let Port {
             shared, listener, ..
@@ -257,21 +259,21 @@ impl Newcomer<'_> {
         if shared.is_complete() {
             return find();
         }
-        let of_settings =
+        let from_settings =
             find().filter(|entry| matches!(entry.route.origin, Origin::Settings { .. }));
         let is_known = |name| shared.routing.load().table.tls_host(name).is_some();
         let is_for_requests = !listener.is_tcp && server_name.is_some_and(is_known);
-        if of_settings.is_none() && !is_for_requests && shared.completion().await {
-            find()
-        } else {
-            of_settings
+        if from_settings.is_some() || is_for_requests {
+            return from_settings;
         }
+        let is_complete = shared.completion().await;
+        if is_complete { find() } else { None }
     }
 
     fn pass_through(self, entry: Arc<Entry>) -> Admitted {
-        let Newcomer {
+        let NewConnection {
             port,
-            opening,
+            start,
             addresses,
             ..
         } = self;
@@ -280,37 +282,43 @@ impl Newcomer<'_> {
             entry,
             addresses,
         });
-        Admitted::plain(opening.into_socket(), addresses, session)
+        Admitted::plain(start.into_socket(), addresses, session)
     }
 
-    /// Without a TCP route, the connection carries requests.
+    /// Completes the TLS handshake. The decrypted connection goes to the TCP route `entry`, or
+    /// carries HTTP requests if there is no such route.
     async fn decrypt(
         self,
         hello: Box<Hello>,
         server_name: &str,
         entry: Option<Arc<Entry>>,
     ) -> Result<Admitted, Rejection> {
-        let Newcomer {
+        let NewConnection {
             port,
-            opening,
+            start,
             addresses,
             ..
         } = self;
         port.shared.certificates.wait_for_issuer(server_name).await;
         let routing = port.shared.routing.load_full();
         let tls = routing.tls.as_ref().ok_or(Rejection::NoCertificate)?;
-        let asking = tls.asking.as_ref().filter(|_| match &entry {
-            Some(entry) => needs_certificate(&routing, &entry.route),
-            None => routing.table.asks_client_certificate(server_name),
-        });
-        let configs = asking.map_or(&tls.open, |(_, configs)| configs);
+        let with_client_auth = match &tls.with_client_auth {
+            Some(with_client_auth)
+                if asks_for_certificate(&routing, entry.as_deref(), server_name) =>
+            {
+                Some(with_client_auth)
+            }
+            _ => None,
+        };
+        let configs = with_client_auth.map_or(&tls.without_client_auth, |(_, configs)| configs);
         let config = if entry.is_some() {
             &configs.tcp
         } else {
             &configs.http
         };
-        let mut stream = opening.decrypt(hello, config.clone()).await?;
-        let handshake = Handshake::of(stream.get_ref().1, asking.map(|(cas, _)| cas));
+
+        let mut stream = start.decrypt(hello, config.clone()).await?;
+        let handshake = Handshake::of(stream.get_ref().1, with_client_auth.map(|(cas, _)| cas));
         let is_authenticated = handshake.subject(&routing).is_some();
         let session: Rc<dyn Session> = match entry {
             None => HttpSession::open(port.clone(), addresses, Some(handshake)),
@@ -327,6 +335,7 @@ impl Newcomer<'_> {
         if !is_authenticated {
             return Ok(Admitted::decrypted(stream, addresses, session));
         }
+
         let client_chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let lifetime = lifetime_until_expiry(client_chain);
         let mut admitted = Admitted::decrypted(stream, addresses, session);
@@ -335,18 +344,28 @@ impl Newcomer<'_> {
     }
 }
 
-impl From<OpeningError> for Rejection {
-    fn from(error: OpeningError) -> Rejection {
+/// Returns true if the handshake should ask for a client certificate. `entry` is the connection's
+/// TCP route, if it has one.
+fn asks_for_certificate(routing: &Routing, entry: Option<&Entry>, server_name: &str) -> bool {
+    match entry {
+        Some(entry) => needs_certificate(routing, &entry.route),
+        None => routing.table.asks_client_certificate(server_name),
+    }
+}
+
+impl From<StartError> for Rejection {
+    fn from(error: StartError) -> Rejection {
         match error {
-            OpeningError::Io(error) => error.into(),
-            OpeningError::Header(error) => Rejection::Header(error),
-            OpeningError::Hello(error, _) => error.into(),
+            StartError::Io(error) => error.into(),
+            StartError::Header(error) => Rejection::Header(error),
+            StartError::Hello(error, _) => error.into(),
         }
     }
 }
 
-/// Clients of MySQL and SMTP wait for the server, and must not wait long.
+/// How long to wait for a client's first byte before using the plain TCP route. MySQL and SMTP
+/// clients wait for the server to speak first, so this delay must be short.
 const FIRST_BYTE_TIME_MAX: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL_S: u64 = 60;
-/// A record with this fatal alert. Source: RFC 8446, section 6.
+/// A TLS record with the fatal alert `unrecognized_name`. Source: RFC 8446, section 6.
 const UNRECOGNIZED_NAME: [u8; 7] = [21, 3, 3, 0, 2, 2, 112];

@@ -1,6 +1,6 @@
-//! Client certificates: the handshake verifies one, and each request checks that it still counts.
+//! Client certificates. The handshake verifies one, and each request checks that it is still valid.
 //!
-//! Invariant: an instance gets the header with the subject only from the balancer.
+//! Invariant: only the balancer can set the `X-Client-Subject` header that an instance receives.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -15,52 +15,61 @@ use super::subject;
 
 const SUBJECT: &str = "x-client-subject";
 
-/// What a client has shown in its handshake.
+/// The certificate chain that a client has presented in its handshake.
 pub(super) struct ClientCertificate {
     chain: Vec<CertificateDer<'static>>,
     subject: HeaderValue,
     not_after_s: i64,
-    /// The CAs that were last asked about it, and whether they accepted it.
-    verdict: RefCell<(Arc<ClientVerifier>, bool)>,
+    verdict: RefCell<Verdict>,
+}
+
+/// The cached result of verifying a client's chain, which is valid until the CAs are replaced.
+struct Verdict {
+    cas: Arc<ClientVerifier>,
+    is_accepted: bool,
 }
 
 impl ClientCertificate {
-    /// `cas` have verified the chain, in this handshake or in the one that it resumes.
+    /// Wraps a chain that `cas` have already verified, either in this handshake or in the one whose
+    /// session it resumes.
     pub fn new(chain: &[CertificateDer<'static>], cas: &Arc<ClientVerifier>) -> Option<Self> {
         let (_, leaf) = x509_parser::parse_x509_certificate(chain.first()?).ok()?;
         Some(ClientCertificate {
             chain: chain.to_vec(),
             subject: subject::text(leaf.subject()).try_into().ok()?,
             not_after_s: leaf.validity().not_after.timestamp(),
-            verdict: RefCell::new((cas.clone(), true)),
+            verdict: RefCell::new(Verdict {
+                cas: cas.clone(),
+                is_accepted: true,
+            }),
         })
     }
 
-    /// None once it has expired, or a reload has removed its CA.
+    /// Returns the certificate's subject, or `None` if the certificate has expired or a reload has
+    /// removed its CA.
     pub fn subject(&self, cas: &Arc<ClientVerifier>, now_s: i64) -> Option<&HeaderValue> {
         let mut verdict = self.verdict.borrow_mut();
-        if !Arc::ptr_eq(&verdict.0, cas) {
-            let (leaf, others) = self.chain.split_first()?;
-            *verdict = (
-                cas.clone(),
-                cas.verify_client_cert(leaf, others, UnixTime::now())
+        if !Arc::ptr_eq(&verdict.cas, cas) {
+            let (leaf, intermediates) = self.chain.split_first()?;
+            *verdict = Verdict {
+                cas: cas.clone(),
+                is_accepted: cas
+                    .verify_client_cert(leaf, intermediates, UnixTime::now())
                     .is_ok(),
-            );
+            };
         }
-        (verdict.1 && now_s <= self.not_after_s).then_some(&self.subject)
+        let is_valid = verdict.is_accepted && now_s <= self.not_after_s;
+        if is_valid { Some(&self.subject) } else { None }
     }
 }
 
-/// Replaces what the client has said about itself, in any spelling.
+/// Removes every spelling of `X-Client-Subject` that the client has sent, and sets the header to
+/// the verified subject if there is one.
 pub(super) fn set_subject(headers: &mut HeaderMap, subject: Option<&HeaderValue>) {
     let is_subject = |name: &&HeaderName| is_spelling_of(name.as_str(), SUBJECT);
     if headers.keys().any(|name| is_subject(&name)) {
-        for name in headers
-            .keys()
-            .filter(is_subject)
-            .cloned()
-            .collect::<Vec<_>>()
-        {
+        let forged: Vec<_> = headers.keys().filter(is_subject).cloned().collect();
+        for name in forged {
             headers.remove(name);
         }
     }

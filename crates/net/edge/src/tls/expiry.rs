@@ -31,7 +31,7 @@ fn lifetime_at(peer_chain: &[CertificateDer<'static>], now_ms: u64) -> Lifetime 
     }
 }
 
-/// A certificate is valid up to the end of its last second.
+/// Returns how long a certificate stays valid, which is up to the end of its last second.
 ///
 /// Source: RFC 5280, section 4.1.2.5.
 fn validity_left(certificate: &CertificateInfo, now_ms: u64) -> Duration {

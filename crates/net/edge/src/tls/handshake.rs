@@ -1,5 +1,5 @@
-//! What a client has shown in its handshake, and what follows for each of its requests. One
-//! connection can carry requests for many hosts, and outlasts changes of the routes.
+//! Remembers what a client has presented in its TLS handshake, and checks each request against it.
+//! One connection can carry requests for many hosts, and outlasts changes of the routes.
 
 use std::sync::Arc;
 
@@ -17,58 +17,61 @@ use super::clients::{self, ClientCertificate};
 use crate::shared::Routing;
 
 pub(crate) struct Handshake {
-    /// Empty if it has named none.
+    /// The server name (SNI) that the client has sent, or an empty string if it has sent none.
     server_name: String,
-    was_asked: bool,
+    /// True if the handshake has asked the client for a certificate.
+    was_certificate_requested: bool,
     certificate: Option<ClientCertificate>,
 }
 
 impl Handshake {
-    /// `cas` is none if the client was not asked for a certificate.
+    /// Records a handshake. `cas` is `None` if the client was not asked for a certificate.
     pub(super) fn of(tls: &ServerConnection, cas: Option<&Arc<ClientVerifier>>) -> Handshake {
         let shown = tls.peer_certificates().zip(cas);
         Handshake {
             server_name: tls.server_name().unwrap_or_default().to_owned(),
-            was_asked: cas.is_some(),
+            was_certificate_requested: cas.is_some(),
             certificate: shown.and_then(|(chain, cas)| ClientCertificate::new(chain, cas)),
         }
     }
 
-    /// A browser reuses a connection for all names in its certificate. `wanted` is the connection
-    /// that it would have opened for a request.
+    /// Checks that a request for another host may use this connection. A browser reuses a
+    /// connection for all names in the server's certificate. `wanted` describes the connection that
+    /// the browser would otherwise have opened for the request.
     ///
     /// # Errors
-    /// If a TCP route would have taken that one.
+    /// Fails with status 421 if a TCP route would have taken the `wanted` connection.
     pub fn check_host(&self, table: &Table, wanted: Connection<'_>) -> Result<(), Refusal> {
         let name = host::name(wanted.server_name.unwrap_or_default());
         let is_other = !self.server_name.is_empty()
             && !host::name(&self.server_name).eq_ignore_ascii_case(name);
-        if is_other
-            && table
-                .lookup_tcp(Connection {
-                    server_name: Some(name),
-                    ..wanted
-                })
-                .is_some()
-        {
+        if !is_other {
+            return Ok(());
+        }
+        let connection = Connection {
+            server_name: Some(name),
+            ..wanted
+        };
+        if table.lookup_tcp(connection).is_some() {
             Err(misdirected())
         } else {
             Ok(())
         }
     }
 
-    /// The subject of its certificate, if that is still accepted.
+    /// Returns the subject of the client's certificate, if that certificate is still accepted.
     pub(super) fn subject(&self, routing: &Routing) -> Option<&HeaderValue> {
         let certificate = self.certificate.as_ref()?;
-        let (cas, _) = routing.tls.as_ref()?.asking.as_ref()?;
+        let (cas, _) = routing.tls.as_ref()?.with_client_auth.as_ref()?;
         certificate.subject(cas, now_s())
     }
 }
 
-/// Tells the instance whose certificate the client has. `handshake` is None without TLS.
+/// Checks the client certificate for a request, and passes its subject to the instance in a header.
+/// `handshake` is `None` if the connection does not use TLS.
 ///
 /// # Errors
-/// If the route or the settings need a certificate, and the client has no valid one.
+/// Fails if the route or the settings require a certificate, and the client has no valid one.
 pub(crate) fn check_client(
     handshake: Option<&Handshake>,
     routing: &Routing,
@@ -81,8 +84,13 @@ pub(crate) fn check_client(
         return Ok(());
     }
     match handshake {
-        // The handshake of a new connection will ask.
-        Some(made) if !made.was_asked && !made.server_name.is_empty() => Err(misdirected()),
+        // Status 421 makes the client open a new connection, whose handshake will ask for a
+        // certificate.
+        Some(handshake)
+            if !handshake.was_certificate_requested && !handshake.server_name.is_empty() =>
+        {
+            Err(misdirected())
+        }
         _ => Err(Refusal::new(
             StatusCode::FORBIDDEN,
             "this route needs a client certificate",

@@ -1,5 +1,5 @@
-//! The connection level of a front door: the PROXY protocol, the handshake with a client, and the
-//! choice between requests and a TCP route.
+//! Handles new connections to an edge proxy: the PROXY protocol, the TLS handshake with the client,
+//! and the choice between HTTP routing and a TCP route.
 
 mod admission;
 mod clients;

@@ -1,6 +1,6 @@
 //! Reads the first bytes of a connection, which decide where it goes.
 //!
-//! Invariant: what it has read and not used reaches whoever reads next.
+//! Invariant: bytes that were read but not consumed here are passed on to the next reader.
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tribune_balancer::proxy::router::{Addresses, Socket};
 
 use super::proxy_protocol::{self, HeaderError};
 
-pub(super) struct Opening {
+pub(super) struct ConnectionStart {
     socket: Socket,
     /// What the client has sent, after any header of the PROXY protocol.
     received: Vec<u8>,
@@ -22,12 +22,12 @@ pub(super) struct Opening {
 /// The first message of a TLS handshake.
 pub(super) struct Hello {
     pub accepted: Accepted,
-    /// How much of what was received belongs to `accepted` now.
+    /// How many bytes at the start of the received data `accepted` has consumed.
     bytes: usize,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum OpeningError {
+pub(super) enum StartError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
@@ -36,16 +36,16 @@ pub(super) enum OpeningError {
     Hello(rustls::Error, Vec<u8>),
 }
 
-impl Opening {
-    pub fn new(socket: Socket) -> Opening {
-        Opening {
+impl ConnectionStart {
+    pub fn new(socket: Socket) -> ConnectionStart {
+        ConnectionStart {
             socket,
             received: Vec::new(),
         }
     }
 
-    /// None if the proxy names no client.
-    pub async fn read_proxy_header(&mut self) -> Result<Option<Addresses>, OpeningError> {
+    /// Reads and removes the PROXY protocol header. Returns `None` if it contains no addresses.
+    pub async fn read_proxy_header(&mut self) -> Result<Option<Addresses>, StartError> {
         loop {
             if let Some(header) = proxy_protocol::parse(&self.received)? {
                 self.received.drain(..header.bytes);
@@ -55,7 +55,8 @@ impl Opening {
         }
     }
 
-    /// Waits for the first byte. Nothing is lost if the caller gives up.
+    /// Waits for the first byte, and returns true if it starts a TLS handshake. No data is lost if
+    /// the caller cancels the wait.
     pub async fn starts_with_tls(&mut self) -> io::Result<bool> {
         if self.received.is_empty() {
             self.read_more().await?;
@@ -63,10 +64,11 @@ impl Opening {
         Ok(self.received.first() == Some(&HANDSHAKE_RECORD))
     }
 
-    /// A client of PostgreSQL asks for TLS before its handshake. This agrees, and returns true if
-    /// the client has asked.
+    /// Accepts the request for TLS that a PostgreSQL client sends before its handshake, and
+    /// declines a preceding request for GSS encryption. Returns true if TLS was requested.
     pub async fn accept_postgres(&mut self) -> io::Result<bool> {
-        if self.take_message(POSTGRES_GSS_REQUEST).await? {
+        let wants_gss = self.take_message(POSTGRES_GSS_REQUEST).await?;
+        if wants_gss {
             self.socket.write_all(b"N").await?;
         }
         let has_asked = self.take_message(POSTGRES_TLS_REQUEST).await?;
@@ -76,7 +78,8 @@ impl Opening {
         Ok(has_asked)
     }
 
-    /// Removes the message if the client has sent it. It reads only while that is possible.
+    /// Consumes `message` and returns true if the client's data starts with it. More data is read
+    /// only while the bytes received so far are a prefix of `message`.
     async fn take_message(&mut self, message: &[u8]) -> io::Result<bool> {
         while self.received.len() < message.len() && message.starts_with(&self.received) {
             self.read_more().await?;
@@ -88,7 +91,7 @@ impl Opening {
         Ok(is_there)
     }
 
-    pub async fn read_hello(&mut self) -> Result<Box<Hello>, OpeningError> {
+    pub async fn read_hello(&mut self) -> Result<Box<Hello>, StartError> {
         let mut acceptor = Box::<Acceptor>::default();
         let mut bytes = 0;
         loop {
@@ -102,7 +105,7 @@ impl Opening {
                 Err((error, mut accepted_alert)) => {
                     let mut alert = Vec::new();
                     accepted_alert.write_all(&mut alert)?;
-                    return Err(OpeningError::Hello(error, alert));
+                    return Err(StartError::Hello(error, alert));
                 }
             }
         }
@@ -124,7 +127,7 @@ impl Opening {
         Box::pin(start.into_stream(config)).await.map(Box::new)
     }
 
-    /// The connection from the client's first byte on.
+    /// Returns the socket, with all unconsumed bytes put back so that they can be read again.
     pub fn into_socket(mut self) -> Socket {
         self.socket.put_back(self.received);
         self.socket
@@ -147,6 +150,6 @@ const HANDSHAKE_RECORD: u8 = 22;
 /// Source: PostgreSQL 17, "Message Formats", SSLRequest and GSSENCRequest.
 const POSTGRES_TLS_REQUEST: &[u8] = &[0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 const POSTGRES_GSS_REQUEST: &[u8] = &[0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x30];
-/// A browser's first message has about 2 KiB.
+/// The buffer space to reserve for each read. A browser's ClientHello takes about 2 KiB.
 const READ_BYTES: usize = 4 << 10;
 const RECEIVED_BYTES_MAX: usize = 64 << 10;

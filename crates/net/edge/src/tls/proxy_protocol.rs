@@ -1,4 +1,4 @@
-//! The header of the PROXY protocol, with which a proxy names the client of a TCP connection.
+//! Reads and writes the PROXY protocol header, in which a proxy reports a TCP connection's client.
 //!
 //! Invariant: a header is read to its exact end, so the client's own bytes are never taken for one.
 //! Source: HAProxy, "The PROXY protocol, versions 1 & 2", revision of 2020-03-05.
@@ -10,8 +10,8 @@ use tribune_routes::model::ProxyProtocol;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Header {
-    /// None for the proxy's own connection, such as a health check, or for a client without an IP
-    /// address.
+    /// The addresses of the original connection. This is `None` for the proxy's own connection,
+    /// such as a health check, and for a client without an IP address.
     pub addresses: Option<Addresses>,
     pub bytes: usize,
 }
@@ -26,7 +26,7 @@ pub(crate) enum HeaderError {
     TooLong,
 }
 
-/// Reads the header at the start of a connection. None if it needs more bytes.
+/// Parses the header at the start of a connection. Returns `None` if more bytes are needed.
 pub(crate) fn parse(received: &[u8]) -> Result<Option<Header>, HeaderError> {
     if received.starts_with(SIGNATURE_V1) {
         parse_v1(received)
@@ -39,7 +39,7 @@ pub(crate) fn parse(received: &[u8]) -> Result<Option<Header>, HeaderError> {
     }
 }
 
-/// What writes the header for an instance.
+/// Returns the function that writes a header of this version for a connection to an instance.
 pub(crate) fn writer(version: ProxyProtocol) -> fn(Addresses) -> Vec<u8> {
     match version {
         ProxyProtocol::V1 => write_v1,
@@ -77,25 +77,27 @@ fn addresses_v1(line: &[u8]) -> Option<Addresses> {
     let [family, client, local, client_port, local_port] = *words.as_slice() else {
         return None;
     };
-    let address = |ip: &str, port: &str| {
-        let ip = match family {
-            "TCP4" => IpAddr::V4(ip.parse().ok()?),
-            "TCP6" => ip.parse::<Ipv6Addr>().ok()?.to_canonical(),
-            _ => return None,
-        };
-        let is_number = port.bytes().all(|byte| byte.is_ascii_digit());
-        Some(SocketAddr::new(
-            ip,
-            port.parse().ok().filter(|_| is_number)?,
-        ))
-    };
     Some(Addresses {
-        client: address(client, client_port)?,
-        local: address(local, local_port)?,
+        client: address_v1(family, client, client_port)?,
+        local: address_v1(family, local, local_port)?,
     })
 }
 
-/// Takes what follows the signature. The fields after the addresses (TLVs) are skipped.
+fn address_v1(family: &str, ip: &str, port: &str) -> Option<SocketAddr> {
+    let ip = match family {
+        "TCP4" => IpAddr::V4(ip.parse().ok()?),
+        "TCP6" => ip.parse::<Ipv6Addr>().ok()?.to_canonical(),
+        _ => return None,
+    };
+    // `parse` alone would also accept a port with a leading plus sign.
+    if !port.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    Some(SocketAddr::new(ip, port.parse().ok()?))
+}
+
+/// Parses a version 2 header from the bytes that follow its signature. The optional fields after
+/// the addresses (TLVs) are skipped.
 fn parse_v2(received: &[u8]) -> Result<Option<Header>, HeaderError> {
     let Some((&[command, family, high, low], rest)) = received.split_first_chunk() else {
         return Ok(None);
@@ -166,7 +168,7 @@ fn write_v2(Addresses { client, local }: Addresses) -> Vec<u8> {
     .concat()
 }
 
-/// Both addresses of a header are of one family.
+/// Maps an IPv4 address to IPv6, because both addresses in a header must be of the same family.
 fn as_ipv6(ip: IpAddr) -> Ipv6Addr {
     match ip {
         IpAddr::V4(ip) => ip.to_ipv6_mapped(),
@@ -176,16 +178,17 @@ fn as_ipv6(ip: IpAddr) -> Ipv6Addr {
 
 const SIGNATURE_V1: &[u8] = b"PROXY ";
 const SIGNATURE_V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
-/// Set by the specification.
+/// The maximum length of a version 1 header, as defined by the specification.
 const V1_BYTES_MAX: usize = 107;
-/// Clouds add about 100 bytes of TLVs, and HAProxy can add a client's certificate.
+/// The maximum accepted length of a version 2 header. Cloud load balancers add about 100 bytes of
+/// TLVs, and HAProxy can add a whole client certificate.
 const V2_BYTES_MAX: usize = 16 << 10;
-/// The first digit is the version.
+/// In a command byte, the high four bits are the protocol version, and the low four the command.
 const COMMAND_LOCAL: u8 = 0x20;
 const COMMAND_PROXY: u8 = 0x21;
 const TCP_IPV4: u8 = 0x11;
 const TCP_IPV6: u8 = 0x21;
-/// Unspecified, UDP, and Unix sockets.
+/// The valid address families that carry no TCP addresses: unspecified, UDP, and Unix sockets.
 const OTHER_FAMILIES: [u8; 5] = [0x00, 0x12, 0x22, 0x31, 0x32];
 
 #[cfg(test)]
@@ -194,7 +197,7 @@ mod tests {
 
     use super::*;
 
-    /// The client and the rest of the bytes, or the error.
+    /// Parses a header, and returns the client's address with the bytes that follow the header.
     fn read(bytes: &[u8]) -> Result<(Option<String>, &[u8]), HeaderError> {
         let header = parse(bytes)?.unwrap();
         Ok((

@@ -1,4 +1,4 @@
-//! The settings of the handshakes that a front door makes with its clients.
+//! The settings for the TLS handshakes between an edge proxy and its clients.
 //!
 //! Invariant: a session is resumed only under the client CAs that it began with.
 
@@ -13,33 +13,35 @@ use tribune_client::tls::{TlsError, TlsFiles, provider, roots};
 use tribune_pki::ClientVerifier;
 use tribune_routes::settings::{CertificateFiles, TlsSettings};
 
-/// What a CA offers when it validates by TLS. Source: RFC 8737, section 6.2.
+/// The ALPN protocol that a CA offers for a TLS-ALPN-01 challenge. Source: RFC 8737, section 6.2.
 pub(super) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
 
-/// The files and the settings for TLS, before they are in force.
+/// TLS settings and certificate files that have been loaded, but not activated yet.
 pub(crate) struct PreparedTls {
     files: LoadedFiles,
-    open: Template,
-    asking: Option<(Arc<ClientVerifier>, Template)>,
+    without_client_auth: Template,
+    with_client_auth: Option<(Arc<ClientVerifier>, Template)>,
 }
 
-/// A configuration that lacks only its certificates.
+/// A TLS server configuration that is complete except for its certificate store.
 struct Template {
     config: ServerConfig,
     resumption: Resumption,
 }
 
 pub(crate) struct ServerTls {
-    /// For handshakes that ask for no client certificate.
-    pub(super) open: Configs,
-    /// None without `client_ca_file`.
-    pub(super) asking: Option<(Arc<ClientVerifier>, Configs)>,
+    /// The configurations for handshakes that do not ask for a client certificate.
+    pub(super) without_client_auth: Configs,
+    /// The client CAs, and the configurations for handshakes that ask for a client certificate.
+    /// This is `None` unless `client_ca_file` is set.
+    pub(super) with_client_auth: Option<(Arc<ClientVerifier>, Configs)>,
 }
 
 #[derive(Clone)]
 pub(super) struct Configs {
     pub http: Arc<ServerConfig>,
-    /// It agrees on no protocol, because only the instance knows one.
+    /// The configuration for TCP routes. It negotiates no ALPN protocol, because only the instance
+    /// knows which protocol it speaks.
     pub tcp: Arc<ServerConfig>,
     resumption: Resumption,
 }
@@ -57,7 +59,7 @@ pub enum TlsSetupError {
 }
 
 impl PreparedTls {
-    /// None if the settings have no certificates.
+    /// Loads the certificates and the client CAs. Returns `None` if no certificates are configured.
     pub fn load(settings: &TlsSettings) -> Result<Option<PreparedTls>, TlsSetupError> {
         if !settings.has_certificates() {
             return Ok(None);
@@ -70,7 +72,7 @@ impl PreparedTls {
             pairs: settings.certificates.iter().map(pair).collect(),
             directory: settings.certificate_dir.as_ref().map(PathBuf::from),
         };
-        let mut asking = None;
+        let mut with_client_auth = None;
         if let Some(file) = &settings.client_ca_file {
             let found = roots(&TlsFiles {
                 ca_file: Some(file.into()),
@@ -80,18 +82,19 @@ impl PreparedTls {
             let found = found.ok_or_else(|| TlsSetupError::NoClientCa(file.clone()))?;
             let cas = ClientVerifier::new(found, provider().signature_verification_algorithms);
             let cas = Arc::new(cas.with_required(settings.requires_client_certificate));
-            asking = Some((cas.clone(), Template::new(Some(cas))?));
+            with_client_auth = Some((cas.clone(), Template::new(Some(cas))?));
         }
         Ok(Some(PreparedTls {
             files: files.load()?,
-            open: Template::new(None)?,
-            asking,
+            without_client_auth: Template::new(None)?,
+            with_client_auth,
         }))
     }
 }
 
 impl ServerTls {
-    /// Gives the files to the store. Clients can resume the sessions of the earlier settings.
+    /// Puts prepared settings into effect, and hands their certificate files to the store. Clients
+    /// can still resume the sessions that they began under the `earlier` settings.
     pub fn activate(
         prepared: Option<PreparedTls>,
         store: &Arc<CertificateStore>,
@@ -99,8 +102,8 @@ impl ServerTls {
     ) -> Option<Arc<ServerTls>> {
         let Some(PreparedTls {
             files,
-            mut open,
-            asking,
+            mut without_client_auth,
+            with_client_auth,
         }) = prepared
         else {
             store.use_files(LoadedFiles::default());
@@ -108,16 +111,18 @@ impl ServerTls {
         };
         store.use_files(files);
         if let Some(earlier) = earlier {
-            open.resumption = earlier.open.resumption.clone();
+            without_client_auth.resumption = earlier.without_client_auth.resumption.clone();
         }
-        let asking = asking.map(|(cas, template)| {
-            let same = earlier.and_then(|earlier| earlier.asking.clone());
-            same.filter(|(known, _)| known.is_like(&cas))
-                .unwrap_or_else(|| (cas, template.with(store)))
+        let with_client_auth = with_client_auth.map(|(cas, template)| {
+            // The earlier configurations and their sessions are kept only if the CAs are the same.
+            match earlier.and_then(|earlier| earlier.with_client_auth.clone()) {
+                Some((earlier_cas, configs)) if earlier_cas.is_like(&cas) => (earlier_cas, configs),
+                _ => (cas, template.with(store)),
+            }
         });
         Some(Arc::new(ServerTls {
-            open: open.with(store),
-            asking,
+            without_client_auth: without_client_auth.with(store),
+            with_client_auth,
         }))
     }
 }
@@ -154,7 +159,8 @@ impl Template {
     }
 }
 
-/// For the handshake that answers a challenge, which leaves no session behind.
+/// Builds the configuration for a handshake that answers a TLS-ALPN-01 challenge. Such a handshake
+/// creates no resumable session.
 pub(super) fn challenge_config(key: Arc<CertifiedKey>) -> Result<ServerConfig, rustls::Error> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?

@@ -1,4 +1,5 @@
-//! Writes the subject of a certificate for a header. No text within it can pass for another field.
+//! Formats the subject of a certificate for a header. Values are escaped, so that the text of one
+//! field cannot be mistaken for another field.
 //!
 //! Source: RFC 4514, section 2.
 
@@ -6,12 +7,12 @@ use std::fmt::Write as _;
 
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
-/// It has only printable ASCII, and the most specific field first: `CN=ada,O=Example`.
+/// Formats a subject in printable ASCII, with the most specific field first: `CN=ada,O=Example`.
 pub(super) fn text(name: &X509Name<'_>) -> String {
     let parts = name
         .iter_rdn()
         .map(|part| part.iter().map(field).collect::<Vec<_>>().join("+"));
-    let mut parts = Vec::from_iter(parts);
+    let mut parts: Vec<_> = parts.collect();
     parts.reverse();
     parts.join(",")
 }
@@ -26,11 +27,16 @@ fn field(attribute: &AttributeTypeAndValue<'_>) -> String {
     let value = attribute.as_slice();
     for (position, &byte) in value.iter().enumerate() {
         let is_at_edge = position == 0 || position + 1 == value.len();
-        let is_special = b"\"+,;<>\\=".contains(&byte) || byte == b'#' && position == 0;
-        if byte.is_ascii_graphic() && !is_special || byte == b' ' && !is_at_edge {
+        let is_plain = match byte {
+            b'"' | b'+' | b',' | b';' | b'<' | b'>' | b'\\' | b'=' => false,
+            b'#' => position != 0,
+            b' ' => !is_at_edge,
+            _ => byte.is_ascii_graphic(),
+        };
+        if is_plain {
             text.push(byte.into());
         } else {
-            // In this form, even a reader that only splits at commas gets it right.
+            // Hexadecimal escapes are safe even for a reader that splits the subject at commas.
             let _ = write!(text, "\\{byte:02X}");
         }
     }

@@ -1,4 +1,5 @@
-//! A connection that a TCP route takes as a whole. It stays open when the routes change.
+//! The session of a connection that a TCP route forwards as a whole. The connection stays open when
+//! the routes change.
 
 use std::net::IpAddr;
 use std::pin::Pin;

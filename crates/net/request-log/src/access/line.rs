@@ -1,5 +1,6 @@
-//! Formats a line in memory that its thread reuses. Invariant: a line is printable ASCII, and no
-//! value from outside can end its field.
+//! Formats an access log line in a buffer that each thread reuses.
+//!
+//! Invariant: a line is printable ASCII, and no value from a client can break out of its field.
 
 use std::io::Write as _;
 use std::net::IpAddr;
@@ -10,12 +11,12 @@ use jiff::Timestamp;
 use super::Format;
 use crate::ids::write_hex;
 use crate::query::redact;
-use crate::record::{Summary, bytes_of, cut};
+use crate::record::{Summary, bytes_of, truncate};
 
 #[derive(Default)]
 pub(super) struct Line {
     bytes: Vec<u8>,
-    /// The second that `time` shows, and its format.
+    /// The second and the format for which `time` was rendered, so that it can be reused.
     time_key: Option<(u64, Format)>,
     time: String,
 }
@@ -82,7 +83,7 @@ impl Output<'_> {
         self.symbol(b'"');
     }
 
-    /// The same facts as [`Output::combined`].
+    /// Writes the facts of the combined log format as JSON fields. See [`Output::combined`].
     fn json(&mut self, summary: &Summary<'_>, time: &str) {
         self.raw(time);
         self.fraction(summary.end.subsec_millis().into());
@@ -139,7 +140,7 @@ impl Output<'_> {
         self.bytes.extend_from_slice(text.as_bytes());
     }
 
-    /// This costs much less than [`Output::raw`] with one character.
+    /// Appends one byte, which costs much less than [`Output::raw`] with a single character.
     #[inline]
     fn symbol(&mut self, symbol: u8) {
         self.bytes.push(symbol);
@@ -158,7 +159,7 @@ impl Output<'_> {
         }
     }
 
-    /// An empty one is left out.
+    /// Appends a named field with a quoted value. A field with an empty value is left out.
     #[inline]
     fn field(&mut self, name: &str, value: &[u8]) {
         if !value.is_empty() {
@@ -179,12 +180,12 @@ impl Output<'_> {
     }
 
     fn url(&mut self, url: &[u8]) {
-        redact(cut(url), &mut |piece| self.text(piece));
+        redact(truncate(url), &mut |piece| self.text(piece));
     }
 
     fn text(&mut self, text: &[u8]) {
-        let text = cut(text);
-        // Without an early exit, the compiler checks many bytes at once.
+        let text = truncate(text);
+        // Unlike `all`, this fold has no early exit, so the compiler can check many bytes at once.
         if text.iter().fold(true, |all, byte| all & is_plain(*byte)) {
             self.bytes.extend_from_slice(text);
         } else {
@@ -194,17 +195,26 @@ impl Output<'_> {
 
     #[cold]
     fn escaped(&mut self, text: &[u8]) {
-        let mut unit = |unit: u16, prefix: &str, width: usize| match u8::try_from(unit) {
+        match self.format {
+            Format::Text => {
+                for &byte in text {
+                    self.escaped_unit(byte.into(), "\\x", 2);
+                }
+            }
+            Format::Json => {
+                for unit in String::from_utf8_lossy(text).encode_utf16() {
+                    self.escaped_unit(unit, "\\u", 4);
+                }
+            }
+        }
+    }
+
+    /// Appends a byte or a UTF-16 code unit. Unless it is a plain character, it is written as
+    /// `prefix` followed by `width` hexadecimal digits.
+    fn escaped_unit(&mut self, unit: u16, prefix: &str, width: usize) {
+        match u8::try_from(unit) {
             Ok(byte) if is_plain(byte) => self.bytes.push(byte),
             _ => drop(write!(self.bytes, "{prefix}{unit:0width$X}")),
-        };
-        match self.format {
-            Format::Text => text.iter().for_each(|byte| unit((*byte).into(), "\\x", 2)),
-            Format::Json => {
-                String::from_utf8_lossy(text)
-                    .encode_utf16()
-                    .for_each(|half| unit(half, "\\u", 4));
-            }
         }
     }
 
@@ -233,7 +243,7 @@ impl Output<'_> {
         self.bytes.extend_from_slice(&[b'.', first, second, third]);
     }
 
-    /// `write!` costs several times as much.
+    /// Appends a decimal number. Formatting it with `write!` would cost several times as much.
     fn number(&mut self, number: u64) {
         if number >= 10 {
             self.number(number / 10);
@@ -256,5 +266,6 @@ fn is_plain(byte: u8) -> bool {
     (b' '..=b'~').contains(&byte) & (byte != b'"') & (byte != b'\\')
 }
 
-/// Log tools know this status from nginx.
+/// The status that is logged if the client disconnects before the response. Log tools know it from
+/// nginx.
 const STATUS_CLIENT_LEFT: u64 = 499;

@@ -25,10 +25,10 @@ pub enum Format {
 }
 
 impl AccessLog {
-    /// It creates no file before the first line.
+    /// Starts an access log. The file is not created until the first line is written.
     ///
     /// # Errors
-    /// If the file's directory is missing, or the file exists and cannot be written.
+    /// Fails if the file's directory is missing, or if the file exists and cannot be written.
     pub fn open(sink: Sink, format: Format) -> Result<AccessLog, SetupError> {
         sink.check()?;
         let shards = std::thread::available_parallelism().map_or(1, usize::from);

@@ -26,10 +26,11 @@ pub enum Sink {
 type Append = Box<dyn FnMut(&[u8]) -> io::Result<()> + Send>;
 
 impl LineWriter {
-    /// With one shard, the lines of different threads stay in order.
+    /// Starts the thread that writes to `sink`. With a single shard, the lines of different threads
+    /// stay in order.
     ///
     /// # Errors
-    /// If the system has no thread left.
+    /// Fails if the thread cannot be started.
     pub fn start(sink: Sink, shards: usize) -> Result<LineWriter, SetupError> {
         let path = match &sink {
             Sink::Stdout => "stdout".to_owned(),
@@ -74,7 +75,8 @@ impl LineWriter {
         })
     }
 
-    /// `line` has its line end. False if it finds no room, and is dropped.
+    /// Queues a line, which must include its newline. Returns false if the queue is full, in which
+    /// case the line is dropped.
     pub fn write(&self, line: &[u8]) -> bool {
         self.queue.push(line, &self.worker)
     }
@@ -89,7 +91,7 @@ impl Sink {
             Ok(found) if found.is_file() || found.is_dir() => {
                 File::options().append(true).open(path).map(drop)
             }
-            // To open a named pipe waits for its reader.
+            // Special files are not opened here, since opening a named pipe waits for its reader.
             Ok(_) => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Path::new(".")
                 .join(path.parent().unwrap_or(path))
@@ -113,5 +115,6 @@ impl Sink {
     }
 }
 
-/// Short enough for somebody who watches the log.
+/// How long lines accumulate before they are written. The delay is short enough for somebody who
+/// follows the log live.
 const GATHER_TIME: Duration = Duration::from_millis(50);

@@ -9,13 +9,13 @@ use smallvec::SmallVec;
 use super::Sampling;
 use crate::ids::{only_value, random, random_u128, write_hex};
 
-/// The place of the proxy's span in its trace.
+/// Identifies the proxy's span and its parent within a trace.
 pub(crate) struct SpanContext {
     pub trace_id: u128,
     pub span_id: u64,
     pub parent_id: Option<u64>,
     pub flags: u8,
-    /// Empty unless the span is recorded.
+    /// The request's `tracestate` header. The string is empty unless the span is sampled.
     pub state: String,
 }
 
@@ -31,17 +31,24 @@ impl SpanContext {
     pub fn continue_in(headers: &mut HeaderMap, sampling: Sampling, is_trusted: bool) -> Self {
         let sent = only_value(headers, &TRACEPARENT).and_then(|value| value.to_str().ok());
         let sent = sent.and_then(TraceParent::parse);
-        let is_sampled = match sent.filter(|_| is_trusted && sampling.follows_parent) {
-            Some(sent) => sent.flags & SAMPLED != 0,
-            // Not by the trace id, which a client can choose.
-            None => ((random() >> 11) as f64) < sampling.ratio * (1_u64 << 53) as f64,
+        let is_sampled = match sent {
+            Some(sent) if is_trusted && sampling.follows_parent => sent.flags & SAMPLED != 0,
+            // The decision is random, and not derived from the trace id, which a client can choose.
+            _ => ((random() >> 11) as f64) < sampling.ratio * (1_u64 << 53) as f64,
         };
-        let own = TraceParent {
+        let outgoing = TraceParent {
             trace_id: sent.map_or_else(|| random_u128().max(1), |sent| sent.trace_id),
             parent_id: random().max(1),
             flags: sent.map_or(0, |sent| sent.flags & RANDOM_TRACE_ID) | u8::from(is_sampled),
         };
-        let state = sent.and_then(|_| state_members(headers)).map(|members| {
+
+        // `tracestate` is passed on only if it is valid, and comes with a valid `traceparent`.
+        let members = if sent.is_some() {
+            state_members(headers)
+        } else {
+            None
+        };
+        let state = members.map(|members| {
             if is_sampled {
                 members.join(",")
             } else {
@@ -51,15 +58,15 @@ impl SpanContext {
         if state.is_none() {
             headers.remove(TRACESTATE);
         }
-        if let Ok(value) = HeaderValue::from_bytes(&own.format()) {
-            // This fails only beyond many thousands of headers.
+        if let Ok(value) = HeaderValue::from_bytes(&outgoing.format()) {
+            // Inserting fails only if the request already has many thousands of headers.
             drop(headers.try_insert(TRACEPARENT, value));
         }
         SpanContext {
-            trace_id: own.trace_id,
-            span_id: own.parent_id,
+            trace_id: outgoing.trace_id,
+            span_id: outgoing.parent_id,
             parent_id: sent.map(|sent| sent.parent_id),
-            flags: own.flags,
+            flags: outgoing.flags,
             state: state
                 .filter(|state| state.len() <= STATE_BYTES_MAX)
                 .unwrap_or_default(),
@@ -74,21 +81,18 @@ impl SpanContext {
 impl TraceParent {
     fn parse(text: &str) -> Option<TraceParent> {
         let mut fields = text.split('-');
-        let mut hex = |digits: usize| {
-            let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-            let field = fields.next().filter(|field| field.len() == digits)?;
-            u128::from_str_radix(field, 16)
-                .ok()
-                .filter(|_| field.bytes().all(is_digit))
-        };
+        let mut hex = |digits: usize| parse_hex(fields.next()?, digits);
         let version = hex(2).filter(|version| *version != 0xff)?;
         let parsed = TraceParent {
             trace_id: hex(32).filter(|id| *id != 0)?,
             parent_id: hex(16).filter(|id| *id != 0)?.try_into().ok()?,
             flags: hex(2)?.try_into().ok()?,
         };
-        // Later versions may add fields.
-        (version > 0 || fields.next().is_none()).then_some(parsed)
+        // Version 0 has exactly four fields, but later versions may add more.
+        if version == 0 && fields.next().is_some() {
+            return None;
+        }
+        Some(parsed)
     }
 
     fn format(self) -> [u8; 55] {
@@ -101,7 +105,16 @@ impl TraceParent {
     }
 }
 
-/// None if the list is invalid.
+/// Parses a field that must consist of exactly `digits` lower-case hexadecimal digits.
+fn parse_hex(field: &str, digits: usize) -> Option<u128> {
+    let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    if field.len() != digits || !field.bytes().all(is_digit) {
+        return None;
+    }
+    u128::from_str_radix(field, 16).ok()
+}
+
+/// Returns the `key=value` members of the `tracestate` header, or `None` if the list is invalid.
 fn state_members(headers: &HeaderMap) -> Option<SmallVec<[&str; 4]>> {
     let mut members = SmallVec::<[&str; 4]>::new();
     for value in headers.get_all(TRACESTATE) {
@@ -136,11 +149,12 @@ fn is_value(value: &str) -> bool {
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 const SAMPLED: u8 = 1;
-/// It is passed on but never set, since older libraries refuse a header that has it.
+/// The flag that marks a trace id as random. The proxy passes the flag on but never sets it, since
+/// older libraries refuse a header that has it.
 const RANDOM_TRACE_ID: u8 = 2;
 const MEMBERS_MAX: usize = 32;
 const MEMBER_PART_BYTES_MAX: usize = 256;
-/// A longer state is passed on, and left out of the span.
+/// A longer `tracestate` is still passed on to the instance, but is left out of the span.
 const STATE_BYTES_MAX: usize = 512;
 
 #[cfg(test)]
@@ -271,7 +285,7 @@ mod tests {
         let unsampled = PARENT.replace("aa-01", "aa-00");
         assert!(is_sampled(PARENT, 0., true) && !is_sampled(&unsampled, 1., true));
         assert!(!is_sampled(PARENT, 0., false) && is_sampled(&unsampled, 1., false));
-        // Ten standard deviations.
+        // The range allows ten standard deviations around the expected 500 samples.
         assert!((306..694).contains(&(0..2000).filter(|_| is_sampled("", 0.25, true)).count()));
     }
 }

@@ -17,11 +17,12 @@ struct Variable {
     value: String,
 }
 
-/// `collector` replaces the one that the variables name. None if there is neither, or the
-/// variables turn theirs off.
+/// Reads the trace settings from environment variables. If `collector` is given, it overrides the
+/// one in the variables. Otherwise, the result is `None` if the variables configure no collector
+/// or turn tracing off.
 ///
 /// # Errors
-/// If a variable is invalid, or asks for another protocol.
+/// Fails if a variable is invalid, or asks for a protocol other than `http/protobuf`.
 pub fn traces_of_environment(
     lookup: &dyn Fn(&str) -> Option<String>,
     collector: Option<Collector>,
@@ -50,6 +51,7 @@ pub fn traces_of_environment(
     collector.tls.ca_file = file("CERTIFICATE");
     collector.tls.cert_file = file("CLIENT_CERTIFICATE");
     collector.tls.key_file = file("CLIENT_KEY");
+
     let resource = environment
         .variable("OTEL_RESOURCE_ATTRIBUTES")
         .map(|list| list.pairs());
@@ -71,15 +73,19 @@ pub fn traces_of_environment(
 }
 
 impl Environment<'_> {
-    /// An empty one counts as missing.
+    /// Reads an environment variable. A variable with an empty value counts as missing.
     fn variable(&self, name: &str) -> Option<Variable> {
         let value = self.0(name)?.trim().to_owned();
-        (!value.is_empty()).then(|| Variable {
+        if value.is_empty() {
+            return None;
+        }
+        Some(Variable {
             name: name.to_owned(),
             value,
         })
     }
 
+    /// Reads a setting of the OTLP exporter, preferring the variable that is specific to traces.
     fn of_exporter(&self, name: &str) -> Option<Variable> {
         self.variable(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"))
             .or_else(|| self.variable(&format!("OTEL_EXPORTER_OTLP_{name}")))
@@ -92,7 +98,10 @@ impl Environment<'_> {
             || self
                 .variable("OTEL_TRACES_EXPORTER")
                 .is_some_and(|names| !names.has("otlp"));
-        let Some(endpoint) = self.of_exporter("ENDPOINT").filter(|_| !is_off) else {
+        if is_off {
+            return Ok(None);
+        }
+        let Some(endpoint) = self.of_exporter("ENDPOINT") else {
             return Ok(None);
         };
         if let Some(other) = self
@@ -101,6 +110,7 @@ impl Environment<'_> {
         {
             return Err(other.invalid("http/protobuf"));
         }
+        // The variable for traces is a complete URL, while the general one is a base URL.
         let collector = if endpoint.name.contains("TRACES") {
             Collector::at_exactly(&endpoint.value)
         } else {
@@ -119,9 +129,9 @@ impl Environment<'_> {
             });
         };
         let name = sampler.value.to_ascii_lowercase();
-        let of_root = name.strip_prefix("parentbased_");
+        let root_sampler = name.strip_prefix("parentbased_");
         let ratio = match (
-            of_root.unwrap_or(&name),
+            root_sampler.unwrap_or(&name),
             self.variable("OTEL_TRACES_SAMPLER_ARG"),
         ) {
             ("always_on", _) | ("traceidratio", None) => 1.0,
@@ -132,7 +142,7 @@ impl Environment<'_> {
         };
         Ok(Sampling {
             ratio,
-            follows_parent: of_root.is_some(),
+            follows_parent: root_sampler.is_some(),
         })
     }
 }
@@ -145,20 +155,15 @@ impl Variable {
     }
 
     fn pairs(&self) -> Result<Vec<(String, String)>, SetupError> {
-        let decode = |text: &str| {
-            percent_decode_str(text.trim())
-                .decode_utf8_lossy()
-                .into_owned()
-        };
-        let pair = |item: &str| {
+        let mut pairs = Vec::new();
+        for item in self.value.split(',') {
+            if item.trim().is_empty() {
+                continue;
+            }
             let (key, value) = item.split_once('=').ok_or_else(|| self.invalid(PAIRS))?;
-            Ok((decode(key), decode(value)))
-        };
-        self.value
-            .split(',')
-            .filter(|item| !item.trim().is_empty())
-            .map(pair)
-            .collect()
+            pairs.push((percent_decode(key), percent_decode(value)));
+        }
+        Ok(pairs)
     }
 
     fn invalid(&self, expected: &'static str) -> SetupError {
@@ -167,6 +172,12 @@ impl Variable {
             expected,
         }
     }
+}
+
+fn percent_decode(text: &str) -> String {
+    percent_decode_str(text.trim())
+        .decode_utf8_lossy()
+        .into_owned()
 }
 
 const PAIRS: &str = "a list such as name=value,other=value";

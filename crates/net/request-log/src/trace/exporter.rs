@@ -23,14 +23,14 @@ use crate::{SetupError, lock};
 pub(super) struct Exporter {
     settings: TraceSettings,
     default_name: Arc<Mutex<String>>,
-    /// It is empty between rounds, unless it waits for another attempt.
+    /// The spans that are being sent. Between rounds, the batch is empty unless it awaits a retry.
     batch: Batch,
-    /// Since the collector last responded with a verdict.
+    /// The number of failed attempts since the collector last accepted or rejected a batch.
     failures: u32,
     losses: Losses,
 }
 
-/// The collector may take the batch later.
+/// A temporary failure, after which the collector may still accept the same batch.
 struct Outage {
     reason: String,
     retry_after: Duration,
@@ -57,10 +57,10 @@ impl Exporter {
     }
 
     fn run_round(&mut self, queue: &Queue, urgency: Urgency) -> NextRound {
-        let backoff = self
-            .export_all(queue)
-            .err()
-            .map(|outage| self.back_off(&outage, urgency));
+        let backoff = match self.export_all(queue) {
+            Ok(()) => None,
+            Err(outage) => Some(self.back_off(&outage, urgency)),
+        };
         if let Some((lost_spans, error)) = self.losses.take_report(urgency) {
             let collector = self
                 .settings
@@ -127,7 +127,8 @@ impl Exporter {
         Ok(())
     }
 
-    /// It reads the files for TLS each time, so that they can be renewed.
+    /// Sends the current batch. The TLS files are read for each request, so that they can be
+    /// renewed without a restart.
     fn send(&self) -> Result<Response<Bytes>, Failure> {
         let TraceSettings {
             collector,
@@ -160,7 +161,8 @@ impl Exporter {
         runtime.block_on(outside::send(request, &trusted, LIMITS))
     }
 
-    /// Returns the pause before the next attempt.
+    /// Counts a failed attempt, drops the batch if it will not be retried, and returns the pause
+    /// before the next attempt.
     fn back_off(&mut self, outage: &Outage, urgency: Urgency) -> Duration {
         self.failures = self.failures.saturating_add(1);
         if self.failures >= ATTEMPTS_MAX || urgency >= Urgency::Flush {
@@ -169,7 +171,7 @@ impl Exporter {
         }
         let time = GATHER_TIME.saturating_mul(2_u32.saturating_pow(self.failures));
         let time = time.min(BACKOFF_TIME_MAX);
-        // Proxies that lost the collector together do not all return at once.
+        // Add jitter, so that proxies that lost the collector together do not all return at once.
         (time / 2)
             .mul_f64(1.0 + (random() % 1000) as f64 / 1000.0)
             .max(outage.retry_after)
@@ -181,6 +183,7 @@ const LIMITS: Limits = Limits {
     time: Duration::from_secs(10),
     bytes: 64 << 10,
 };
-/// From then on, each batch gets one attempt until the collector is back.
+/// How often sending a batch is attempted. After this many failures in a row, each further batch
+/// gets only one attempt until the collector is back.
 const ATTEMPTS_MAX: u32 = 5;
 const BACKOFF_TIME_MAX: Duration = Duration::from_secs(30);

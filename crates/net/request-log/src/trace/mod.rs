@@ -31,10 +31,11 @@ pub struct Tracer {
 }
 
 impl Tracer {
-    /// `default_name` is the `service.name` of the spans, unless the settings have one.
+    /// Starts the thread that sends spans. `default_name` is the `service.name` of the spans,
+    /// unless the settings contain one.
     ///
     /// # Errors
-    /// If a file for TLS cannot be used, or the system has no thread left.
+    /// Fails if a TLS file cannot be used, or if the thread cannot be started.
     pub fn start(settings: TraceSettings, default_name: &str) -> Result<Tracer, SetupError> {
         let sampling = settings.sampling;
         let queue = Arc::new(Queue::new(1));

@@ -1,5 +1,5 @@
-//! The fields of OTLP's messages that a proxy uses. Concatenated messages of protobuf merge, so a
-//! span is encoded once, and a batch is its spans' bytes.
+//! The parts of the OTLP messages that a proxy uses. Concatenating protobuf messages merges them,
+//! so each span is encoded once, and a batch is simply the bytes of its spans.
 //!
 //! Source: the numbers and types of the fields in opentelemetry-proto 1.5.
 
@@ -82,7 +82,7 @@ pub(super) struct Attribute {
     pub value: Option<Value>,
 }
 
-/// It has one of its fields.
+/// The value of an attribute. Exactly one of the fields is set.
 #[derive(Message)]
 pub(super) struct Value {
     #[prost(string, optional, tag = "1")]
@@ -135,7 +135,7 @@ pub(super) fn encode_span(span: Span) -> Vec<u8> {
     .encode_to_vec()
 }
 
-/// `spans` are results of [`encode_span`], one after the other.
+/// Encodes an export request. `spans` is the concatenated output of [`encode_span`].
 pub(super) fn encode_request(resource: Vec<Attribute>, spans: &[u8]) -> Vec<u8> {
     let scope = Some(Scope {
         name: "tribune".to_owned(),

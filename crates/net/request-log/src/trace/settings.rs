@@ -1,4 +1,5 @@
-//! Where spans go, and how many. These types have no `Debug`, since headers hold credentials.
+//! The settings for where spans are sent, and which requests are sampled. The types that contain
+//! headers do not implement `Debug`, since headers hold credentials.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -22,7 +23,7 @@ pub struct TraceSettings {
 /// A receiver of OTLP over HTTP.
 #[derive(Clone)]
 pub struct Collector {
-    /// Without a user and a password.
+    /// The collector's URL. A user and password in it have been moved into `headers`.
     pub(super) url: Uri,
     pub(super) headers: HeaderMap,
     pub tls: TlsFiles,
@@ -32,15 +33,16 @@ pub struct Collector {
 pub struct Sampling {
     /// The fraction of requests that is recorded, from 0 to 1.
     pub ratio: f64,
-    /// True if a trusted caller's decision counts instead.
+    /// True if the sampling decision of a trusted caller overrides `ratio`.
     pub follows_parent: bool,
 }
 
 impl Collector {
-    /// `/v1/traces` is appended to the path, unless that ends with it.
+    /// Creates a collector from a base URL. `/v1/traces` is appended to the path, unless the path
+    /// already ends with it.
     ///
     /// # Errors
-    /// If it is not a URL of HTTP.
+    /// Fails if `endpoint` is not an HTTP or HTTPS URL.
     pub fn at(endpoint: &str) -> Result<Collector, SetupError> {
         Url::of_server(endpoint).ok_or(SetupError::Endpoint)?;
         let (base, query) = endpoint.split_at(endpoint.find('?').unwrap_or(endpoint.len()));
@@ -49,27 +51,30 @@ impl Collector {
     }
 
     pub(super) fn at_exactly(url: &str) -> Result<Collector, SetupError> {
-        let read = || {
-            let url = Url::of_server(url)?;
-            let mut headers = HeaderMap::new();
-            if let Some(login) = url.login.filter(|login| !login.is_empty()) {
-                let login = STANDARD.encode(Vec::from_iter(percent_decode_str(login)));
-                headers.insert(AUTHORIZATION, format!("Basic {login}").parse().ok()?);
-            }
-            let url = format!("{}://{}{}", url.scheme, url.host, url.target())
-                .parse()
-                .ok()?;
-            Some(Collector {
-                url,
-                headers,
-                tls: TlsFiles::default(),
-            })
-        };
-        read().ok_or(SetupError::Endpoint)
+        Collector::parse(url).ok_or(SetupError::Endpoint)
     }
 
+    fn parse(url: &str) -> Option<Collector> {
+        let url = Url::of_server(url)?;
+        let mut headers = HeaderMap::new();
+        if let Some(login) = url.login.filter(|login| !login.is_empty()) {
+            let login = STANDARD.encode(percent_decode_str(login).collect::<Vec<u8>>());
+            headers.insert(AUTHORIZATION, format!("Basic {login}").parse().ok()?);
+        }
+        let url = format!("{}://{}{}", url.scheme, url.host, url.target())
+            .parse()
+            .ok()?;
+        Some(Collector {
+            url,
+            headers,
+            tls: TlsFiles::default(),
+        })
+    }
+
+    /// Sets a header for all requests to the collector.
+    ///
     /// # Errors
-    /// If HTTP does not allow the name or the value.
+    /// Fails if the name or the value is not valid in HTTP.
     pub fn set_header(&mut self, name: &str, value: &str) -> Result<(), SetupError> {
         let invalid = || SetupError::Header(name.to_owned());
         let name = HeaderName::try_from(name).map_err(|_| invalid())?;
@@ -82,7 +87,7 @@ impl Collector {
 }
 
 impl Sampling {
-    /// None unless the text is a number from 0 to 1.
+    /// Parses a sampling ratio. Returns `None` unless `text` is a number from 0 to 1.
     pub fn parse_ratio(text: &str) -> Option<f64> {
         text.parse()
             .ok()

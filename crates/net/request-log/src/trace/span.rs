@@ -9,20 +9,20 @@ use hyper::http::uri::Authority;
 
 use super::otlp::{Attribute, KIND_CLIENT, KIND_SERVER, STATUS_ERROR, Span, Status};
 use crate::query::redact;
-use crate::record::{RequestHead, Summary, bytes_of, cut};
+use crate::record::{RequestHead, Summary, bytes_of, truncate};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SpanKind {
     #[default]
     Server,
-    /// A sidecar passes on a call of its own application.
+    /// The span of a sidecar that forwards an outgoing call from its own application.
     Client,
 }
 
 #[derive(Default)]
 struct Attributes(Vec<Attribute>);
 
-/// None unless the request is sampled.
+/// Builds the span for a request. Returns `None` for a TCP connection or an unsampled request.
 pub(super) fn of(summary: &Summary<'_>) -> Option<Span> {
     let request = summary.request?;
     let context = request
@@ -65,7 +65,8 @@ pub(super) fn of(summary: &Summary<'_>) -> Option<Span> {
     })
 }
 
-/// A status from 400 to 499 is an error only for the caller.
+/// Returns the span's `error.type`, or `None` if the request did not fail. A status from 400 to 499
+/// counts as an error only in a client span.
 fn error_type(summary: &Summary<'_>) -> Option<String> {
     let (status, _) = summary.response?;
     match (status.as_u16(), summary.labels.kind) {
@@ -93,7 +94,7 @@ impl Attributes {
         self.text("server.address", host.trim_matches(['[', ']']));
         self.number("server.port", port.into());
         let mut target = Vec::new();
-        redact(cut(request.target().as_bytes()), &mut |piece| {
+        redact(truncate(request.target().as_bytes()), &mut |piece| {
             target.extend_from_slice(piece)
         });
         let target = String::from_utf8_lossy(&target);
@@ -135,9 +136,9 @@ impl Attributes {
         self.text("tribune.instance", summary.instance);
     }
 
-    /// An empty one is left out.
+    /// Adds a string attribute, unless its value is empty.
     fn text(&mut self, key: &str, text: impl AsRef<[u8]>) {
-        let text = String::from_utf8_lossy(cut(text.as_ref()));
+        let text = String::from_utf8_lossy(truncate(text.as_ref()));
         if !text.is_empty() {
             self.0.push(Attribute::text(key, text.into_owned()));
         }

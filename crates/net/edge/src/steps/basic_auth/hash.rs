@@ -15,7 +15,7 @@ use crate::lock;
 pub(super) struct PasswordHash {
     text: String,
     scheme: Scheme,
-    /// A quick hash of the last password that was accepted.
+    /// A SHA-256 hash of the last accepted password, so that the slow hash need not run again.
     accepted: Mutex<Vec<u8>>,
 }
 
@@ -26,7 +26,7 @@ enum Scheme {
         salt: [u8; 16],
         sum: [u8; 23],
     },
-    /// With the prefix that goes into the hash.
+    /// MD5-crypt with its prefix, `$1$` or `$apr1$`, which is part of the hashed input.
     Md5(&'static str),
     Sha1,
 }
@@ -63,7 +63,8 @@ impl PasswordHash {
         })
     }
 
-    /// One that takes as long, and remembers no password of this one.
+    /// Returns a copy against which the passwords of unknown users are checked. The copy takes as
+    /// long to verify, and does not share the cached password of this hash.
     pub fn decoy(&self) -> PasswordHash {
         PasswordHash {
             text: self.text.clone(),
@@ -72,19 +73,24 @@ impl PasswordHash {
         }
     }
 
-    /// None if it takes [`PasswordHash::verify`]. A wrong password always does, or guessing would
-    /// become cheap.
+    /// Verifies a password if that is cheap, and returns `None` if [`PasswordHash::verify`] is
+    /// needed. With a slow scheme, a wrong password always needs it, so that guessing stays costly.
     pub fn verify_quickly(&self, password: &[u8]) -> Option<bool> {
         if let Scheme::Sha1 = self.scheme {
             return Some(self.verify(password));
         }
         let quick = self.quick_hash(password);
-        is_same(&lock(&self.accepted), &quick).then_some(true)
+        if constant_time_eq(&lock(&self.accepted), &quick) {
+            Some(true)
+        } else {
+            None
+        }
     }
 
-    /// May take a second.
+    /// Verifies a password by computing its full hash, which may block for a second.
     pub fn verify(&self, password: &[u8]) -> bool {
-        let is_own = |computed: String| is_same(computed.as_bytes(), self.text.as_bytes());
+        let matches_stored =
+            |computed: String| constant_time_eq(computed.as_bytes(), self.text.as_bytes());
         let is_valid = match self.scheme {
             Scheme::Bcrypt { cost, salt, sum } => {
                 let key: Vec<_> = password
@@ -94,16 +100,15 @@ impl PasswordHash {
                     .take(BCRYPT_KEY_BYTES_MAX)
                     .collect();
                 let [computed @ .., _] = bcrypt::bcrypt(cost, salt, &key);
-                is_same(&computed, &sum)
+                constant_time_eq(&computed, &sum)
             }
-            Scheme::Md5(prefix) => is_own(md5_crypt(
-                password,
-                prefix,
-                self.text.split('$').nth(2).unwrap_or_default(),
-            )),
+            Scheme::Md5(prefix) => {
+                let salt = self.text.split('$').nth(2).unwrap_or_default();
+                matches_stored(md5_crypt(password, prefix, salt))
+            }
             Scheme::Sha1 => {
                 let encoded = STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, password));
-                return is_own(format!("{{SHA}}{encoded}"));
+                return matches_stored(format!("{{SHA}}{encoded}"));
             }
         };
         if is_valid {
@@ -120,7 +125,8 @@ impl PasswordHash {
     }
 }
 
-/// `digits` has the salt and then the sum.
+/// Decodes the last field of a bcrypt hash. `digits` contains the salt and then the checksum, in
+/// bcrypt's variant of Base64.
 fn bcrypt_of(cost: u32, digits: &str) -> Option<Scheme> {
     let base64 = GeneralPurpose::new(&BCRYPT, NO_PAD.with_decode_allow_trailing_bits(true));
     let (salt, sum) = digits.split_at_checked(22)?;
@@ -132,8 +138,8 @@ fn bcrypt_of(cost: u32, digits: &str) -> Option<Scheme> {
     })
 }
 
-/// Takes the same time wherever they differ.
-fn is_same(one: &[u8], other: &[u8]) -> bool {
+/// Compares two byte strings in constant time, so that the timing does not show where they differ.
+fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     let difference = one
         .iter()
         .zip(other)
@@ -141,15 +147,20 @@ fn is_same(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && std::hint::black_box(difference) == 0
 }
 
-/// The whole hash, with its prefix and its salt.
+/// Computes an MD5-crypt hash in the form that `htpasswd` writes, including its prefix and salt.
 fn md5_crypt(password: &[u8], prefix: &str, salt_text: &str) -> String {
     let salt = salt_text.as_bytes();
     let mixed = md5::compute([password, salt, password].concat()).0;
     let mut start = [password, prefix.as_bytes(), salt].concat();
     start.extend(mixed.iter().cycle().take(password.len()));
-    let bits =
-        (0..usize::BITS - password.len().leading_zeros()).map(|bit| password.len() >> bit & 1);
-    start.extend(bits.map(|bit| password.first().copied().filter(|_| bit == 0).unwrap_or(0)));
+    // Append one byte for each bit of the password's length, starting with the lowest bit.
+    let first_byte = password.first().copied().unwrap_or(0);
+    let mut length_bits = password.len();
+    while length_bits != 0 {
+        start.push(if length_bits & 1 == 0 { first_byte } else { 0 });
+        length_bits >>= 1;
+    }
+
     let mut sum = md5::compute(start).0;
     for round in 0..1000_u32 {
         let (first, last) = if round.is_multiple_of(2) {
@@ -157,16 +168,17 @@ fn md5_crypt(password: &[u8], prefix: &str, salt_text: &str) -> String {
         } else {
             (password, &sum[..])
         };
-        let unless = |divisor, part| {
-            if round.is_multiple_of(divisor) {
-                &[][..]
-            } else {
-                part
-            }
+        let salt_part = if round.is_multiple_of(3) { &[] } else { salt };
+        let password_part = if round.is_multiple_of(7) {
+            &[]
+        } else {
+            password
         };
-        sum = md5::compute([first, unless(3, salt), unless(7, password), last].concat()).0;
+        sum = md5::compute([first, salt_part, password_part, last].concat()).0;
     }
-    // Groups of three bytes in this order give four digits each, the lowest first.
+
+    // The checksum's bytes are encoded in the following order. Each group of three bytes yields
+    // four Base64 digits, with the least significant digit first.
     let groups: [&[usize]; 6] = [
         &[0, 6, 12],
         &[1, 7, 13],
@@ -186,9 +198,10 @@ fn md5_crypt(password: &[u8], prefix: &str, salt_text: &str) -> String {
 }
 
 const DIGITS: &[u8] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-/// The algorithm ignores the rest of a password.
+/// The bcrypt algorithm ignores everything after this many bytes of a password.
 const BCRYPT_KEY_BYTES_MAX: usize = 72;
-/// About a second. Each step doubles the time for which one login holds up the next.
+/// The highest bcrypt cost that is accepted, which takes about a second. Each further step would
+/// double the time for which one login blocks the next.
 const BCRYPT_COST_MAX: u32 = 14;
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Asks for a user name and a password.
+//! HTTP basic authentication, as a step of a route.
 //!
 //! Slow hashes run on other threads, a few at a time, and the routes take turns; all routes from
 //! the tags of one service count as one. An accepted password is not hashed again, so logged-in
-//! users never wait behind somebody who guesses.
+//! users never wait behind somebody who is guessing passwords.
 //! Source: RFC 7617.
 
 mod hash;
@@ -36,18 +36,20 @@ pub(crate) struct BasicAuth {
     challenge: HeaderValue,
     removes_header: bool,
     pub user_header: Option<HeaderName>,
-    /// Room for the requests that wait for a hash.
+    /// Limits how many of this route's requests may wait for their password to be hashed.
     waiting: Semaphore,
-    /// Only one of them competes with other routes.
+    /// Lets only one of this route's waiting requests at a time compete with other routes for a
+    /// hashing thread.
     turn: Arc<Semaphore>,
-    /// The one whose tags have the route.
+    /// The service whose tags declare the route, or `None` for a route from the settings.
     service: Option<String>,
 }
 
-/// Room for the slow hashes of a whole front door.
+/// Limits how many slow password hashes run at once, across all routes of an edge proxy.
 pub(crate) struct Hashers {
     threads: Arc<Semaphore>,
-    /// By service, while one of its routes waits or hashes.
+    /// A semaphore for each service, which lets only one of its routes hash at a time. An entry is
+    /// alive only while a route of that service waits or hashes.
     turns: Mutex<HashMap<String, Weak<Semaphore>>>,
 }
 
@@ -80,27 +82,31 @@ impl BasicAuth {
         }
     }
 
+    /// Checks the user name and the password of a request.
+    ///
     /// # Errors
-    /// 401 without a valid password, or 503 if too many wait to be checked.
+    /// Fails with status 401 without a valid password, or with 503 if too many logins are waiting.
     pub async fn pass(&self, headers: &mut HeaderMap, hashers: &Hashers) -> Result<(), Refusal> {
         let unauthorized = || {
             let refusal = Refusal::new(StatusCode::UNAUTHORIZED, "a valid password is required");
             refusal.with_header(WWW_AUTHENTICATE, self.challenge.clone())
         };
         let Credentials { user, password } = Credentials::of(headers).ok_or_else(unauthorized)?;
-        let of_file = match &self.file {
+        let file_users = match &self.file {
             Some(file) => Some(file.users(now()).await),
             None => None,
         };
-        let lists = || [&self.users].into_iter().chain(of_file.as_deref());
-        let own = lists().find_map(|users| users.find(&user));
-        // The time of the response must not tell whether the user exists.
-        let decoy = || {
-            lists()
-                .find_map(Users::first)
-                .map(|hash| Arc::new(hash.decoy()))
+        let lists = || [&self.users].into_iter().chain(file_users.as_deref());
+        let user_hash = lists().find_map(|users| users.find(&user));
+        let hash = match user_hash {
+            Some(hash) => hash.clone(),
+            // An unknown user's password is hashed too, so that the response time does not reveal
+            // whether the user exists.
+            None => {
+                let any_hash = lists().find_map(Users::first).ok_or_else(unauthorized)?;
+                Arc::new(any_hash.decoy())
+            }
         };
-        let hash = own.cloned().or_else(decoy).ok_or_else(unauthorized)?;
         let is_valid = match hash.verify_quickly(&password) {
             Some(is_valid) => is_valid,
             None => timeout(LOGIN_TIME_MAX, self.verify_slowly(hash, password, hashers))
@@ -108,9 +114,10 @@ impl BasicAuth {
                 .unwrap_or_default()
                 .ok_or_else(|| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "too many logins"))?,
         };
-        if !is_valid || own.is_none() {
+        if !is_valid || user_hash.is_none() {
             return Err(unauthorized());
         }
+
         if self.removes_header {
             headers.remove(AUTHORIZATION);
         }
@@ -125,7 +132,7 @@ impl BasicAuth {
         Ok(())
     }
 
-    /// None if there is no room to wait.
+    /// Verifies a password on a hashing thread. Returns `None` if too many requests are waiting.
     async fn verify_slowly(
         &self,
         hash: Arc<PasswordHash>,
@@ -134,7 +141,8 @@ impl BasicAuth {
     ) -> Option<bool> {
         let _waiting = self.waiting.try_acquire().ok()?;
         let turn = self.turn.clone().acquire_owned().await.ok()?;
-        // A browser sends many requests at once, and the one before this may have had the password.
+        // A browser sends many requests at once, so the previous request may just have verified the
+        // same password.
         if let Some(is_valid) = hash.verify_quickly(&password) {
             return Some(is_valid);
         }
@@ -143,7 +151,7 @@ impl BasicAuth {
             None => None,
         };
         let hasher = hashers.threads.clone().acquire_owned().await.ok()?;
-        // The work goes on if the client leaves, so it keeps the permits.
+        // The hashing continues even if the client disconnects, so the closure owns the permits.
         let verify = move || {
             let _permits = (turn, service_turn, hasher);
             hash.verify(&password)
@@ -177,13 +185,18 @@ impl Default for Hashers {
 }
 
 impl Credentials {
-    /// None also for several headers: the instance might read another one than was checked.
+    /// Parses the `Authorization` header. Returns `None` if it is missing, malformed or repeated.
+    /// With a repeated header, the instance might read another value than the one that was checked.
     fn of(headers: &HeaderMap) -> Option<Credentials> {
         let mut values = headers.get_all(AUTHORIZATION).iter();
-        let value = values.next().filter(|_| values.next().is_none())?;
+        let value = values.next()?;
+        if values.next().is_some() {
+            return None;
+        }
         let (scheme, encoded) = value.to_str().ok()?.split_once(' ')?;
-        (scheme.eq_ignore_ascii_case("basic") && encoded.len() <= CREDENTIALS_BYTES_MAX)
-            .then_some(())?;
+        if !scheme.eq_ignore_ascii_case("basic") || encoded.len() > CREDENTIALS_BYTES_MAX {
+            return None;
+        }
         let decoded = STANDARD.decode(encoded.trim()).ok()?;
         let mut parts = decoded.splitn(2, |byte| *byte == b':');
         let user = str::from_utf8(parts.next()?).ok()?.to_owned();
@@ -194,23 +207,28 @@ impl Credentials {
     }
 }
 
+/// Validates the settings of a `basic_auth` step.
+///
 /// # Errors
-/// If the file cannot be read, or a user has a hash that cannot be used.
+/// Fails if the users file cannot be read, or if a user in the settings has an unusable hash.
 pub(crate) fn check(auth: &model::BasicAuth) -> Result<(), UsersError> {
-    auth.users_file.as_deref().map(users::read).transpose()?;
-    Users::of(&auth.users)
-        .1
-        .into_iter()
-        .next()
-        .map_or(Ok(()), Err)
+    if let Some(path) = &auth.users_file {
+        users::read(path)?;
+    }
+    let (_, problems) = Users::of(&auth.users);
+    match problems.into_iter().next() {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
 }
 
-/// For each route. More requests with a password that is not known yet get 503.
+/// How many requests per route may wait for a password hash. Further ones get status 503.
 const WAITING_LOGINS_MAX: usize = 256;
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(10);
-/// Most of the machine is left to other requests.
+/// One hash runs for every this many cores, which leaves most of the machine to other requests.
 const CORES_PER_HASHER: usize = 4;
-/// In base64. The time for an MD5 hash grows with the password.
+/// The maximum length of the Base64-encoded credentials. A limit is needed because the time for an
+/// MD5 hash grows with the length of the password.
 const CREDENTIALS_BYTES_MAX: usize = 2048;
 
 #[cfg(test)]

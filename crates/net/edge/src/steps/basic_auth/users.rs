@@ -1,5 +1,6 @@
-//! The users of a route, and the files in the format of `htpasswd` that have more of them.
-//! Invariant: nobody logs in by a file that cannot be read.
+//! The users that may log in to a route, from its settings or from an `htpasswd` file.
+//!
+//! Invariant: while a file cannot be read, none of its users can log in.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -18,18 +19,19 @@ use crate::lock;
 #[derive(Default)]
 pub(super) struct Users(SortedMap<String, Arc<PasswordHash>>);
 
-/// The files that routes use, by path.
+/// The `htpasswd` files that routes use, by path.
 #[derive(Default)]
 pub(crate) struct UserFiles(SortedMap<String, Weak<UsersFile>>);
 
-/// It is read again when a request needs it, so it costs nothing in between.
+/// An `htpasswd` file. The file is read again only when a request needs it, so it costs nothing
+/// while its routes are idle.
 #[derive(Default)]
 pub(super) struct UsersFile {
     path: String,
     users: ArcSwap<Users>,
-    /// When it is due to be read again; none while that is under way.
+    /// When the file is due to be read again, or `None` while it is being read.
     due_at: Mutex<Option<Duration>>,
-    /// As it was read last; none if that failed.
+    /// The content of the file at the last read, or `None` if that read failed.
     text: Mutex<Option<String>>,
 }
 
@@ -42,13 +44,15 @@ pub enum UsersError {
 }
 
 impl Users {
-    /// With the users that are left out. Of two with one name, the first counts.
+    /// Parses the users' password hashes, and returns an error for each user that is left out. If
+    /// two users have the same name, the first one counts.
     pub fn of(listed: &[User]) -> (Users, Vec<UsersError>) {
         let mut users = SortedMap::new();
         let mut problems = Vec::new();
         for User { name, hash } in listed {
-            // A comment may follow the hash.
-            match PasswordHash::parse(hash.expose().split(':').next().unwrap_or_default()) {
+            // In an `htpasswd` line, a colon and a comment may follow the hash.
+            let hash = hash.expose().split(':').next().unwrap_or_default();
+            match PasswordHash::parse(hash) {
                 Ok(hash) => drop(users.entry(name.clone()).or_insert(Arc::new(hash))),
                 Err(source) => problems.push(UsersError::Hash {
                     user: name.clone(),
@@ -86,14 +90,21 @@ impl UserFiles {
         file
     }
 
+    /// Reads all files again, and forgets those that no route uses anymore.
     pub fn read_again(&mut self) {
-        self.0
-            .retain(|_, file| file.upgrade().inspect(|file| file.read_again()).is_some());
+        self.0.retain(|_, file| {
+            let Some(file) = file.upgrade() else {
+                return false;
+            };
+            file.read_again();
+            true
+        });
     }
 }
 
 impl UsersFile {
-    /// The request that finds it due waits a moment for the disk. The others do not.
+    /// Returns the file's users. If the file is due to be read again, this request starts the read
+    /// and waits briefly for it. Concurrent requests get the previous users without waiting.
     pub async fn users(self: &Arc<Self>, now: Duration) -> Arc<Users> {
         let is_due = lock(&self.due_at)
             .take_if(|due_at| *due_at <= now)
@@ -113,7 +124,8 @@ impl UsersFile {
         let path = &self.path;
         let mut last = lock(&self.text);
         let text = match read(path) {
-            // `htpasswd` empties a file before it writes it.
+            // `htpasswd` truncates the file before it writes, so a file that has just become empty
+            // is read once more after a short pause.
             Ok(text) if text.is_empty() && last.as_ref() != Some(&text) => {
                 std::thread::sleep(REWRITE_TIME);
                 read(path)
@@ -133,27 +145,26 @@ impl UsersFile {
 }
 
 pub(super) fn read(path: &str) -> Result<String, UsersError> {
-    let read = || {
-        // A pipe would block.
-        if !fs::metadata(path)?.is_file() {
-            return Err(io::Error::other("it is not a regular file"));
-        }
-        let mut bytes = Vec::new();
-        if File::open(path)?
-            .take(USERS_FILE_BYTES_MAX + 1)
-            .read_to_end(&mut bytes)? as u64
-            > USERS_FILE_BYTES_MAX
-        {
-            return Err(io::Error::other(format!(
-                "it is longer than {USERS_FILE_BYTES_MAX} bytes"
-            )));
-        }
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
-    };
-    read().map_err(|source| UsersError::File {
+    read_regular_file(path).map_err(|source| UsersError::File {
         path: path.to_owned(),
         source,
     })
+}
+
+fn read_regular_file(path: &str) -> io::Result<String> {
+    // Opening a named pipe would block.
+    if !fs::metadata(path)?.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    let mut bytes = Vec::new();
+    let mut file = File::open(path)?.take(USERS_FILE_BYTES_MAX + 1);
+    file.read_to_end(&mut bytes)?;
+    if file.limit() == 0 {
+        return Err(io::Error::other(format!(
+            "it is longer than {USERS_FILE_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn parse(text: &str) -> Vec<User> {
@@ -165,10 +176,11 @@ fn parse(text: &str) -> Vec<User> {
 }
 
 const READ_INTERVAL: Duration = Duration::from_secs(1);
-/// With a slower disk, the request uses the users that are known.
+/// How long a request waits for the users file to be read. If the disk is slower, the request is
+/// checked against the users from the previous read.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
 const REWRITE_TIME: Duration = Duration::from_millis(20);
-/// About 50,000 users.
+/// The size limit of an `htpasswd` file, which is enough for about 50,000 users.
 const USERS_FILE_BYTES_MAX: u64 = 4 << 20;
 
 #[cfg(test)]
